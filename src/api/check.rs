@@ -16,7 +16,7 @@ use super::{
 };
 use crate::access::Credentials;
 use crate::access::limits::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX, SECRET_BYTES_MAX};
-use crate::routine::{Demands, Operand};
+use crate::routine::{Operand, RoutineBounds};
 use crate::{Instruction, Operation, Routine};
 
 impl Request {
@@ -118,7 +118,7 @@ pub fn check_routine(routine: &Routine) -> Result<(), Error> {
         }
         _ => {}
     }
-    let &Demands { parts, depth, cost_bytes, .. } = routine.demands();
+    let &RoutineBounds { parts, depth, cost_bytes, .. } = routine.demands();
     for (count, what, limit) in [
         (parts, "steps", ROUTINE_PARTS_MAX),
         (depth, "nested levels", ROUTINE_DEPTH_MAX),

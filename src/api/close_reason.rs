@@ -35,7 +35,7 @@ reasons! {
     Unread = "the other side has not read its data for too long";
     /// The unread answers take more than twice the buffer limit of one connection.
     TooMuchUnread = "the unread answers take too much memory";
-    Jam = "the buffers of all connections were nearly full, and this connection had one of the largest";
+    BufferBudgetFull = "the buffers of all connections were nearly full, and this connection had one of the largest";
     TooManyConnections = "all connections for clients are taken";
     HelloRefused = "the handshake was refused";
     /// The same peer has connected again, or another process with its id.

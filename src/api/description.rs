@@ -16,7 +16,7 @@ use raftkv_base::limits::{
 use super::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::access::limits::SECRET_BYTES_MAX;
 use crate::redis::ScriptCall;
-use crate::routine::Demands;
+use crate::routine::RoutineBounds;
 use crate::{Envelope, Instruction, Operation, Routine, WatchSetCall, WriteRun};
 
 /// The memory of a waiting request without its keys and values.
@@ -152,7 +152,7 @@ impl Request {
     }
 }
 
-fn handling_of(demands: &Demands) -> Handling {
+fn handling_of(demands: &RoutineBounds) -> Handling {
     if demands.writes {
         Handling::UnnumberedWrite
     } else if demands.needs_only_store() {
@@ -218,7 +218,7 @@ impl<'a> Description<'a> {
     }
 
     #[inline]
-    pub fn demands(self) -> Option<&'a Demands> {
+    pub fn demands(self) -> Option<&'a RoutineBounds> {
         if let Subject::Routine(routine) = self.subject { Some(routine.demands()) } else { None }
     }
 

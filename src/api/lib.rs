@@ -106,7 +106,7 @@ pub use self::{
     page_encodings::{PageEncodings, PageForm},
     record::{Record, RecordMaker, RecordParts},
     routine::{
-        Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition, RoutineResult,
+        Attribute, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition, RoutineResult,
     },
     run::{RUN_WRITES_MAX, RunAdmission, WriteRun},
     simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite},

@@ -56,12 +56,12 @@ pub enum Instruction {
     Put {
         key: Bytes,
         value: Bytes,
-        end: NewEnd,
+        end: Expiry,
     },
     /// Writes the present value again, with another end. Returns 1, or 0 for an absent key.
     Retime {
         key: Bytes,
-        end: NewEnd,
+        end: Expiry,
     },
     /// Copies the value and its end. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
     Copy {
@@ -150,7 +150,7 @@ pub enum Instruction {
         from: Resume,
     },
     /// Returns an answer about the past. It must be the whole routine, and needs `LABELS_LEVEL`.
-    Recall(Box<PastQuery>),
+    QueryPast(Box<PastQuery>),
     /// Returns the survey of a prefix. It has the same restrictions.
     Survey(Bytes),
     /// Takes one part of a list of keys. The last part deletes all keys of the list, and returns their number. A part returns
@@ -171,7 +171,7 @@ pub struct ListPart {
 
 /// When a written key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewEnd {
+pub enum Expiry {
     Never,
     Kept,
     AfterMs(u64),
@@ -378,7 +378,7 @@ impl Instruction {
                 }
             }
             DeleteRange(range) | Clear(range) | Count(range) | RequireRead(range) => visit(Operand::Range(range)),
-            Recall(query) => match &**query {
+            QueryPast(query) => match &**query {
                 PastQuery::Versions { key, .. } => visit(Operand::Key(key)),
                 PastQuery::Differences { range, .. } => visit(Operand::Range(range)),
                 PastQuery::RevisionAt { .. } => {}
@@ -407,19 +407,19 @@ impl From<AccessQuery> for Instruction {
 
 impl From<PastQuery> for Instruction {
     fn from(query: PastQuery) -> Instruction {
-        Instruction::Recall(Box::new(query))
+        Instruction::QueryPast(Box::new(query))
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routine {
     root: Instruction,
-    demands: Demands,
+    demands: RoutineBounds,
 }
 
 /// Upper bounds for the needs of a routine, whichever branches run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Demands {
+pub struct RoutineBounds {
     pub writes: bool,
     /// Only the leader's consensus thread knows the cluster time.
     pub reads_time: bool,
@@ -443,7 +443,7 @@ pub struct Demands {
     pub version: u32,
 }
 
-impl Demands {
+impl RoutineBounds {
     fn add(&mut self, instruction: &Instruction) {
         use Instruction::*;
         self.parts += 1;
@@ -498,7 +498,7 @@ impl Demands {
                 self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX;
                 self.require(REDIS_ENVELOPE_VERSION);
             }
-            Recall(_) | Survey(_) => {
+            QueryPast(_) | Survey(_) => {
                 (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
                 self.require(LABELS_ENVELOPE_VERSION);
             }
@@ -510,7 +510,7 @@ impl Demands {
             }
             Refuse(_) | Length(_) | CountKeys => {}
         }
-        if let Put { end: NewEnd::AtMs(_), .. } | Retime { end: NewEnd::AtMs(_), .. } = instruction {
+        if let Put { end: Expiry::AtMs(_), .. } | Retime { end: Expiry::AtMs(_), .. } = instruction {
             self.require(REDIS_ENVELOPE_VERSION);
         }
         self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
@@ -563,7 +563,7 @@ impl Demands {
 
 impl Routine {
     pub fn new(root: Instruction) -> Routine {
-        let mut demands = Demands::default();
+        let mut demands = RoutineBounds::default();
         root.walk(0, &mut |instruction, depth| {
             demands.add(instruction);
             demands.depth = demands.depth.max(depth);
@@ -579,7 +579,7 @@ impl Routine {
         &self.root
     }
 
-    pub fn demands(&self) -> &Demands {
+    pub fn demands(&self) -> &RoutineBounds {
         &self.demands
     }
 

@@ -11,7 +11,7 @@ use raftkv_base::limits::{
 };
 
 use crate::{
-    Action, Command, CommandKind, Comparison, Expected, IfNotLeading, Instruction, Leader, NewEnd, Operation, Record,
+    Action, Command, CommandKind, Comparison, Expected, Expiry, IfNotLeading, Instruction, Leader, Operation, Record,
     Request, Routine,
 };
 
@@ -206,7 +206,7 @@ impl<'a> SimpleWrite<'a> {
                 return Command::of_write(put.into_request(vec![expected.to_expected()]));
             }
             SimpleWrite::PutExpiring { value, ttl_ms, .. } => {
-                Instruction::Put { key, value: own(value), end: NewEnd::AfterMs(ttl_ms) }
+                Instruction::Put { key, value: own(value), end: Expiry::AfterMs(ttl_ms) }
             }
             SimpleWrite::Add { amount, .. } => Instruction::Add { key, amount },
         };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::access::AccessRefusal::*;
 use raftkv_api::access::limits::*;
 use raftkv_api::access::{
-    AccessChange, AccessMode, AccessRefusal, Caller, Home, NewUser, Power, Quota, Rule, Secret, UserId,
+    AccessChange, AccessMode, AccessRefusal, Caller, Home, NewUser, Privilege, Quota, Rule, Secret, UserId,
 };
 
 use crate::items::{self, ItemKey};
@@ -172,7 +172,7 @@ impl Access {
         require(user.roles.iter().all(|role| self.roles.contains_key(role) || is_built_in(role)), UnknownRole)?;
         require(user.roles.len() <= USER_ROLES_MAX && user.tokens.len() <= USER_TOKENS_MAX, UserFull)?;
         require(!self.needs_root(name) || user.roles.contains(ROOT), RootNeeded)?;
-        require(user.home.is_none() || !self.rights_for(name, &user).has(Power::Backup), RootWithHome)?;
+        require(user.home.is_none() || !self.rights_for(name, &user).has(Privilege::Backup), RootWithHome)?;
         self.items.try_set(ItemKey::User(name.to_string()), items::of_user(name, &user))?;
         self.head = head;
         self.unlink(name);

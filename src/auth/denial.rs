@@ -1,10 +1,10 @@
 //! The sentences of refusals. Each names the user, the operation and the missing right. It shows only keys that the client has
 //! named, and shows them as the client has.
 
-use raftkv_api::access::{Caller, Home, Need, Permission, Power, Right, UserId};
+use raftkv_api::access::{Caller, Home, Need, Permission, Privilege, Right, UserId};
 use raftkv_api::{Error, ErrorCode, KeyRange};
 
-use crate::judge::LeaseFacts;
+use crate::authorizer::LeaseFacts;
 use crate::rights::Rights;
 
 /// Most bytes of a key that a sentence shows.
@@ -24,15 +24,17 @@ pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) 
             "the lease belongs to another user".to_string()
         }
         Right::Lease(..) => "its roles lack that right on a key of the lease".to_string(),
-        Right::Power(Power::Monitor) => "that needs the role monitor".to_string(),
-        Right::Power(Power::Backup) if !rights.home.is_none() => {
+        Right::Privilege(Privilege::Monitor) => "that needs the role monitor".to_string(),
+        Right::Privilege(Privilege::Backup) if !rights.home.is_none() => {
             "that needs the role backup, and a user without a home; raftkv export saves the keys of a home".to_string()
         }
-        Right::Power(Power::Backup) => "that needs the role backup".to_string(),
-        Right::Power(Power::Compact) => "that needs the role compact".to_string(),
-        Right::Power(Power::Scripts) => "that needs the role scripts".to_string(),
-        Right::Power(Power::Root) | Right::BeUser(_) | Right::HoldRole(_) => "that needs the role root".to_string(),
-        Right::Power(Power::Node) => "no user may".to_string(),
+        Right::Privilege(Privilege::Backup) => "that needs the role backup".to_string(),
+        Right::Privilege(Privilege::Compact) => "that needs the role compact".to_string(),
+        Right::Privilege(Privilege::Scripts) => "that needs the role scripts".to_string(),
+        Right::Privilege(Privilege::Root) | Right::BeUser(_) | Right::HoldRole(_) => {
+            "that needs the role root".to_string()
+        }
+        Right::Privilege(Privilege::Node) => "no user may".to_string(),
     };
     let message = format!("the user {:?} may not {}: {why}", rights.user, action(need, &rights.home));
     Error::new(ErrorCode::PermissionDenied, message)
@@ -51,7 +53,7 @@ pub(crate) fn of_unauthenticated(caller: Caller, need: Need<'_>) -> Error {
 
 pub(crate) fn action(Need { operation, right }: Need<'_>, home: &Home) -> String {
     let object = match right {
-        Right::Login | Right::Power(_) => return operation.to_string(),
+        Right::Login | Right::Privilege(_) => return operation.to_string(),
         Right::Key(_, key) => keys_text(&KeyRange::key(key), home),
         Right::Range(_, range) => keys_text(range, home),
         Right::Prefix(_, prefix) => keys_text(&KeyRange::prefix(prefix), home),

@@ -2,7 +2,7 @@
 //! time and the random bytes.
 //!
 //! A client logs in at any node, and its connection gets a *caller*: the number of its credential. Each request carries that number.
-//! [`Judge::decide`] finds the caller's rights in an [`Access`], and compares them with the needs of the request. `api::access`
+//! [`Authorizer::decide`] finds the caller's rights in an [`Access`], and compares them with the needs of the request. `api::access`
 //! lists these needs.
 //!
 //! | request | judged | by the rules of |
@@ -17,7 +17,7 @@
 //! | `changes`, `reports` | the commands that change them; the answers that describe them |
 //! | `items` | their form in snapshots and backups |
 //! | `rights`, `key_set`, `key_index` | what one user may do, in a form that is quick to ask |
-//! | `judge`, `denial` | the decision; the sentences of refusals |
+//! | `authorizer`, `denial` | the decision; the sentences of refusals |
 //! | `lockout` | the changes that remove root's last way to log in |
 //! | `quotas` | the bounds and the use of prefixes |
 //! | `secrets` | hashes of passwords, and tokens |
@@ -26,10 +26,10 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod authorizer;
 mod changes;
 mod denial;
 mod items;
-mod judge;
 mod key_index;
 mod key_set;
 mod lockout;
@@ -43,10 +43,10 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use authorizer::{Authorizer, LeaseFacts, NoLeases};
 pub use denial::keys_text;
-pub use judge::{Judge, LeaseFacts, NoLeases};
 pub use lockout::may_lock_out;
-pub use quotas::{Growth, Quotas};
+pub use quotas::{QuotaDelta, Quotas};
 pub use rates::Rates;
 pub use reports::RoleGrant;
 pub use rights::{BACKUP, BUILT_IN_ROLES, ROOT, Rights};

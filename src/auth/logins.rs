@@ -79,7 +79,7 @@ impl PasswordJob {
 }
 
 #[derive(Debug)]
-pub struct Attempt {
+pub struct LoginAttempt {
     pub address: IpAddr,
     pub user: String,
     pub password: Secret,
@@ -88,7 +88,7 @@ pub struct Attempt {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PasswordVerdict {
     Right(Caller),
     Wrong,
     /// The node has not checked the password.
@@ -116,7 +116,7 @@ impl RateBucket {
 
 #[derive(Debug)]
 struct PendingAttempt<W> {
-    attempt: Attempt,
+    attempt: LoginAttempt,
     /// A keyed hash of the user and the password. `None`: the password is new, and needs its hash.
     digest: Option<[u8; 32]>,
     buckets: Vec<RateBucket>,
@@ -151,7 +151,7 @@ pub struct Logins<W> {
     hashing: Vec<PendingAttempt<W>>,
     /// The worker has had its job since that time.
     running: Option<(PendingAttempt<W>, Moment)>,
-    answers: Vec<(W, Verdict)>,
+    answers: Vec<(W, PasswordVerdict)>,
 }
 
 /// One machine can use all addresses of its IPv6 network.
@@ -195,7 +195,7 @@ impl<W> Logins<W> {
         secrets::keyed_hash(&self.key, &[user.as_bytes(), counted])
     }
 
-    pub fn add(&mut self, now: Moment, mut attempt: Attempt, waiter: W, deadline: Moment) {
+    pub fn add(&mut self, now: Moment, mut attempt: LoginAttempt, waiter: W, deadline: Moment) {
         attempt.address = source_of(attempt.address);
         let digest = Some(self.digest(&attempt.user, &attempt.password));
         let is_same = |pending: &&mut PendingAttempt<W>| {
@@ -215,7 +215,7 @@ impl<W> Logins<W> {
         };
         let pending = PendingAttempt { attempt, digest, buckets, waiters: vec![waiter], deadline };
         if !self.find_place_for(&pending) {
-            return self.answer(pending, Verdict::Busy);
+            return self.answer(pending, PasswordVerdict::Busy);
         }
         // Only a tick gives out the turns for which others wait.
         let shares_queue = |earlier: &PendingAttempt<W>| {
@@ -230,10 +230,11 @@ impl<W> Logins<W> {
 
     /// Asks for the hash of a new password.
     pub fn add_new_password(&mut self, password: Secret, waiter: W, deadline: Moment) {
-        let attempt = Attempt { address: Ipv6Addr::UNSPECIFIED.into(), user: String::new(), password, stored: None };
+        let attempt =
+            LoginAttempt { address: Ipv6Addr::UNSPECIFIED.into(), user: String::new(), password, stored: None };
         let pending = PendingAttempt { attempt, digest: None, buckets: Vec::new(), waiters: vec![waiter], deadline };
         if self.hashing.len() >= 2 * HASHING_MAX {
-            return self.answer(pending, Verdict::Busy);
+            return self.answer(pending, PasswordVerdict::Busy);
         }
         self.hashing.push(pending);
     }
@@ -253,7 +254,7 @@ impl<W> Logins<W> {
         let worst = candidates.max_by_key(|(_, pending)| of(pending)).filter(|(_, pending)| of(pending) > of(new) + 1);
         let Some((at, _)) = worst else { return false };
         let evicted = self.paced.remove(at);
-        self.answer(evicted, Verdict::Busy);
+        self.answer(evicted, PasswordVerdict::Busy);
         true
     }
 
@@ -277,7 +278,7 @@ impl<W> Logins<W> {
             return self.paced.push(pending);
         }
         if pending.digest == self.rescue {
-            return self.answer(pending, Verdict::Right(Caller::RESCUE));
+            return self.answer(pending, PasswordVerdict::Right(Caller::RESCUE));
         }
         if let Some(caller) = pending.caller().filter(|caller| self.remembered.get(caller) == pending.digest.as_ref()) {
             return self.accept(pending, caller);
@@ -286,7 +287,7 @@ impl<W> Logins<W> {
             let paid_at = self.paid_at.entry(bucket.clone()).or_insert(now);
             *paid_at = now.max(*paid_at) + bucket.cost();
         }
-        if pending.is_known() { self.answer(pending, Verdict::Wrong) } else { self.hashing.push(pending) }
+        if pending.is_known() { self.answer(pending, PasswordVerdict::Wrong) } else { self.hashing.push(pending) }
     }
 
     fn accept(&mut self, pending: PendingAttempt<W>, caller: Caller) {
@@ -294,10 +295,10 @@ impl<W> Logins<W> {
         if self.known.len() < KNOWN_MAX {
             self.known.insert((caller, pending.attempt.address));
         }
-        self.answer(pending, Verdict::Right(caller));
+        self.answer(pending, PasswordVerdict::Right(caller));
     }
 
-    fn answer(&mut self, pending: PendingAttempt<W>, verdict: Verdict) {
+    fn answer(&mut self, pending: PendingAttempt<W>, verdict: PasswordVerdict) {
         self.answers.extend(pending.waiters.into_iter().map(|waiter| (waiter, verdict.clone())));
     }
 
@@ -317,7 +318,11 @@ impl<W> Logins<W> {
             (suspicion[&pending.attempt.address], pending.buckets.last().map(|bucket| self.debt(now, bucket)))
         });
         for pending in paced {
-            if pending.deadline <= now { self.answer(pending, Verdict::Busy) } else { self.examine(now, pending) }
+            if pending.deadline <= now {
+                self.answer(pending, PasswordVerdict::Busy)
+            } else {
+                self.examine(now, pending)
+            }
         }
     }
 
@@ -334,7 +339,7 @@ impl<W> Logins<W> {
                 self.refund(&pending);
                 self.accept(pending, caller);
             } else if pending.deadline <= now {
-                self.answer(pending, Verdict::Busy);
+                self.answer(pending, PasswordVerdict::Busy);
             } else {
                 let job = self.job_of(&pending);
                 self.running = Some((pending, now));
@@ -358,7 +363,7 @@ impl<W> Logins<W> {
     pub fn on_result(&mut self, result: JobResult) {
         let Some((pending, began)) = self.running.take() else { return };
         match (result, pending.caller()) {
-            (JobResult::Hashed(hash), _) => self.answer(pending, Verdict::Hashed(hash)),
+            (JobResult::Hashed(hash), _) => self.answer(pending, PasswordVerdict::Hashed(hash)),
             (JobResult::Verified(true), Some(caller)) => {
                 self.refund(&pending);
                 self.accept(pending, caller);
@@ -366,7 +371,7 @@ impl<W> Logins<W> {
             (JobResult::Verified(_), _) => {
                 let failures = self.failures.entry(pending.attempt.address).or_default();
                 *failures = (failures.0 + 1, began);
-                self.answer(pending, Verdict::Wrong);
+                self.answer(pending, PasswordVerdict::Wrong);
             }
         }
     }
@@ -392,10 +397,10 @@ impl<W> Logins<W> {
     pub fn give_up(&mut self) {
         let running = self.running.take().map(|(pending, _)| pending);
         let all: Vec<_> = self.paced.drain(..).chain(self.hashing.drain(..)).chain(running).collect();
-        all.into_iter().for_each(|pending| self.answer(pending, Verdict::Busy));
+        all.into_iter().for_each(|pending| self.answer(pending, PasswordVerdict::Busy));
     }
 
-    pub fn take_answers(&mut self) -> Vec<(W, Verdict)> {
+    pub fn take_answers(&mut self) -> Vec<(W, PasswordVerdict)> {
         std::mem::take(&mut self.answers)
     }
 }

@@ -20,17 +20,17 @@ struct QuotaUsage {
 
 /// How a write changes the use of a quota.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Growth {
+pub struct QuotaDelta {
     bytes: i64,
     keys: i64,
 }
 
-impl Growth {
+impl QuotaDelta {
     /// The key has a value of `old` bytes, and gets one of `new` bytes. `None` stands for an absent key.
     #[inline]
-    pub fn of(key: &[u8], old: Option<usize>, new: Option<usize>) -> Growth {
+    pub fn of(key: &[u8], old: Option<usize>, new: Option<usize>) -> QuotaDelta {
         let bytes = |value: Option<usize>| value.map_or(0, |bytes| key.len() + bytes) as i64;
-        Growth { bytes: bytes(new) - bytes(old), keys: i64::from(new.is_some()) - i64::from(old.is_some()) }
+        QuotaDelta { bytes: bytes(new) - bytes(old), keys: i64::from(new.is_some()) - i64::from(old.is_some()) }
     }
 }
 
@@ -59,7 +59,7 @@ impl Quotas {
 
     /// Notes a change of `key`.
     #[cold]
-    pub fn count(&mut self, key: &[u8], growth: Growth) {
+    pub fn count(&mut self, key: &[u8], growth: QuotaDelta) {
         let last = self.0.range_mut::<[u8], _>(up_to(key)).next_back();
         if let Some((_, QuotaUsage { used, .. })) = last.filter(|(prefix, _)| key.starts_with(prefix)) {
             used.bytes = used.bytes.strict_add_signed(growth.bytes);
@@ -68,8 +68,8 @@ impl Quotas {
     }
 
     /// The first prefix whose quota the `changes` together would pass, with that quota. What does not grow always fits.
-    pub fn first_exceeded<'k>(&self, changes: impl Iterator<Item = (&'k [u8], Growth)>) -> Option<(Bytes, Quota)> {
-        let mut sums = BTreeMap::<&Bytes, Growth>::new();
+    pub fn first_exceeded<'k>(&self, changes: impl Iterator<Item = (&'k [u8], QuotaDelta)>) -> Option<(Bytes, Quota)> {
+        let mut sums = BTreeMap::<&Bytes, QuotaDelta>::new();
         for (prefix, growth) in changes.filter_map(|(key, growth)| Some((self.prefix_of(key)?, growth))) {
             let sum = sums.entry(prefix).or_default();
             sum.bytes += growth.bytes;

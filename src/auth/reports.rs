@@ -7,8 +7,8 @@ use raftkv_api::access::{
     UserInfo,
 };
 
+use crate::authorizer::NoLeases;
 use crate::denial;
-use crate::judge::NoLeases;
 use crate::rights::{BUILT_IN_ROLES, ROOT};
 use crate::state::{Access, StoredRole, StoredUser};
 
@@ -45,7 +45,7 @@ fn readable_prefix(Rule { permission, range }: &Rule, home: &Home) -> Option<Byt
 impl Access {
     /// Whether `caller` has a right that names no lease, whatever the mode.
     pub fn grants(&self, caller: Caller, need: Need<'_>) -> bool {
-        self.judge(caller, &NoLeases).decide(&need).is_ok()
+        self.authorizer(caller, &NoLeases).decide(&need).is_ok()
     }
 
     pub fn grants_of(&self, caller: Caller) -> Vec<RoleGrant> {
@@ -93,7 +93,7 @@ impl Access {
         user.home.enter_range(&mut range);
         let operation = if permission == Permission::ReadWrite { "read and write" } else { permission.as_str() };
         let need = Need { operation, right: Right::Range(permission, &range) };
-        if let Err(denial) = self.judge(user.by_certificate, &NoLeases).decide(&need) {
+        if let Err(denial) = self.authorizer(user.by_certificate, &NoLeases).decide(&need) {
             return AccessReport::Explanation { is_allowed: false, sentence: denial.message };
         }
         let suffices = |role: &&String| {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use raftkv_api::KeyRange;
-use raftkv_api::access::{Home, Permission, Power, Rule, UserId};
+use raftkv_api::access::{Home, Permission, Privilege, Rule, UserId};
 
 use crate::key_index::KeyHead;
 use crate::key_set::KeySet;
@@ -70,7 +70,7 @@ pub struct Rights {
     /// 0 sets no limit.
     pub requests_per_second: u64,
     pub(crate) roles: Vec<String>,
-    powers: Vec<Power>,
+    powers: Vec<Privilege>,
     keys: Vec<Arc<RoleKeys>>,
 }
 
@@ -80,7 +80,7 @@ impl Rights {
     }
 
     /// The rights of a caller that is no user.
-    pub(crate) fn unlimited(name: &str, more: Option<Power>) -> Rights {
+    pub(crate) fn unlimited(name: &str, more: Option<Privilege>) -> Rights {
         let mut rights = Rights { user: name.to_string(), ..Rights::default() };
         rights.add_role(ROOT, None);
         rights.powers.extend(more);
@@ -92,20 +92,26 @@ impl Rights {
         self.roles.push(name.to_string());
         match (name, stored) {
             (ROOT, _) => {
-                self.powers.extend([Power::Root, Power::Monitor, Power::Backup, Power::Compact, Power::Scripts]);
+                self.powers.extend([
+                    Privilege::Root,
+                    Privilege::Monitor,
+                    Privilege::Backup,
+                    Privilege::Compact,
+                    Privilege::Scripts,
+                ]);
                 self.keys.insert(0, Arc::clone(&ALL_KEYS));
             }
             (_, Some(keys)) => self.keys.push(Arc::clone(keys)),
-            (MONITOR, None) => self.powers.push(Power::Monitor),
-            (BACKUP, None) => self.powers.push(Power::Backup),
-            (COMPACT, None) => self.powers.push(Power::Compact),
-            (SCRIPTS, None) => self.powers.push(Power::Scripts),
+            (MONITOR, None) => self.powers.push(Privilege::Monitor),
+            (BACKUP, None) => self.powers.push(Privilege::Backup),
+            (COMPACT, None) => self.powers.push(Privilege::Compact),
+            (SCRIPTS, None) => self.powers.push(Privilege::Scripts),
             (HOME, None) if !self.home.is_none() => self.keys.insert(0, Arc::clone(&ALL_KEYS)),
             (_, None) => {}
         }
     }
 
-    pub fn has(&self, power: Power) -> bool {
+    pub fn has(&self, power: Privilege) -> bool {
         self.powers.contains(&power)
     }
 

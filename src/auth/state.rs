@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use raftkv_api::access::{AccessMode, Caller, Home, Identity, Power, Rule, Secret, UserId};
+use raftkv_api::access::{AccessMode, Caller, Home, Identity, Privilege, Rule, Secret, UserId};
 use raftkv_base::guard::{Guard, holds};
 
 use crate::items::Items;
@@ -12,7 +12,7 @@ use crate::quotas::Quotas;
 use crate::rights::{Rights, RoleKeys};
 use crate::secrets;
 
-static OF_NODE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(node)", Some(Power::Node)));
+static OF_NODE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(node)", Some(Privilege::Node)));
 static OF_RESCUE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(rescue)", None));
 
 /// All users, roles and quotas. The default has none, and adds nothing to a snapshot or a digest.
@@ -136,7 +136,7 @@ impl Access {
     }
 
     /// Whether no later change can give `caller` a right. A number that this state has not given out may be a new credential.
-    pub fn is_stranger(&self, caller: Caller) -> bool {
+    pub fn is_unauthenticated(&self, caller: Caller) -> bool {
         self.rights_of(caller).is_none() && (caller.0 <= self.head.last_number || caller == Caller::FAILED)
     }
 

@@ -345,7 +345,7 @@ guards! {
     /// A client reports an unknown outcome if a write was refused after an earlier attempt got no answer.
     ResendStaysUnknown,
     /// A snapshot includes the sessions and the history.
-    AnnexInSnapshot,
+    AuxiliaryStateInSnapshot,
     /// A leader proposes transactions and sessions only after the feature level that has them.
     CommandsAfterLevel,
     /// Conditions are decided when their entry is applied.
@@ -413,9 +413,9 @@ guards! {
     /// A write over HTTP needs a header that no form can send.
     WriteHeaderRequired,
     /// A connection without a certificate has a deadline.
-    StrangerDeadline,
+    UnauthenticatedDeadline,
     /// The connections without a certificate from one address have a share of the slots.
-    StrangerShare,
+    UnauthenticatedShare,
     /// A turn of the net thread takes only a few steps of handshakes.
     TurnHandshakesBounded,
     /// A peer's certificate comes from the nodes' authority, and names the id in its hello.

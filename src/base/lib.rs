@@ -33,7 +33,7 @@ pub use moment::{Moment, whole_ms};
 pub use quantity::{parse_duration, parse_size, parse_time};
 pub use random::Random;
 pub use role::Role;
-pub use space::{Shortage, Space};
+pub use space::{Space, SpaceShortage};
 pub use stage::Stage;
 #[cfg(feature = "steps")]
 pub use steps::Step;

@@ -13,7 +13,7 @@ pub enum Space {
 
 /// Why a node can't prepare the next log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shortage {
+pub struct SpaceShortage {
     /// True if the disk is full. Otherwise another error is the cause, and more room would not help.
     pub is_full: bool,
     /// The cause, as a part of a sentence.

@@ -16,7 +16,7 @@ use super::connecting::CurrentNode;
 use super::connection::Tcp;
 use super::error::why;
 use super::login::OwnLogin;
-use super::retry::{Failure, Pacing, retry};
+use super::retry::{Failure, RetryPacing, retry};
 use super::session::OwnSession;
 use super::tracing::Trace;
 use super::{Dialer, Error, Page, Pages, Patience, Tried};
@@ -239,7 +239,7 @@ impl Client {
         // Each attempt borrows the whole client, so the pauses draw from a copy of the generator.
         let mut random = self.random.clone();
         let mut nodes_that_refuse = 0;
-        let result = retry(patience, Pacing::Backoff(&mut random), || match attempt(self, patience) {
+        let result = retry(patience, RetryPacing::Backoff(&mut random), || match attempt(self, patience) {
             Err(Failure::Elsewhere(error)) => {
                 nodes_that_refuse += 1;
                 let has_asked_all = nodes_that_refuse >= self.addresses.known().len();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raftkv_api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
-use super::retry::{Failure, Pacing, retry};
+use super::retry::{Failure, RetryPacing, retry};
 use super::{Client, Error, Patience};
 
 /// The result for one address.
@@ -111,7 +111,7 @@ impl Client {
         let patience = Patience { until, interrupt: settings.interrupt.as_deref() };
         // Nodes recognize this key, and keep its refusal out of the audit log: see `is_probe` in the replica.
         let read = Request::Get { key: Bytes::from_static(b"\0"), revision: None };
-        let confirmed = retry(patience, Pacing::SteadyUntilDeadline, || {
+        let confirmed = retry(patience, RetryPacing::SteadyUntilDeadline, || {
             let (_, reply) = self.greet(address, &read, patience).map_err(Failure::Final)?;
             match reply.result {
                 Ok(_) => Ok(reply.leader),

@@ -14,7 +14,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply,
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{another_answer, unreachable_at};
-use super::retry::{Failure, Pacing, retry};
+use super::retry::{Failure, RetryPacing, retry};
 use super::{Channel, Client, Error, Patience};
 
 /// Longest wait for the node to hear that an image is released.
@@ -264,7 +264,7 @@ impl Image {
     fn fetch(&mut self) -> Result<ImageChunk, Error> {
         let settings = self.client.settings().clone();
         let patience = settings.patience();
-        let fetched = retry(patience, Pacing::Steady, || {
+        let fetched = retry(patience, RetryPacing::Steady, || {
             self.attempt(patience)
                 .map_err(|error| if may_pass(&error) { Failure::Again(error) } else { Failure::Final(error) })
         });

@@ -33,7 +33,7 @@ impl Failure {
 }
 
 /// The pauses between attempts, and the time of the last attempt.
-pub(super) enum Pacing<'a> {
+pub(super) enum RetryPacing<'a> {
     /// Growing random pauses, for calls to the whole cluster. The loop ends if the next pause would reach the deadline.
     Backoff(&'a mut Random),
     /// Equal pauses, for calls to one node. The loop ends if the next pause would reach the deadline.
@@ -45,7 +45,7 @@ pub(super) enum Pacing<'a> {
 /// Repeats `attempt` until it succeeds, its failure is final, or `patience` ends.
 pub(super) fn retry<T>(
     patience: Patience<'_>,
-    mut pacing: Pacing<'_>,
+    mut pacing: RetryPacing<'_>,
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Error> {
     let mut backoff = BACKOFF_MIN;
@@ -57,20 +57,20 @@ pub(super) fn retry<T>(
             Err(Failure::Again(error) | Failure::Elsewhere(error)) => error,
         };
         let pause = match &mut pacing {
-            Pacing::Backoff(random) => random.between(backoff / 2, backoff),
-            Pacing::Steady | Pacing::SteadyUntilDeadline => STEADY_PAUSE,
+            RetryPacing::Backoff(random) => random.between(backoff / 2, backoff),
+            RetryPacing::Steady | RetryPacing::SteadyUntilDeadline => STEADY_PAUSE,
         };
         if patience.is_interrupted() {
             return Err(Error::Interrupted);
         }
-        let time_needed = if matches!(pacing, Pacing::SteadyUntilDeadline) { Duration::ZERO } else { pause };
+        let time_needed = if matches!(pacing, RetryPacing::SteadyUntilDeadline) { Duration::ZERO } else { pause };
         let is_unreachable = matches!(error, Error::Unreachable { .. });
         if Instant::now() + time_needed >= patience.until {
             // An attempt that the deadline has cut short would hide the cause, such as a revoked certificate.
             let is_cut_short = is_unreachable && Instant::now() >= patience.until;
             return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
         }
-        let backs_off = matches!(pacing, Pacing::Backoff(_));
+        let backs_off = matches!(pacing, RetryPacing::Backoff(_));
         earlier = (is_unreachable && backs_off).then_some(error);
         let left = patience.until.saturating_duration_since(Instant::now());
         patience.pause(if backs_off { pause.min(longest_pause(left, backoff)) } else { pause });

@@ -10,7 +10,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};
-use super::retry::{Failure, Pacing, retry};
+use super::retry::{Failure, RetryPacing, retry};
 use super::{Client, Error, Patience};
 
 /// After this time without an answer, the client asks whether the node is alive.
@@ -42,15 +42,17 @@ impl Client {
         let late = || Error::Timeout { address: address.to_string(), after: timeout };
         let mut at_least = at_least;
         let mut has_asked = false;
-        retry(patience, Pacing::SteadyUntilDeadline, || match self.ask_for_snapshot(address, &mut at_least, patience) {
-            Ok(Some(taken)) => Ok(taken),
-            Ok(None) => {
-                has_asked = true;
-                Err(Failure::Again(late()))
+        retry(patience, RetryPacing::SteadyUntilDeadline, || {
+            match self.ask_for_snapshot(address, &mut at_least, patience) {
+                Ok(Some(taken)) => Ok(taken),
+                Ok(None) => {
+                    has_asked = true;
+                    Err(Failure::Again(late()))
+                }
+                // The time was too short for another attempt, which says nothing about the node.
+                Err(Error::Unreachable { .. }) if has_asked && Instant::now() >= until => Err(Failure::Final(late())),
+                Err(error) => Err(Failure::Final(error)),
             }
-            // The time was too short for another attempt, which says nothing about the node.
-            Err(Error::Unreachable { .. }) if has_asked && Instant::now() >= until => Err(Failure::Final(late())),
-            Err(error) => Err(Failure::Final(error)),
         })
     }
 

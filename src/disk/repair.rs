@@ -157,7 +157,7 @@ impl Repairer {
 
     /// Call this when damaged batches need fewer entries than before. The entries in memory may now complete them.
     /// Returns the entries that are durable again.
-    pub fn mend_given_up(&mut self) -> io::Result<Vec<LogIndex>> {
+    pub fn repair_given_up(&mut self) -> io::Result<Vec<LogIndex>> {
         let mut repaired = Vec::new();
         for number in self.kept.keys().copied().collect::<Vec<_>>() {
             repaired.extend(self.maybe_remake(number)?);
@@ -174,7 +174,7 @@ impl Repairer {
     pub fn go_on(&mut self) -> io::Result<Vec<LogIndex>> {
         self.has_no_room = false;
         self.repair_found()?;
-        let repaired = self.mend_given_up()?;
+        let repaired = self.repair_given_up()?;
         if self.clears_mark && self.missing().is_empty() {
             self.clear_mark()?;
         }

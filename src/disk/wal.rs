@@ -451,7 +451,7 @@ impl Wal {
     }
 
     /// Whether a damaged batch needs fewer entries than at the last call of this function. Then
-    /// [`super::Repairer::mend_given_up`] may be able to remake the batch.
+    /// [`super::Repairer::repair_given_up`] may be able to remake the batch.
     pub fn take_given_up(&mut self) -> bool {
         self.map.lock().take_given_up()
     }

@@ -1,13 +1,13 @@
 //! Finds the user of a call, and names the rights that its reads need.
 
-use raftkv_api::access::{Need, Needs, Permission, Power, Right, TOKEN_STEM};
+use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
 use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
 
 use crate::call::CallHost;
 use crate::state::confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{CallIo, Context, Continuation, Flow, ask, run};
+use crate::step::{CallIo, Context, Continuation, StepResult, ask, run};
 
 /// The rights for one read of the node's own state. The handler must read nothing else.
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ pub enum ReadNeeds {
     Range(KeyRange),
     Ranges(Vec<KeyRange>),
     /// The text names the operation in the error message.
-    Power(&'static str, Power),
+    Privilege(&'static str, Privilege),
 }
 
 pub(crate) fn need_to_read(range: &KeyRange) -> Need<'_> {
@@ -30,13 +30,13 @@ impl Needs for ReadNeeds {
             ReadNeeds::Login => meet(Need { operation: "use this service", right: Right::Login }),
             ReadNeeds::Range(range) => meet(need_to_read(range)),
             ReadNeeds::Ranges(ranges) => ranges.iter().try_for_each(|range| meet(need_to_read(range))),
-            ReadNeeds::Power(operation, power) => meet(Need { operation, right: Right::Power(*power) }),
+            ReadNeeds::Privilege(operation, power) => meet(Need { operation, right: Right::Privilege(*power) }),
         }
     }
 }
 
 /// Sets the user of the call: that of its token, or else that of its certificate.
-pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let Some(token) = cx.call.token.take() else { return identify_by_certificate(cx, then) };
     cx.call.identity = cx.node.user_of_token(&token);
     if cx.call.identity.is_some() {
@@ -56,14 +56,14 @@ pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flo
     })
 }
 
-fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if cx.node.ignores_logins() {
         return identify_by_certificate(cx, then);
     }
     Err(CallError::of(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token())
 }
 
-fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if cx.has_users() {
         cx.call.identity = cx.node.certified_user();
     }
@@ -83,17 +83,17 @@ pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallH
 
 /// Whether consensus must see a read of `range` first. It counts the user's rate, and reports refusals, also those of a trial.
 pub(crate) fn needs_verdict(range: &KeyRange, cx: &Context<'_>) -> bool {
-    cx.has_users() && !cx.node.passes_unseen(cx.caller(), &ReadNeeds::Range(range.clone()))
+    cx.has_users() && !cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Range(range.clone()))
 }
 
 /// Asks consensus whether the caller may read `range`. Goes on with a confirmed revision.
-pub(crate) fn ask_verdict(range: KeyRange, then: impl Continuation<Revision>) -> Flow {
+pub(crate) fn ask_verdict(range: KeyRange, then: impl Continuation<Revision>) -> StepResult {
     run(Instruction::RequireRead(range), |result, cx| then(result.revision, cx))
 }
 
 /// Goes on if the caller has a user, or needs none. The node answers a request for its status without a leader.
-pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
-    if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &ReadNeeds::Login) {
+pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
+    if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Login) {
         return then((), cx);
     }
     ask(Request::Status, |answer, cx| {
@@ -104,5 +104,5 @@ pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -
 
 /// By the rules that this node has applied.
 pub(crate) fn require_root(operation: &'static str, cx: &Context<'_>) -> Result<(), CallError> {
-    cx.enforce(&ReadNeeds::Power(operation, Power::Root))
+    cx.enforce(&ReadNeeds::Privilege(operation, Privilege::Root))
 }

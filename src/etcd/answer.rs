@@ -19,7 +19,7 @@ use raftkv_base::LeaseId;
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::mvccpb::KeyValue;
 use crate::status::{CallError, Code};
-use crate::step::{Context, Flow, Step, Until, wait};
+use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
 pub const PREFIX_BYTES: usize = 5;
 /// gRPC's clients take no longer message, and etcd sends none.
@@ -220,24 +220,32 @@ impl ChunkedMessage {
     }
 
     /// Sends the last message of a call.
-    pub fn finish(self, cx: &mut Context<'_>) -> Flow {
-        self.send(cx, |_| Ok(Step::Done))
+    pub fn finish(self, cx: &mut Context<'_>) -> StepResult {
+        self.send(cx, |_| Ok(HandlerStep::Done))
     }
 
-    pub fn send(self, cx: &mut Context<'_>, then: impl FnOnce(&mut Context<'_>) -> Flow + Send + 'static) -> Flow {
+    pub fn send(
+        self,
+        cx: &mut Context<'_>,
+        then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
+    ) -> StepResult {
         if self.bytes > MESSAGE_BYTES_MAX {
             return Err(too_large(self.bytes));
         }
         if cx.is_gateway() && self.bytes > 2 * OUTPUT_BYTES_TARGET {
             // The gateway may first wait for the memory of the whole text. Meanwhile the call must hold no copy of a value.
             put_prefix(self.bytes, 0, &mut cx.call.out);
-            return wait(Until::Turn, |cx| self.send_rest(cx, then));
+            return wait(WakeOn::Turn, |cx| self.send_rest(cx, then));
         }
         put_prefix(self.bytes, self.bytes.min(2 * OUTPUT_BYTES_TARGET), &mut cx.call.out);
         self.send_rest(cx, then)
     }
 
-    fn send_rest(mut self, cx: &mut Context<'_>, then: impl FnOnce(&mut Context<'_>) -> Flow + Send + 'static) -> Flow {
+    fn send_rest(
+        mut self,
+        cx: &mut Context<'_>,
+        then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
+    ) -> StepResult {
         let out = &mut cx.call.out;
         while let Some(piece) = self.pieces.front_mut() {
             match piece {
@@ -249,7 +257,7 @@ impl ChunkedMessage {
                         pairs.view(&pair).put(*field, out);
                     }
                     if pairs.len() > 0 {
-                        return wait(Until::Turn, |cx| self.send_rest(cx, then));
+                        return wait(WakeOn::Turn, |cx| self.send_rest(cx, then));
                     }
                 }
             }

@@ -16,7 +16,7 @@ use crate::methods::request;
 use crate::range::selected;
 use crate::state::confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Flow, Until, ask, run, wait};
+use crate::step::{Context, Continuation, StepResult, WakeOn, ask, run, wait};
 
 const ROOT: &str = "root";
 /// etcd's least key. As a `range_end`, it stands for no end.
@@ -47,7 +47,7 @@ impl From<AccessRefusal> for CallError {
 // ---- logins ----------------------------------------------------------------------------------------------------
 
 /// Goes on when this node has each acknowledged change of the users.
-fn catch_up(then: impl Continuation<()>) -> Flow {
+fn catch_up(then: impl Continuation<()>) -> StepResult {
     confirmation(|answer, cx| {
         cx.node.check_users_confirmed(answer)?;
         then((), cx)
@@ -55,7 +55,7 @@ fn catch_up(then: impl Continuation<()>) -> Flow {
 }
 
 /// A node without a leader may say that a client needs a login, but not that it needs none.
-pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let report = |(), cx: &mut Context<'_>| {
         let (enabled, auth_revision) = (cx.node.access_mode() == AccessMode::On, cx.node.access_changes() + 1);
         cx.finish(&AuthStatusResponse { header: cx.header(cx.local_revision()), enabled, auth_revision })
@@ -71,7 +71,7 @@ fn not_enabled() -> CallError {
     CallError::of_etcd(Code::FailedPrecondition, "authentication is not enabled")
 }
 
-pub(crate) fn authenticate(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn authenticate(cx: &mut Context<'_>) -> StepResult {
     let AuthenticateRequest { name, password } = request(cx)?;
     let credentials = Credentials::password(name, password);
     if cx.node.access_mode() != AccessMode::Off {
@@ -80,7 +80,7 @@ pub(crate) fn authenticate(cx: &mut Context<'_>) -> Flow {
     catch_up(|(), cx| if cx.node.ignores_logins() { Err(not_enabled()) } else { log_in(credentials) })
 }
 
-fn log_in(credentials: Credentials) -> Flow {
+fn log_in(credentials: Credentials) -> StepResult {
     ask(Request::Login(Box::new(credentials)), |answer, cx| {
         let is_verdict = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
         if is_verdict && cx.node.ignores_logins() {
@@ -103,10 +103,10 @@ fn log_in(credentials: Credentials) -> Flow {
 }
 
 /// The leader proposes the signing key shortly after the first user.
-fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> Flow {
+fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
     match cx.node.sign_login(caller) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
-        None if cx.node.now() < deadline => wait(Until::Pause, move |cx| sign(caller, deadline, cx)),
+        None if cx.node.now() < deadline => wait(WakeOn::Pause, move |cx| sign(caller, deadline, cx)),
         None => Err(CallError::of(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment")),
     }
 }
@@ -114,7 +114,7 @@ fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> Flow {
 // ---- changes ---------------------------------------------------------------------------------------------------
 
 /// The answers to all changes have the same form: only a header.
-fn change(change: AccessChange) -> Flow {
+fn change(change: AccessChange) -> StepResult {
     run(change.into(), |result, cx| match result.returned {
         InstructionResult::Access(report) => Err(refusal_in(*report)),
         _ => cx.finish(&AuthEnableResponse { header: cx.header(result.revision) }),
@@ -134,18 +134,23 @@ fn role_named(name: String) -> Result<String, AccessRefusal> {
     check_name("role", &name).map(|()| name).map_err(|_| AccessRefusal::UnknownRole)
 }
 
-pub(crate) fn enable(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn enable(cx: &mut Context<'_>) -> StepResult {
     let AuthEnableRequest {} = request(cx)?;
     change(AccessChange::SetMode(AccessMode::On))
 }
 
-pub(crate) fn disable(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn disable(cx: &mut Context<'_>) -> StepResult {
     let AuthDisableRequest {} = request(cx)?;
     change(AccessChange::SetMode(AccessMode::Off))
 }
 
 /// Goes on with the hash of `password`. Without a password, the client may bring the hash in base64.
-fn with_hash(password: String, encoded_hash: &str, cx: &mut Context<'_>, then: impl Continuation<Secret>) -> Flow {
+fn with_hash(
+    password: String,
+    encoded_hash: &str,
+    cx: &mut Context<'_>,
+    then: impl Continuation<Secret>,
+) -> StepResult {
     if password.is_empty() && !encoded_hash.is_empty() {
         return then(Secret::new(BASE64_STANDARD.decode(encoded_hash).map_err(|_| AccessRefusal::BadHash)?), cx);
     }
@@ -155,7 +160,7 @@ fn with_hash(password: String, encoded_hash: &str, cx: &mut Context<'_>, then: i
     })
 }
 
-pub(crate) fn add_user(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn add_user(cx: &mut Context<'_>) -> StepResult {
     let AuthUserAddRequest { name, password, options, hashed_password } = request(cx)?;
     if name.is_empty() {
         return Err(CallError::of_etcd(Code::InvalidArgument, "user name is empty"));
@@ -169,7 +174,7 @@ pub(crate) fn add_user(cx: &mut Context<'_>) -> Flow {
 }
 
 /// As in etcd, an empty password leaves the user without one.
-pub(crate) fn change_password(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn change_password(cx: &mut Context<'_>) -> StepResult {
     let AuthUserChangePasswordRequest { name, password, hashed_password } = request(cx)?;
     let user = user_named(name)?;
     if password.is_empty() && hashed_password.is_empty() {
@@ -178,17 +183,17 @@ pub(crate) fn change_password(cx: &mut Context<'_>) -> Flow {
     with_hash(password, &hashed_password, cx, |hash, _| change(AccessChange::SetPassword { user, hash: Some(hash) }))
 }
 
-pub(crate) fn delete_user(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn delete_user(cx: &mut Context<'_>) -> StepResult {
     let AuthUserDeleteRequest { name } = request(cx)?;
     change(AccessChange::RemoveUser { user: user_named(name)? })
 }
 
-pub(crate) fn grant_role(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn grant_role(cx: &mut Context<'_>) -> StepResult {
     let AuthUserGrantRoleRequest { user, role } = request(cx)?;
     change(AccessChange::GrantRole { user: user_named(user)?, role: role_named(role)? })
 }
 
-pub(crate) fn revoke_role(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn revoke_role(cx: &mut Context<'_>) -> StepResult {
     let AuthUserRevokeRoleRequest { name, role } = request(cx)?;
     change(AccessChange::RevokeRole {
         user: user_named(name)?,
@@ -196,7 +201,7 @@ pub(crate) fn revoke_role(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn add_role(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn add_role(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleAddRequest { name } = request(cx)?;
     if name.is_empty() {
         return Err(CallError::of_etcd(Code::InvalidArgument, "role name is empty"));
@@ -204,7 +209,7 @@ pub(crate) fn add_role(cx: &mut Context<'_>) -> Flow {
     change(AccessChange::AddRole { role: name })
 }
 
-pub(crate) fn delete_role(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn delete_role(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleDeleteRequest { role } = request(cx)?;
     change(AccessChange::RemoveRole { role: role_named(role)? })
 }
@@ -220,7 +225,7 @@ fn permission_of(Rule { permission, range }: Rule) -> authpb::Permission {
     authpb::Permission { perm_type: permission as i32, key: range.start.max(ZERO.into()), range_end }
 }
 
-pub(crate) fn grant_permission(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn grant_permission(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleGrantPermissionRequest { name, perm } = request(cx)?;
     let asked = perm.ok_or_else(|| CallError::of_etcd(Code::InvalidArgument, "permission not given"))?;
     let permission = Permission::ALL.into_iter().find(|known| *known as i32 == asked.perm_type);
@@ -232,21 +237,21 @@ pub(crate) fn grant_permission(cx: &mut Context<'_>) -> Flow {
     change(AccessChange::AddRule { role: role_named(name)?, rule: Rule { permission, range } })
 }
 
-pub(crate) fn revoke_permission(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn revoke_permission(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleRevokePermissionRequest { role, key, range_end } = request(cx)?;
     change(AccessChange::RemoveRule { role: role_named(role)?, range: range_of_rule(&key, &range_end) })
 }
 
 // ---- questions -------------------------------------------------------------------------------------------------
 
-fn describe(query: AccessQuery, then: impl Continuation<(AccessReport, Option<ResponseHeader>)>) -> Flow {
+fn describe(query: AccessQuery, then: impl Continuation<(AccessReport, Option<ResponseHeader>)>) -> StepResult {
     run(Instruction::from(query), |result, cx| match result.returned {
         InstructionResult::Access(report) => then((*report, cx.header(result.revision)), cx),
         _ => Err(CallError::unexpected()),
     })
 }
 
-pub(crate) fn get_user(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn get_user(cx: &mut Context<'_>) -> StepResult {
     let AuthUserGetRequest { name } = request(cx)?;
     describe(AccessQuery::User(user_named(name)?), |(report, header), cx| {
         let AccessReport::Users(users) = report else { return Err(refusal_in(report)) };
@@ -254,14 +259,14 @@ pub(crate) fn get_user(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn list_users(_: &mut Context<'_>) -> Flow {
+pub(crate) fn list_users(_: &mut Context<'_>) -> StepResult {
     describe(AccessQuery::Users, |(report, header), cx| {
         let AccessReport::Users(users) = report else { return Err(refusal_in(report)) };
         cx.finish(&AuthUserListResponse { header, users: users.into_iter().map(|user| user.name).collect() })
     })
 }
 
-pub(crate) fn get_role(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn get_role(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleGetRequest { role } = request(cx)?;
     let is_root = role == ROOT;
     describe(AccessQuery::Role(role_named(role)?), move |(report, header), cx| {
@@ -279,7 +284,7 @@ pub(crate) fn get_role(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn list_roles(_: &mut Context<'_>) -> Flow {
+pub(crate) fn list_roles(_: &mut Context<'_>) -> StepResult {
     describe(AccessQuery::Roles, |(report, header), cx| {
         let AccessReport::Roles(roles) = report else { return Err(refusal_in(report)) };
         cx.finish(&AuthRoleListResponse { header, roles: roles.into_iter().map(|role| role.name).collect() })

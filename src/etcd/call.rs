@@ -25,9 +25,9 @@ use raftkv_shared::watch_index::WatchIndex;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::methods::{self, Method, Shape};
+use crate::methods::{self, CallShape, Method};
 use crate::status::{CallError, Code};
-use crate::step::{Answer, CallIo, Context, Flow, Step, Then, Until};
+use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
 
 /// A handler goes on only while the output holds less.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
@@ -91,7 +91,7 @@ pub trait CallHost {
     fn sign_login(&self, caller: Caller) -> Option<String>;
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
     /// Whether the caller has the rights, and consensus need not count or report the read.
-    fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool;
+    fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool;
 }
 
 /// The gateway keeps some behaviour of its released versions.
@@ -110,7 +110,7 @@ pub struct CallOptions {
 
 /// The transport's duty after [`Call::run`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum CallProgress {
     /// The transport runs the call again when [`Call::is_ready`] says so, and calls [`Call::on_sweep`] about twice a second.
     Waits,
     /// Like `Waits`, and the transport also calls [`Call::on_pause_end`] after about 10 ms.
@@ -136,7 +136,7 @@ struct ClientDeadline {
 
 enum CallState {
     Waiting {
-        until: Until,
+        until: WakeOn,
         is_due: bool,
         next: Then<()>,
     },
@@ -175,7 +175,7 @@ impl Call {
     pub fn new(method: Method, options: CallOptions) -> Call {
         let next: Then<()> = Box::new(move |(), cx| methods::begin(method, cx));
         let (inbox, out, if_canceled) = Default::default();
-        let until = if method.shape().has_input_stream() { Until::Turn } else { Until::Input };
+        let until = if method.shape().has_input_stream() { WakeOn::Turn } else { WakeOn::Input };
         Call {
             method,
             state: CallState::Waiting { until, is_due: false, next },
@@ -236,7 +236,7 @@ impl Call {
     }
 
     pub fn on_pause_end(&mut self) {
-        if let CallState::BackingOff { is_due, .. } | CallState::Waiting { until: Until::Pause, is_due, .. } =
+        if let CallState::BackingOff { is_due, .. } | CallState::Waiting { until: WakeOn::Pause, is_due, .. } =
             &mut self.state
         {
             *is_due = true;
@@ -255,10 +255,10 @@ impl Call {
             CallState::Asking(pending) if pending.open > 0 && now >= pending.deadline => {
                 self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
             }
-            CallState::Waiting { until: Until::Input, .. } if has_lost_leader => {
+            CallState::Waiting { until: WakeOn::Input, .. } if has_lost_leader => {
                 self.fail(node, CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
             }
-            CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due = true,
+            CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due = true,
             _ => {}
         }
     }
@@ -276,7 +276,7 @@ impl Call {
 
     /// A waiter for a lock can withdraw its key only after the answer to its put.
     fn is_joining_queue(&self) -> bool {
-        self.method.shape() == Shape::Queued
+        self.method.shape() == CallShape::Queued
             && self.exchange.if_canceled.is_none()
             && matches!(self.state, CallState::Asking(_))
     }
@@ -314,17 +314,17 @@ impl Call {
     pub fn is_ready(&self) -> bool {
         let has_message = !self.exchange.inbox.is_empty();
         match &self.state {
-            CallState::Waiting { until: Until::Turn, .. } => self.exchange.out.len() < OUTPUT_BYTES_TARGET,
-            CallState::Waiting { until: Until::Input, .. } => has_message || self.exchange.input_ended,
-            CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due || has_message,
-            CallState::Waiting { until: Until::Pause, is_due, .. } | CallState::BackingOff { is_due, .. } => *is_due,
+            CallState::Waiting { until: WakeOn::Turn, .. } => self.exchange.out.len() < OUTPUT_BYTES_TARGET,
+            CallState::Waiting { until: WakeOn::Input, .. } => has_message || self.exchange.input_ended,
+            CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due || has_message,
+            CallState::Waiting { until: WakeOn::Pause, is_due, .. } | CallState::BackingOff { is_due, .. } => *is_due,
             CallState::Asking(pending) => pending.open == 0 || (pending.is_waiting && has_message),
             CallState::Ended(status) => status.is_some(),
         }
     }
 
     /// Does a bounded amount of work.
-    pub fn run(&mut self, node: &mut dyn CallHost) -> Progress {
+    pub fn run(&mut self, node: &mut dyn CallHost) -> CallProgress {
         for _ in 0..RUN_STEPS_MAX {
             if !self.is_ready() {
                 break;
@@ -333,35 +333,37 @@ impl Call {
                 CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
                 CallState::Asking(pending) => self.on_pending(pending, node),
                 CallState::BackingOff { pending, .. } => self.send(pending, node),
-                CallState::Ended(status) => return Progress::Ended(status.expect("an ended call is ready once")),
+                CallState::Ended(status) => return CallProgress::Ended(status.expect("an ended call is ready once")),
             }
-            if let CallState::Waiting { until: Until::Turn, .. } = self.state {
+            if let CallState::Waiting { until: WakeOn::Turn, .. } = self.state {
                 break;
             }
         }
         match self.state {
-            CallState::BackingOff { .. } | CallState::Waiting { until: Until::Pause, .. } => Progress::Pauses,
-            _ => Progress::Waits,
+            CallState::BackingOff { .. } | CallState::Waiting { until: WakeOn::Pause, .. } => CallProgress::Pauses,
+            _ => CallProgress::Waits,
         }
     }
 
-    fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> Flow) {
+    fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> StepResult) {
         let flow = next(&mut Context { node, call: &mut self.exchange });
         let sent = |request| SentRequest { request, answer: None };
         let mut caller = self.exchange.caller();
         let (parts, then) = match flow {
-            Ok(Step::AskAsNode(request, then)) => {
+            Ok(HandlerStep::AskAsNode(request, then)) => {
                 // A cluster without users may have members that know no callers.
                 caller = if node.access_changes() == 0 { Caller::ANONYMOUS } else { Caller::NODE };
                 (vec![sent(request)], Resumption::One(then))
             }
-            Ok(Step::Ask(request, then)) => (vec![sent(request)], Resumption::One(then)),
-            Ok(Step::AskAll(requests, then)) => (requests.into_iter().map(sent).collect(), Resumption::All(then)),
-            Ok(Step::Wait(until, next)) => {
+            Ok(HandlerStep::Ask(request, then)) => (vec![sent(request)], Resumption::One(then)),
+            Ok(HandlerStep::AskAll(requests, then)) => {
+                (requests.into_iter().map(sent).collect(), Resumption::All(then))
+            }
+            Ok(HandlerStep::Wait(until, next)) => {
                 self.state = CallState::Waiting { until, is_due: false, next };
                 return;
             }
-            Ok(Step::Done) => return self.end(Ok(()), node),
+            Ok(HandlerStep::Done) => return self.end(Ok(()), node),
             Err(status) => return self.end(Err(status), node),
         };
         let now = node.now();

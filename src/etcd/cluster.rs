@@ -13,7 +13,7 @@ use crate::messages::etcdserverpb::{
 use crate::methods::request;
 use crate::state::confirm;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, Flow, ask};
+use crate::step::{Answer, Context, Continuation, StepResult, ask};
 
 fn member(id: NodeId, address: &str, is_learner: bool, cx: &Context<'_>) -> Member {
     // The state knows the port of a member that has been down since this node started.
@@ -31,7 +31,7 @@ fn member(id: NodeId, address: &str, is_learner: bool, cx: &Context<'_>) -> Memb
 }
 
 /// As in etcd, it needs no leader unless the client asks for a linearizable list.
-pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
     let MemberListRequest { linearizable } = request(cx)?;
     let answer = |cx: &mut Context<'_>| {
         let known = cx.node.members();
@@ -44,7 +44,7 @@ pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
 }
 
 /// Goes on with the member of this id, as the leader knows it, and with whether it votes.
-fn find_member(id: u64, then: impl Continuation<Option<(NodeId, bool)>>) -> Flow {
+fn find_member(id: u64, then: impl Continuation<Option<(NodeId, bool)>>) -> StepResult {
     ask(Request::Members, move |answer, cx| {
         let Outcome::Members(list) = answer? else { return Err(CallError::unexpected()) };
         let found = list.members.iter().find(|member| u64::from(member.id.get()) == id);
@@ -53,7 +53,7 @@ fn find_member(id: u64, then: impl Continuation<Option<(NodeId, bool)>>) -> Flow
 }
 
 /// Ends a call whose change consensus never judges. A missing right is reported first.
-fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> Flow {
+fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> StepResult {
     require_root("change the members or the leader", cx)?;
     Err(CallError::of_etcd(code, sentence))
 }
@@ -67,7 +67,7 @@ fn check_change(answer: Answer) -> Result<Outcome, CallError> {
 }
 
 /// Goes on with the members after the change.
-fn change(change: MemberChange, then: impl Continuation<Vec<Member>>) -> Flow {
+fn change(change: MemberChange, then: impl Continuation<Vec<Member>>) -> StepResult {
     ask(Request::ChangeMembers { change, force: false }, |answer, cx| {
         let Outcome::Members(list) = check_change(answer)? else { return Err(CallError::unexpected()) };
         let members = list.members.iter().map(|one| member(one.id, &one.address, one.role != MemberRole::Voter, cx));
@@ -75,7 +75,7 @@ fn change(change: MemberChange, then: impl Continuation<Vec<Member>>) -> Flow {
     })
 }
 
-pub(crate) fn remove(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn remove(cx: &mut Context<'_>) -> StepResult {
     let MemberRemoveRequest { id } = request(cx)?;
     find_member(id, |found, cx| {
         let Some((id, _)) = found else { return refuse(Code::NotFound, "member not found", cx) };
@@ -85,7 +85,7 @@ pub(crate) fn remove(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn promote(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn promote(cx: &mut Context<'_>) -> StepResult {
     let MemberPromoteRequest { id } = request(cx)?;
     find_member(id, |found, cx| {
         let Some((id, is_voter)) = found else { return refuse(Code::NotFound, "member not found", cx) };
@@ -99,7 +99,7 @@ pub(crate) fn promote(cx: &mut Context<'_>) -> Flow {
 }
 
 /// Any node takes it, while etcd wants it at the leader.
-pub(crate) fn move_leader(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn move_leader(cx: &mut Context<'_>) -> StepResult {
     let MoveLeaderRequest { target_id } = request(cx)?;
     find_member(target_id, |found, cx| {
         let Some((id, true)) = found else {

@@ -10,9 +10,9 @@ use raftkv_kv::RevisionError;
 use crate::messages::etcdserverpb::{CompactionRequest, CompactionResponse};
 use crate::methods::request;
 use crate::status::CallError;
-use crate::step::{Context, Flow, ask, routine_result, run};
+use crate::step::{Context, StepResult, ask, routine_result, run};
 
-pub(crate) fn compact(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn compact(cx: &mut Context<'_>) -> StepResult {
     let asked: CompactionRequest = request(cx)?;
     let negative = |_| CallError::of(ErrorCode::RevisionCompacted, "no revision is negative");
     let wanted = Revision(asked.revision.try_into().map_err(negative)?);
@@ -23,7 +23,7 @@ pub(crate) fn compact(cx: &mut Context<'_>) -> Flow {
 }
 
 /// A cluster with older members can only trim its history.
-fn compact_without_mark(asked: Revision) -> Flow {
+fn compact_without_mark(asked: Revision) -> StepResult {
     run(Instruction::nothing(), move |now, cx| {
         if asked > now.revision {
             return Err(RevisionError::Future { asked, current: now.revision }.into());
@@ -36,7 +36,7 @@ fn compact_without_mark(asked: Revision) -> Flow {
 }
 
 /// Each step drops a bounded part.
-fn trim(oldest: Revision, now: RoutineResult, cx: &mut Context<'_>) -> Flow {
+fn trim(oldest: Revision, now: RoutineResult, cx: &mut Context<'_>) -> StepResult {
     if now.oldest >= oldest {
         return cx.finish(&CompactionResponse { header: cx.header(now.revision) });
     }

@@ -17,7 +17,7 @@ use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{await_change, confirm, read_once};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Flow, Until, run, wait};
+use crate::step::{Context, Continuation, StepResult, WakeOn, run, wait};
 use crate::txn::expiry_of_lease;
 
 fn not_leader() -> CallError {
@@ -31,7 +31,7 @@ fn place_of(leader: Option<LeaderKey>, cx: &Context<'_>) -> Result<QueueEntry, C
     Ok(QueueEntry { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
 }
 
-pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn campaign(cx: &mut Context<'_>) -> StepResult {
     let CampaignRequest { name, lease, value } = request(cx)?;
     Contender::join(name.clone(), lease, value, cx, |won, cx| {
         let (QueueEntry { mut key, created, lease }, revision) = won.ok_or_else(not_leader)?;
@@ -41,7 +41,7 @@ pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn proclaim(cx: &mut Context<'_>) -> StepResult {
     let ProclaimRequest { leader, value } = request(cx)?;
     let place = place_of(leader, cx)?;
     let put = Instruction::Put { key: place.key.clone(), value, end: expiry_of_lease(place.lease) };
@@ -53,7 +53,7 @@ pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn resign(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn resign(cx: &mut Context<'_>) -> StepResult {
     let ResignRequest { leader } = request(cx)?;
     run(place_of(leader, cx)?.leave(), |result, cx| cx.finish(&ResignResponse { header: cx.header(result.revision) }))
 }
@@ -67,7 +67,7 @@ fn answer(leader: &LeasedRecord, revision: Revision, cx: &Context<'_>) -> Leader
 }
 
 /// Goes on with the keys of the election that the request names, and with a confirmed revision.
-fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revision)>) -> Flow {
+fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revision)>) -> StepResult {
     let LeaderRequest { mut name } = request(cx)?;
     cx.home().enter_key(&mut name);
     let keys = keys_of(&name);
@@ -77,7 +77,7 @@ fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revisi
     confirm(|needed, cx| then((keys, needed), cx))
 }
 
-pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn leader(cx: &mut Context<'_>) -> StepResult {
     find_election(cx, |(keys, needed), cx| {
         find(first_of(&keys), needed, cx, |(leader, revision), cx| {
             let leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "election: no leader"))?;
@@ -86,11 +86,11 @@ pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn observe(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn observe(cx: &mut Context<'_>) -> StepResult {
     find_election(cx, |(keys, needed), cx| find_leader(keys, needed, cx))
 }
 
-fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> Flow {
+fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> StepResult {
     find(first_of(&keys), needed, cx, |(leader, revision), cx| match leader {
         Some(leader) => announce(keys, leader, revision, cx),
         None => {
@@ -99,9 +99,9 @@ fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> Flow {
     })
 }
 
-fn announce(keys: KeyRange, leader: LeasedRecord, revision: Revision, cx: &mut Context<'_>) -> Flow {
+fn announce(keys: KeyRange, leader: LeasedRecord, revision: Revision, cx: &mut Context<'_>) -> StepResult {
     cx.send(&answer(&leader, revision, cx));
-    wait(Until::Turn, move |_| follow(keys, leader, revision.next()))
+    wait(WakeOn::Turn, move |_| follow(keys, leader, revision.next()))
 }
 
 /// The next change of the leader's key.
@@ -114,7 +114,7 @@ enum LeaderEvent {
 }
 
 /// Sends each new value of `leader` from the revision `from` on.
-fn follow(keys: KeyRange, leader: LeasedRecord, from: Revision) -> Flow {
+fn follow(keys: KeyRange, leader: LeasedRecord, from: Revision) -> StepResult {
     let key = leader.record.clone();
     await_change(KeyRange::key(key.key()), from, POLL_WAIT_MAX, move |signal, cx| {
         let next = signal.quiet_before;

@@ -16,7 +16,7 @@ use crate::messages::etcdserverpb::{
 use crate::methods::request;
 use crate::state::when_applied;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, run, wait};
+use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run, wait};
 
 /// etcd raises a shorter time to live to this one.
 const TTL_MIN_S: i64 = 2;
@@ -27,7 +27,7 @@ fn lease_of(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
 }
 
-pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn grant(cx: &mut Context<'_>) -> StepResult {
     let asked: LeaseGrantRequest = request(cx)?;
     let granted_max_s = TTL_MAX.as_secs().cast_signed();
     if asked.ttl > if cx.is_gateway() { granted_max_s } else { ASKED_TTL_MAX_S } {
@@ -49,14 +49,14 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
 }
 
 /// Goes on with the revision of the store, and the id that the cluster has chosen.
-pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>) -> Flow {
+pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>) -> StepResult {
     ask(Request::Lease(LeaseCommand::Grant { ttl }), |answer, cx| match answer? {
         Outcome::Lease { revision, result: LeaseResult::Granted(id) } => then((revision, id.0.cast_signed()), cx),
         _ => Err(CallError::unexpected()),
     })
 }
 
-pub(crate) fn revoke(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn revoke(cx: &mut Context<'_>) -> StepResult {
     let asked: LeaseRevokeRequest = request(cx)?;
     ask(Request::Lease(LeaseCommand::End(lease_of(asked.id))), |answer, cx| match answer? {
         Outcome::Lease { revision, .. } => {
@@ -67,7 +67,7 @@ pub(crate) fn revoke(cx: &mut Context<'_>) -> Flow {
 }
 
 /// All keep-alives that have come share one log entry.
-pub(crate) fn keep_alive(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
     let mut ids = Vec::new();
     while ids.len() < RUN_WRITES_MAX
         && let Some(LeaseKeepAliveRequest { id }) = cx.next_message()?
@@ -75,7 +75,7 @@ pub(crate) fn keep_alive(cx: &mut Context<'_>) -> Flow {
         ids.push(id);
     }
     if ids.is_empty() {
-        return if cx.call.input_ended { Ok(Step::Done) } else { wait(Until::Input, keep_alive) };
+        return if cx.call.input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, keep_alive) };
     }
     let requests = ids.iter().map(|id| Request::Lease(LeaseCommand::Keep(lease_of(*id)))).collect();
     let on_answers = |answers: Vec<Answer>, cx: &mut Context<'_>| {
@@ -83,9 +83,9 @@ pub(crate) fn keep_alive(cx: &mut Context<'_>) -> Flow {
             let (revision, ttl) = kept(answer, cx)?;
             cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id, ttl });
         }
-        wait(Until::Turn, keep_alive)
+        wait(WakeOn::Turn, keep_alive)
     };
-    Ok(Step::AskAll(requests, Box::new(on_answers)))
+    Ok(HandlerStep::AskAll(requests, Box::new(on_answers)))
 }
 
 /// The answer for a lease that has ended is no error, but has no time to live.
@@ -100,7 +100,7 @@ fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> 
     }
 }
 
-pub(crate) fn time_to_live(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn time_to_live(cx: &mut Context<'_>) -> StepResult {
     let LeaseTimeToLiveRequest { id, keys } = request(cx)?;
     run(Instruction::Lease { id: lease_of(id), with_keys: keys }, move |result, cx| {
         let ended = LeaseTimeToLiveResponse { header: cx.header(result.revision), id, ttl: -1, ..Default::default() };
@@ -112,7 +112,7 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
     let LeaseLeasesRequest {} = request(cx)?;
     run(Instruction::Leases, |result, cx| {
         let InstructionResult::Leases(ids) = result.returned else { return Err(CallError::unexpected()) };

@@ -9,7 +9,7 @@
 //! **Each request and each read names the call's user.** Consensus judges the requests. The host shows its state only to a handler
 //! that names its [`ReadNeeds`]. A handler puts the user's home before each key, and takes it off each key of an answer.
 //!
-//! **Handlers return steps.** A handler never waits. It returns a `Step` with the closure that goes on after the event.
+//! **Handlers return steps.** A handler never waits. It returns a `HandlerStep` with the closure that goes on after the event.
 //!
 //! | file | content |
 //! |---|---|
@@ -50,8 +50,8 @@ mod watch;
 
 pub use access::ReadNeeds;
 pub use answer::PREFIX_BYTES;
-pub use call::{Call, CallHost, CallOptions, Dialect, Progress};
+pub use call::{Call, CallHost, CallOptions, CallProgress, Dialect};
 pub use maintenance::ETCD_VERSION;
-pub use methods::{Method, Shape};
+pub use methods::{CallShape, Method};
 pub use status::{CallError, Code};
 pub use step::Answer;

@@ -1,10 +1,10 @@
 //! The short methods of the service Maintenance, and gRPC's probe. As in etcd, they need no leader.
 
 use bytes::Bytes;
-use raftkv_api::access::Power;
+use raftkv_api::access::Privilege;
 use raftkv_api::{KeyRange, Order, Outcome, Request, StoredData};
 use raftkv_base::Revision;
-use raftkv_kv::{Version, View, Walk};
+use raftkv_kv::{RangeWalk, Version, View};
 
 use crate::access::{ReadNeeds, require_root};
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
@@ -17,7 +17,7 @@ use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::methods::request;
 use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, revision_of, wait};
+use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, revision_of, wait};
 
 /// The version of etcd that the node reports. Kubernetes turns features on by it, and kubeadm refuses an old one.
 pub const ETCD_VERSION: &str = "3.6.0";
@@ -25,17 +25,17 @@ pub const ETCD_VERSION: &str = "3.6.0";
 const HASHED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A node that can't report its storage still reports the rest.
-fn with_storage(then: impl Continuation<StoredData>) -> Flow {
+fn with_storage(then: impl Continuation<StoredData>) -> StepResult {
     let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Storage(stored)) => then(*stored, cx),
         _ => then(StoredData::default(), cx),
     };
-    Ok(Step::AskAsNode(Request::Storage, Box::new(on_answer)))
+    Ok(HandlerStep::AskAsNode(Request::Storage, Box::new(on_answer)))
 }
 
 /// Only a user who may monitor learns the size of the data.
-pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
-    let may_monitor = cx.enforce(&ReadNeeds::Power("read the figures of the storage", Power::Monitor)).is_ok();
+pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
+    let may_monitor = cx.enforce(&ReadNeeds::Privilege("read the figures of the storage", Privilege::Monitor)).is_ok();
     let report = |stored: StoredData| {
         ask(Request::Status, move |answer, cx| {
             let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
@@ -68,7 +68,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
 }
 
 /// An alarm follows the state of the node, so nobody needs to raise or clear it.
-pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
     let asked: AlarmRequest = request(cx)?;
     if asked.action != AlarmAction::Get as i32 {
         require_root("change the alarms", cx)?;
@@ -85,7 +85,7 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
     cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
 }
 
-pub(crate) fn defragment(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {
     require_root("defragment", cx)?;
     cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
 }
@@ -107,7 +107,7 @@ impl Hashing {
 
 impl SlicedRead for Hashing {
     fn needs(&self) -> ReadNeeds {
-        ReadNeeds::Power("hash all keys", Power::Root)
+        ReadNeeds::Privilege("hash all keys", Privilege::Root)
     }
 
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
@@ -129,21 +129,21 @@ impl SlicedRead for Hashing {
             hasher.update(parts.value);
             true
         };
-        let walk = Walk { range: &self.rest, order: Order::Ascending, earliest: at };
+        let walk = RangeWalk { range: &self.rest, order: Order::Ascending, earliest: at };
         let Some(next) = view.walk(walk, |_| at, &mut 0, add) else { return Ok(true) };
         self.rest.start = Bytes::copy_from_slice(next);
         Ok(false)
     }
 }
 
-pub(crate) fn hash(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn hash(cx: &mut Context<'_>) -> StepResult {
     Hashing::at(None).run(Revision::ZERO, cx, |hashing, cx| {
         let Hashing { at, hasher, .. } = hashing?;
         cx.finish(&HashResponse { header: cx.header(at.unwrap_or_default()), hash: hasher.finalize() })
     })
 }
 
-pub(crate) fn hash_kv(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn hash_kv(cx: &mut Context<'_>) -> StepResult {
     let HashKvRequest { revision } = request(cx)?;
     Hashing::at(revision_of(revision)).run(Revision::ZERO, cx, |hashing, cx| {
         let Hashing { at, begun, hasher, .. } = hashing?;
@@ -158,7 +158,7 @@ pub(crate) fn hash_kv(cx: &mut Context<'_>) -> Flow {
 }
 
 /// The answer shows that the consensus thread runs. A node without a leader counts as healthy, or Kubernetes would restart it.
-pub(crate) fn check_health(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn check_health(cx: &mut Context<'_>) -> StepResult {
     let HealthCheckRequest { service } = request(cx)?;
     if !service.is_empty() {
         return Err(CallError::new(Code::NotFound, "unknown service"));
@@ -167,14 +167,14 @@ pub(crate) fn check_health(cx: &mut Context<'_>) -> Flow {
         answer?;
         cx.finish(&HealthCheckResponse { status: ServingStatus::Serving.into() })
     };
-    Ok(Step::AskAsNode(Request::Status, Box::new(on_answer)))
+    Ok(HandlerStep::AskAsNode(Request::Status, Box::new(on_answer)))
 }
 
 /// The status changes only when the node stops, which ends the call.
-pub(crate) fn watch_health(cx: &mut Context<'_>) -> Flow {
-    fn idle(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn watch_health(cx: &mut Context<'_>) -> StepResult {
+    fn idle(cx: &mut Context<'_>) -> StepResult {
         cx.call.inbox.clear();
-        wait(Until::Sweep, idle)
+        wait(WakeOn::Sweep, idle)
     }
     let HealthCheckRequest { service } = request(cx)?;
     let status = if service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };

@@ -8,7 +8,7 @@ use raftkv_base::limits::VALUE_BYTES_MAX;
 
 use crate::access::{identify, require_login};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Flow, ask, decode};
+use crate::step::{Context, StepResult, ask, decode};
 use crate::{auth, cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
 
 /// The longest request, as in etcd.
@@ -17,7 +17,7 @@ const _: () = assert!(REQUEST_BYTES_MAX <= VALUE_BYTES_MAX);
 
 /// How many messages a call has in each direction, and how long it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum CallShape {
     Unary,
     /// One answer, after a wait for other clients.
     Queued,
@@ -31,18 +31,18 @@ pub enum Shape {
     Watch,
 }
 
-impl Shape {
+impl CallShape {
     pub fn has_input_stream(self) -> bool {
-        matches!(self, Shape::Dialogue | Shape::Watch)
+        matches!(self, CallShape::Dialogue | CallShape::Watch)
     }
 
     pub fn has_output_stream(self) -> bool {
-        !matches!(self, Shape::Unary | Shape::Queued)
+        !matches!(self, CallShape::Unary | CallShape::Queued)
     }
 
     /// Whether the node may leave the call without an answer for any time.
     pub fn is_endless(self) -> bool {
-        matches!(self, Shape::Queued | Shape::Subscription | Shape::Watch)
+        matches!(self, CallShape::Queued | CallShape::Subscription | CallShape::Watch)
     }
 }
 
@@ -72,19 +72,19 @@ struct MethodRow {
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     gateway: &'static [&'static str],
-    shape: Shape,
+    shape: CallShape,
     needs: Precondition,
     login_check: LoginCheck,
-    handler: fn(&mut Context<'_>) -> Flow,
+    handler: fn(&mut Context<'_>) -> StepResult,
 }
 
 const fn row(
     path: &'static str,
     gateway: &'static [&'static str],
-    shape: Shape,
+    shape: CallShape,
     needs: Precondition,
     login_check: LoginCheck,
-    handler: fn(&mut Context<'_>) -> Flow,
+    handler: fn(&mut Context<'_>) -> StepResult,
 ) -> MethodRow {
     MethodRow { path, gateway, shape, needs, login_check, handler }
 }
@@ -92,7 +92,7 @@ const fn row(
 /// The most frequent methods come first.
 #[rustfmt::skip]
 const METHODS: &[MethodRow] = {
-    use {LoginCheck::*, Precondition::*, Shape::*};
+    use {LoginCheck::*, Precondition::*, CallShape::*};
     &[
         row("/etcdserverpb.KV/Put", &["kv/put"], Unary, Store, Handler, txn::put),
         row("/etcdserverpb.KV/Range", &["kv/range"], Unary, Store, Handler, range::range),
@@ -192,7 +192,7 @@ impl Method {
         METHODS[self.0].gateway.first().copied()
     }
 
-    pub fn shape(self) -> Shape {
+    pub fn shape(self) -> CallShape {
         METHODS[self.0].shape
     }
 
@@ -210,7 +210,7 @@ impl Method {
 }
 
 /// The first step of each call.
-pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
+pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     let row = &METHODS[method.0];
     match row.login_check {
         LoginCheck::Open => prepare_store(row, cx),
@@ -221,7 +221,7 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
 }
 
 /// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
-fn prepare_store(&MethodRow { needs, handler, .. }: &MethodRow, cx: &mut Context<'_>) -> Flow {
+fn prepare_store(&MethodRow { needs, handler, .. }: &MethodRow, cx: &mut Context<'_>) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
     if !has_leader && needs == Precondition::Store && cx.node.is_removed() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));

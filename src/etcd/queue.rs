@@ -22,7 +22,7 @@ use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{SlicedRead, await_change, confirm, read_once};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Flow, Then, Until, ask, routine_result, run, wait};
+use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, routine_result, run, wait};
 use crate::txn::expiry_of_lease;
 
 /// The time to live of the lease for a caller that names none, as in etcd.
@@ -66,11 +66,11 @@ pub(crate) fn find(
     needed: Revision,
     cx: &mut Context<'_>,
     then: impl Continuation<(Option<LeasedRecord>, Revision)>,
-) -> Flow {
+) -> StepResult {
     let fresh = read.restarted();
     read.run(needed, cx, move |read, cx| match read {
         Ok(mut read) => then((read.take_pairs().pop_front(), read.store_revision()), cx),
-        Err(status) if status.is_compacted() => wait(Until::Pause, move |cx| find(fresh, needed, cx, then)),
+        Err(status) if status.is_compacted() => wait(WakeOn::Pause, move |cx| find(fresh, needed, cx, then)),
         Err(status) => Err(status),
     })
 }
@@ -94,7 +94,7 @@ impl Contender {
         value: Bytes,
         cx: &Context<'_>,
         then: impl Continuation<Option<(QueueEntry, Revision)>>,
-    ) -> Flow {
+    ) -> StepResult {
         cx.home().enter_key(&mut name);
         let with_lease = move |lease: i64, cx: &Context<'_>| {
             let sign = if lease < 0 { "-" } else { "" };
@@ -107,7 +107,7 @@ impl Contender {
 
     /// A caller that asks again with the same lease keeps its place. It puts the key again, so that the late cancel of an earlier
     /// call can't take the lock away.
-    fn put_key(mut self, cx: &Context<'_>) -> Flow {
+    fn put_key(mut self, cx: &Context<'_>) -> StepResult {
         let key = self.place.key.clone();
         let put =
             Instruction::Put { key: key.clone(), value: self.value.clone(), end: expiry_of_lease(self.place.lease) };
@@ -136,13 +136,13 @@ impl Contender {
         Instruction::when(vec![is_created_at(key, created), is_own], vec![Instruction::Delete(key.clone())]).into()
     }
 
-    fn on_placed(mut self, created: Option<Revision>, revision: Revision, cx: &mut Context<'_>) -> Flow {
+    fn on_placed(mut self, created: Option<Revision>, revision: Revision, cx: &mut Context<'_>) -> StepResult {
         let Some(created) = created else { return (self.then)(None, cx) };
         self.place.created = created;
         self.find_predecessor(revision.max(created), cx)
     }
 
-    fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> Flow {
+    fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
         find(read, needed, cx, |(predecessor, revision), cx| match predecessor {
             Some(LeasedRecord { record, .. }) => {
@@ -154,7 +154,7 @@ impl Contender {
     }
 
     /// `predecessor` has existed at `revision`.
-    fn await_end_of(self, predecessor: Record, revision: Revision) -> Flow {
+    fn await_end_of(self, predecessor: Record, revision: Revision) -> StepResult {
         await_change(KeyRange::key(predecessor.key()), revision.next(), POLL_WAIT_MAX, move |_, cx| {
             let look = move |view: raftkv_kv::View<'_>| {
                 let is_same = |now: &&Record| now.create_revision() == predecessor.create_revision();
@@ -167,7 +167,7 @@ impl Contender {
         })
     }
 
-    fn check_place(self, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
+    fn check_place(self, confirmed: Revision, cx: &mut Context<'_>) -> StepResult {
         let QueueEntry { key, created, .. } = self.place.clone();
         let look = move |view: raftkv_kv::View<'_>| {
             view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
@@ -178,7 +178,7 @@ impl Contender {
     }
 }
 
-pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn lock(cx: &mut Context<'_>) -> StepResult {
     let LockRequest { name, lease } = request(cx)?;
     Contender::join(name, lease, Bytes::new(), cx, |won, cx| {
         let (mut place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
@@ -187,7 +187,7 @@ pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn unlock(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn unlock(cx: &mut Context<'_>) -> StepResult {
     let UnlockRequest { mut key } = request(cx)?;
     require_key(&key)?;
     cx.home().enter_key(&mut key);

@@ -10,11 +10,11 @@ use crate::messages::grpc_reflection_v1::{
 };
 use crate::schema::{FileDescriptor, SCHEMA};
 use crate::status::Code;
-use crate::step::{Context, Flow, Step, Until, wait};
+use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
-pub(crate) fn serve(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn serve(cx: &mut Context<'_>) -> StepResult {
     let Some(asked) = cx.next_message::<ServerReflectionRequest>()? else {
-        return if cx.call.input_ended { Ok(Step::Done) } else { wait(Until::Input, serve) };
+        return if cx.call.input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, serve) };
     };
     let not_found = || {
         let error_message = "the served files have nothing with this name".to_string();
@@ -26,7 +26,7 @@ pub(crate) fn serve(cx: &mut Context<'_>) -> Flow {
         original_request: Some(asked),
         message_response,
     });
-    wait(Until::Turn, serve)
+    wait(WakeOn::Turn, serve)
 }
 
 fn answer(asked: &MessageRequest) -> Option<MessageResponse> {

@@ -8,7 +8,7 @@ use raftkv_disk::ImageHead;
 use crate::maintenance::ETCD_VERSION;
 use crate::messages::etcdserverpb::SnapshotResponse;
 use crate::status::CallError;
-use crate::step::{Answer, Context, Flow, Step, Until, ask, wait};
+use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, wait};
 
 /// In place of the number of a chunk: the node may forget the image.
 const RELEASE: u32 = u32::MAX;
@@ -20,7 +20,7 @@ struct Download {
     head: Option<Bytes>,
 }
 
-pub(crate) fn snapshot(_: &mut Context<'_>) -> Flow {
+pub(crate) fn snapshot(_: &mut Context<'_>) -> StepResult {
     ask(Request::Status, |answer, cx| {
         let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
         let head = ImageHead { taken_ms: cx.node.unix_ms(), cluster_name: status.cluster_name_and_id().0.to_string() };
@@ -30,7 +30,7 @@ pub(crate) fn snapshot(_: &mut Context<'_>) -> Flow {
 }
 
 impl Download {
-    fn on_chunk(mut self, answer: Answer, cx: &mut Context<'_>) -> Flow {
+    fn on_chunk(mut self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
         let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
         let image = chunk.image;
         cx.call.if_canceled = Some(Request::ImageChunk { image, chunk: RELEASE });
@@ -41,11 +41,11 @@ impl Download {
         // The number after the last chunk notes the time of this backup, and releases the image.
         let next = Request::ImageChunk { image, chunk: chunk.chunk + 1 };
         if !chunk.is_last {
-            return wait(Until::Turn, |_| ask(next, |answer, cx| self.on_chunk(answer, cx)));
+            return wait(WakeOn::Turn, |_| ask(next, |answer, cx| self.on_chunk(answer, cx)));
         }
         let hash = Bytes::copy_from_slice(self.hasher.finalize().expect("the hash is not finished").as_ref());
         cx.send(&SnapshotResponse { blob: hash, version: ETCD_VERSION.to_string(), ..SnapshotResponse::default() });
-        wait(Until::Turn, |_| ask(next, |_, _| Ok(Step::Done)))
+        wait(WakeOn::Turn, |_| ask(next, |_, _| Ok(HandlerStep::Done)))
     }
 
     fn send(&mut self, blob: Bytes, chunk: &ImageChunk, cx: &mut Context<'_>) {

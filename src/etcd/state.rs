@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::access::Power;
+use raftkv_api::access::Privilege;
 use raftkv_api::{ErrorCode, KeyRange, Outcome, Request, SetId, WatchPoll};
 use raftkv_base::{Moment, Revision, Role};
 use raftkv_kv::View;
@@ -10,7 +10,7 @@ use raftkv_kv::View;
 use crate::access::ReadNeeds;
 use crate::call::CallHost;
 use crate::status::CallError;
-use crate::step::{Answer, Context, Continuation, Flow, Step, Until, wait};
+use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 
 /// How long a call waits for a node that lacks its data, or works on a long command.
 const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
@@ -20,8 +20,8 @@ const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const GATHERED_BYTES_SMALL: usize = 256 * 1024;
 
 /// Asks for the current revision. All such reads of a turn share one request.
-pub(crate) fn confirmation(then: impl Continuation<Answer>) -> Flow {
-    Ok(Step::AskAsNode(Request::for_revision(), Box::new(then)))
+pub(crate) fn confirmation(then: impl Continuation<Answer>) -> StepResult {
+    Ok(HandlerStep::AskAsNode(Request::for_revision(), Box::new(then)))
 }
 
 /// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.
@@ -32,13 +32,13 @@ pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> 
     }
 }
 
-pub(crate) fn confirm(then: impl Continuation<Revision>) -> Flow {
+pub(crate) fn confirm(then: impl Continuation<Revision>) -> StepResult {
     confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
 }
 
 /// Goes on when this node has applied the write with `revision`. Its serializable reads then show the write, also without a
 /// majority. The leader's commit notice comes before the result of a forwarded write, so a follower rarely has to ask.
-pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let is_applied = move |node: &dyn CallHost| {
         node.known_revision() >= revision || node.sound_revision().is_some_and(|own| own >= revision)
     };
@@ -69,7 +69,12 @@ pub(crate) trait SlicedRead: Sized + Send + 'static {
     }
 
     /// Runs the slices on a state that has the revision `needed`, and passes the result on.
-    fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, CallError>>) -> Flow {
+    fn run(
+        self,
+        needed: Revision,
+        cx: &mut Context<'_>,
+        then: impl Continuation<Result<Self, CallError>>,
+    ) -> StepResult {
         Slices { reading: self, needed, stalled_since: None, has_confirmed_rules: false }.resume(cx, then)
     }
 }
@@ -82,9 +87,9 @@ struct Slices<R> {
 }
 
 impl<R: SlicedRead> Slices<R> {
-    fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
+    fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         // If the first user comes after this look, the read is refused, and runs again with its real needs.
-        let needs = if cx.has_users() { self.reading.needs() } else { ReadNeeds::Power("read", Power::Node) };
+        let needs = if cx.has_users() { self.reading.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
         let read = cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
         let result = match read.map(Option::flatten) {
             Ok(Some(result)) => result,
@@ -100,13 +105,13 @@ impl<R: SlicedRead> Slices<R> {
         cx.call.gathered_bytes = self.reading.gathered_bytes();
         match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
             Ok(true) => then(Ok(self.reading), cx),
-            Ok(false) => wait(Until::Turn, |cx| self.resume(cx, then)),
+            Ok(false) => wait(WakeOn::Turn, |cx| self.resume(cx, then)),
             Err(status) => then(Err(status), cx),
         }
     }
 
     /// A follower learns of a commit only with the next append. A confirmation makes it ask, and waits for a long command too.
-    fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
+    fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
@@ -116,7 +121,7 @@ impl<R: SlicedRead> Slices<R> {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
             return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
         }
-        wait(Until::Pause, |cx| self.resume(cx, then))
+        wait(WakeOn::Pause, |cx| self.resume(cx, then))
     }
 }
 
@@ -159,7 +164,7 @@ pub(crate) fn read_once<T: Send + 'static>(
     cx: &mut Context<'_>,
     read: impl FnOnce(View<'_>) -> T + Send + 'static,
     then: impl Continuation<T>,
-) -> Flow {
+) -> StepResult {
     let read_once = SingleRead { needs, read: Some(read), result: None };
     read_once.run(needed, cx, |read_once, cx| then(read_once?.result.expect("the read is complete"), cx))
 }
@@ -175,7 +180,12 @@ pub(crate) struct Signal {
 
 /// Waits for a change of `range` from the revision `from` on. It also ends after `time`, or after a message of the client. As in
 /// etcd, it outlasts a time without a leader unless the client requires one.
-pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then: impl Continuation<Signal>) -> Flow {
+pub(crate) fn await_change(
+    range: KeyRange,
+    from: Revision,
+    time: Duration,
+    then: impl Continuation<Signal>,
+) -> StepResult {
     await_set(range, None, from, time, then)
 }
 
@@ -186,7 +196,7 @@ pub(crate) fn await_set(
     from: Revision,
     time: Duration,
     then: impl Continuation<Signal>,
-) -> Flow {
+) -> StepResult {
     let unknown = Signal { quiet_before: from, revision: None };
     let mut poll = Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1))));
     poll.set = set;
@@ -199,23 +209,23 @@ pub(crate) fn await_set(
         Ok(_) => Err(CallError::unexpected()),
         Err(error) => match error.code {
             ErrorCode::RevisionCompacted => then(unknown, cx),
-            ErrorCode::Busy | ErrorCode::Timeout => wait(Until::Pause, move |cx| then(unknown, cx)),
+            ErrorCode::Busy | ErrorCode::Timeout => wait(WakeOn::Pause, move |cx| then(unknown, cx)),
             ErrorCode::NoLeader if !cx.call.options.requires_leader => {
                 await_leader(error.into(), move |(), cx| then(unknown, cx))
             }
             _ => Err(error.into()),
         },
     };
-    Ok(Step::Ask(Request::Changes(poll), Box::new(on_answer)))
+    Ok(HandlerStep::Ask(Request::Changes(poll), Box::new(on_answer)))
 }
 
 /// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
-fn await_leader(status: CallError, then: impl Continuation<()>) -> Flow {
+fn await_leader(status: CallError, then: impl Continuation<()>) -> StepResult {
     let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {
-            Ok(Step::Wait(Until::Sweep, Box::new(then)))
+            Ok(HandlerStep::Wait(WakeOn::Sweep, Box::new(then)))
         }
         _ => Err(status),
     };
-    Ok(Step::Ask(Request::Status, Box::new(on_answer)))
+    Ok(HandlerStep::Ask(Request::Status, Box::new(on_answer)))
 }

@@ -18,15 +18,15 @@ use crate::messages::etcdserverpb::ResponseHeader;
 use crate::state::when_applied;
 use crate::status::{CallError, Code};
 
-pub(crate) type Flow = Result<Step, CallError>;
-pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> Flow + Send>;
+pub(crate) type StepResult = Result<HandlerStep, CallError>;
+pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> StepResult + Send>;
 
 /// A closure that goes on with a `T`.
-pub(crate) trait Continuation<T>: FnOnce(T, &mut Context<'_>) -> Flow + Send + 'static {}
+pub(crate) trait Continuation<T>: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static {}
 
-impl<T, F: FnOnce(T, &mut Context<'_>) -> Flow + Send + 'static> Continuation<T> for F {}
+impl<T, F: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static> Continuation<T> for F {}
 
-pub(crate) enum Step {
+pub(crate) enum HandlerStep {
     /// The call has succeeded.
     Done,
     /// A message from the client ends the wait of a poll.
@@ -35,11 +35,11 @@ pub(crate) enum Step {
     AskAsNode(Request, Then<Answer>),
     /// The requests are independent of each other.
     AskAll(Vec<Request>, Then<Vec<Answer>>),
-    Wait(Until, Then<()>),
+    Wait(WakeOn, Then<()>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Until {
+pub(crate) enum WakeOn {
     /// Other calls have had their turn, and the client has taken most of the output.
     Turn,
     /// The client has sent a message, or has ended its input.
@@ -113,9 +113,9 @@ impl Context<'_> {
     }
 
     /// Sends the last message.
-    pub fn finish(&mut self, message: &impl Message) -> Flow {
+    pub fn finish(&mut self, message: &impl Message) -> StepResult {
         self.send(message);
-        Ok(Step::Done)
+        Ok(HandlerStep::Done)
     }
 
     /// Consensus waits meanwhile, so `read` must be short. `None`: see [`CallHost::read`].
@@ -150,13 +150,13 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, CallErro
         .map_err(|error| CallError::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
 }
 
-pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> Flow {
+pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> StepResult {
     request.check()?;
-    Ok(Step::Ask(request, Box::new(then)))
+    Ok(HandlerStep::Ask(request, Box::new(then)))
 }
 
 /// Runs a routine. An error ends the call.
-pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> Flow {
+pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> StepResult {
     ask(root.into(), |answer, cx| {
         let result = routine_result(answer)?;
         when_applied(result.revision, cx, |(), cx| then(result, cx))
@@ -170,8 +170,8 @@ pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, CallError>
     }
 }
 
-pub(crate) fn wait(until: Until, next: impl FnOnce(&mut Context<'_>) -> Flow + Send + 'static) -> Flow {
-    Ok(Step::Wait(until, Box::new(|(), cx| next(cx))))
+pub(crate) fn wait(until: WakeOn, next: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static) -> StepResult {
+    Ok(HandlerStep::Wait(until, Box::new(|(), cx| next(cx))))
 }
 
 /// A revision from a request. `None`: the number is 0 or negative, which stands for the current revision.

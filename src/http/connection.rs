@@ -11,13 +11,12 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use raftkv_api::Answer;
-use raftkv_api::CloseReason;
+use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_http2::PREFACE;
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use raftkv_wire::input::take_with;
 
 use super::etcd_node::{EtcdNode, KnownUsers};
@@ -110,7 +109,7 @@ impl HttpConnection {
         let Some(taken) = taken.transpose() else { return self.await_request(out, context.port.now) };
         let request = taken.as_ref().ok();
         self.is_last = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
-        self.is_last |= context.served().conditions.has(NodeCondition::Removed);
+        self.is_last |= context.shared().status.conditions.has(NodeCondition::Removed);
         self.wants_body = request.is_none_or(|request| request.method != "HEAD");
         self.call = self.call.checked_add(1).unwrap_or(1);
         self.state = HttpState::Answering;

@@ -11,7 +11,7 @@ use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds};
 use raftkv_kv::View;
 use raftkv_net::{CallTag, RequestContext};
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use raftkv_shared::watch_index::WatchIndex;
 
 use super::port::{Site, has_memory};
@@ -48,7 +48,7 @@ impl EtcdNode<'_, '_> {
     }
 
     fn look_up(&self, token: &Secret) -> Option<KnownToken> {
-        let access = Some(self.context.served().access()).filter(|access| !access.ignores_logins())?;
+        let access = Some(self.context.shared().served.access()).filter(|access| !access.ignores_logins())?;
         let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
         let (identity, until_s) = access.identify_signed(token.expose()).or_else(of_program)?;
         Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
@@ -71,8 +71,8 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn note_read(&self, key: &[u8]) {
-        if self.site.served.read_samples.are_wanted() {
-            self.site.served.read_samples.offer(key);
+        if self.site.shared.read_samples.are_wanted() {
+            self.site.shared.read_samples.offer(key);
         }
     }
 
@@ -81,7 +81,7 @@ impl CallHost for EtcdNode<'_, '_> {
             cluster_id: self.site.roster.short_cluster_id(),
             member_id: self.site.roster.own().map_or(0, NodeId::get).into(),
             revision: 0,
-            raft_term: self.context.served().term().0,
+            raft_term: self.context.shared().status.term().0,
         }
     }
 
@@ -94,7 +94,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn leaderless_since(&self) -> Option<Moment> {
-        self.context.served().leaderless_since()
+        self.context.shared().status.leaderless_since()
     }
 
     fn answers_within(&self) -> Duration {
@@ -113,19 +113,19 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn count_refusal(&self, limit: CapacityLimit) {
-        self.context.served().refusals.count(limit);
+        self.context.shared().refusals.count(limit);
     }
 
     fn is_removed(&self) -> bool {
-        self.context.served().conditions.has(NodeCondition::Removed)
+        self.context.shared().status.conditions.has(NodeCondition::Removed)
     }
 
     fn is_diverged(&self) -> bool {
-        self.context.served().conditions.has(NodeCondition::Diverged)
+        self.context.shared().status.conditions.has(NodeCondition::Diverged)
     }
 
     fn is_full(&self) -> bool {
-        self.context.served().conditions.has(NodeCondition::Full)
+        self.context.shared().status.conditions.has(NodeCondition::Full)
     }
 
     fn has_memory(&self) -> bool {
@@ -133,11 +133,11 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
-        self.context.served().read_sound(caller, needs, read).unwrap_or(Ok(()))
+        self.context.shared().served.read_sound(caller, needs, read).unwrap_or(Ok(()))
     }
 
     fn sound_revision(&self) -> Option<Revision> {
-        self.context.served().sound_revision()
+        self.context.shared().served.sound_revision()
     }
 
     fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer> {
@@ -149,19 +149,19 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn watch_index(&self) -> WatchIndex {
-        self.context.served().watch_index.clone()
+        self.context.shared().watch_index.clone()
     }
 
     fn access_changes(&self) -> u64 {
-        self.context.served().access_changes()
+        self.context.shared().served.access_changes()
     }
 
     fn access_mode(&self) -> AccessMode {
-        self.context.served().access_mode()
+        self.context.shared().served.access_mode()
     }
 
     fn ignores_logins(&self) -> bool {
-        self.access_changes() == 0 || self.context.served().access().ignores_logins()
+        self.access_changes() == 0 || self.context.shared().served.access().ignores_logins()
     }
 
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>> {
@@ -180,7 +180,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
-        raftkv_shared::reads::check_users_confirmed(self.context.served(), answer)
+        raftkv_shared::users::check_users_confirmed(self.context.shared(), answer)
     }
 
     fn doubt_about_certificate(&self) -> Option<Error> {
@@ -188,14 +188,14 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn sign_login(&self, caller: Caller) -> Option<String> {
-        self.context.served().access().sign_login(caller)
+        self.context.shared().served.access().sign_login(caller)
     }
 
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {
-        self.context.served().enforce(caller, needs)
+        self.context.shared().served.enforce(caller, needs)
     }
 
-    fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool {
-        self.context.served().passes_unseen(caller, needs)
+    fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool {
+        self.context.shared().served.may_bypass_consensus(caller, needs)
     }
 }

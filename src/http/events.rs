@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use raftkv_api as api;
 use raftkv_api::{CapacityLimit, ChangePage, ErrorCode, KeyRange, Order, Outcome, PageForm, Watch, WatchCursor};
 use raftkv_base::Revision;
-use raftkv_etcd::Shape;
+use raftkv_etcd::CallShape;
 use raftkv_net::PortState;
 
 use super::port::Site;
@@ -49,13 +49,16 @@ fn end_event(error: &HttpError) -> String {
 }
 
 /// Calls that may last for any time must leave connections for probes. Watches also leave some for keep-alives and locks.
-pub fn check_room(shape: Shape, port: &PortState, site: &Site) -> Result<(), api::Error> {
-    let (call, parts) =
-        if matches!(shape, Shape::Dialogue | Shape::Queued) { ("keep-alive or lock", 64) } else { ("watch", 8) };
+pub fn check_room(shape: CallShape, port: &PortState, site: &Site) -> Result<(), api::Error> {
+    let (call, parts) = if matches!(shape, CallShape::Dialogue | CallShape::Queued) {
+        ("keep-alive or lock", 64)
+    } else {
+        ("watch", 8)
+    };
     if site.connections_max.is_none_or(|slots| port.long_lived_connections < slots - slots / parts) {
         return Ok(());
     }
-    site.served.refusals.count(CapacityLimit::HttpWatches);
+    site.shared.refusals.count(CapacityLimit::HttpWatches);
     let way_out = "ask another node, or raise --http-connections-max and the limit on open files";
     Err(api::Error::new(ErrorCode::Busy, format!("this port has no room for a further {call}; {way_out}")))
 }
@@ -79,7 +82,7 @@ pub fn watch(request: &HttpRequest, port: &PortState, site: &Site) -> Handled {
     let is_event_source =
         request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
     let opening = StartingWatch { is_event_source, last_id: last };
-    match check_room(Shape::Watch, port, site) {
+    match check_room(CallShape::Watch, port, site) {
         Ok(()) => poll(cursor, Some(opening)),
         Err(error) => opening.refuse(error.into()),
     }

@@ -15,9 +15,8 @@ use std::mem::take;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raftkv_api::Answer;
 use raftkv_api::access::AccessMode;
-use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
+use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
@@ -117,7 +116,7 @@ impl HttpExchange {
             self.has_watch = is_watch(&request);
             self.is_from_page = request.header("x-raftkv") == Some("page");
             let credentials = self.user.begin(&request, context);
-            let is_protected = is_probe(&request) && context.served().access_mode() == AccessMode::On;
+            let is_protected = is_probe(&request) && context.shared().served.access_mode() == AccessMode::On;
             let handled =
                 route(request, if is_protected { ClientTrust::Untrusted } else { caller }, &context.port, node.site);
             match credentials {
@@ -231,7 +230,7 @@ impl HttpExchange {
             if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
                 return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
             }
-            site.served.refusals.count(CapacityLimit::Buffers);
+            site.shared.refusals.count(CapacityLimit::Buffers);
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
 use raftkv_net::RequestContext;
-use raftkv_shared::reads::{UnmatchedCertificate, check_users_confirmed};
+use raftkv_shared::users::{UnmatchedCertificate, check_users_confirmed};
 
 use super::request::HttpRequest;
 use super::routes::{Handled, HttpStep, ask, is_probe};
@@ -64,8 +64,8 @@ impl HttpUser {
 
     /// Takes the user of a new request. Returns the credentials if they need a login first.
     pub fn begin(&mut self, request: &HttpRequest, context: &mut RequestContext<'_>) -> Option<HeaderLogin> {
-        let changes = context.served().access_changes();
-        let has_lease = context.port.now < context.served().until();
+        let changes = context.shared().served.access_changes();
+        let has_lease = context.port.now < context.shared().served.until();
         if changes == 0 && (has_lease || is_probe(request)) {
             return None;
         }
@@ -78,7 +78,7 @@ impl HttpUser {
         }
         // A proxy may add a header of its own, which does no harm while logins have no effect.
         let sent = request.header("authorization");
-        let header = sent.filter(|_| !context.served().access().ignores_logins());
+        let header = sent.filter(|_| !context.shared().served.access().ignores_logins());
         if !self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
             let key = Some((header.map(str::to_string), changes));
             self.identity = context.certified_user().map(Arc::new);
@@ -131,10 +131,10 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
             handled
         }
         HeaderLogin::IfInEffect(credentials) => ask(Request::for_revision(), |answer, site| {
-            if !site.served.access().ignores_logins() {
+            if !site.shared.served.access().ignores_logins() {
                 return log_in(credentials, handled);
             }
-            check_users_confirmed(&site.served, answer)?;
+            check_users_confirmed(&site.shared, answer)?;
             handled
         }),
     }

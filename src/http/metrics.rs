@@ -33,6 +33,14 @@ fn label(name: &str, value: impl Display) -> String {
     format!("{name}=\"{}\"", value.to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 
+fn reason_label(reason: CloseReason) -> String {
+    match reason {
+        // Released dashboards and alerts use this label.
+        CloseReason::BufferBudgetFull => "jam".to_string(),
+        _ => snake_case(&format!("{reason:?}")),
+    }
+}
+
 fn snake_case(name: &str) -> String {
     let words =
         name.chars().flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain(letter.to_lowercase()));
@@ -106,7 +114,7 @@ impl Exposition {
     }
 
     fn users(&mut self, site: &Site) {
-        let (mode, counters) = (site.served.access_mode(), &site.served.access_counters);
+        let (mode, counters) = (site.shared.served.access_mode(), &site.shared.access_counters);
         let modes = AccessMode::ALL.map(|other| (label("mode", other.as_str()), (other == mode).into()));
         self.family("authentication", "1 for the mode of authentication.", modes);
         self.one("logins_total", "Successful logins at this node.", counters.logins.load(Relaxed));
@@ -135,19 +143,19 @@ impl Exposition {
         self.one("watchers", "Watches that wait for a change.", present(|counters| &counters.watchers));
         self.one("connections", "Open connections of clients and peers.", present(|counters| &counters.open));
         self.one("connections_accepted_total", "Accepted connections.", events(|counters| &counters.accepted));
-        let closed = CloseReason::ALL.iter().map(|reason| {
-            (label("reason", snake_case(&format!("{reason:?}"))), site.total(|counters| counters.closed(*reason)))
-        });
+        let closed = CloseReason::ALL
+            .iter()
+            .map(|reason| (label("reason", reason_label(*reason)), site.total(|counters| counters.closed(*reason))));
         self.family("connections_closed_total", "Closed connections.", closed);
         let refusals = CapacityLimit::ALL
-            .map(|limit| (label("limit", snake_case(&format!("{limit:?}"))), site.served.refusals.total(limit)));
+            .map(|limit| (label("limit", snake_case(&format!("{limit:?}"))), site.shared.refusals.total(limit)));
         self.family("limit_refusals_total", "Connections and requests that were refused at a limit.", refusals);
         self.one("buffered_bytes", "Memory of the connections' buffers.", present(|counters| &counters.buffered_bytes));
     }
 
     fn continuous_backup(&mut self, site: &Site) {
         self.head("backup_lag_seconds", "gauge", "Age of the latest moment that a continuous backup has stored.");
-        if let Some(backup) = site.served.continuous_backup(raftkv_clock::now()) {
+        if let Some(backup) = site.shared.status.continuous_backup(raftkv_clock::now()) {
             self.sample("backup_lag_seconds", "", format_args!("{:.3}", backup.lag.as_secs_f64()));
         }
     }

@@ -48,7 +48,7 @@ pub fn status() -> Handled {
     with_facts(|status, stored, site| {
         let mut object = status_json(status);
         (object["storage"], object["counts"]) = (json!(stored.map(storage_json)), counts_json(site));
-        object["authentication"] = json!(site.served.access_mode().as_str());
+        object["authentication"] = json!(site.shared.served.access_mode().as_str());
         ask(Request::Members, |members, _| {
             match members {
                 Ok(Outcome::Members(list)) => object["members"] = members_json(&list),

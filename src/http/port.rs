@@ -11,8 +11,8 @@ use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_metrics::{NetCounters, Stages};
 use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, PortState, SharedRoster};
 use raftkv_server::node::start::{Node, NodeError};
+use raftkv_shared::SharedState;
 use raftkv_shared::audit::AuditSink;
-use raftkv_shared::reads::Served;
 use raftkv_tls::Certificates;
 
 use super::connection::HttpConnection;
@@ -41,7 +41,7 @@ pub struct Site {
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
     pub roster: SharedRoster,
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     pub audit: Option<Arc<dyn AuditSink>>,
     /// The node answers each request within this time, unless it hangs.
     pub node_timeout: Duration,
@@ -73,7 +73,7 @@ pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProt
 /// The port is served until the node ends.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let HttpSettings { listener, names, connections_max, request_timeout } = settings;
-    let LocalAccess { counters, stages, tls, roster, served, audit } = node.access.clone();
+    let LocalAccess { counters, stages, tls, roster, shared, audit } = node.access.clone();
     let own_counters = Arc::<NetCounters>::default();
     let site = Arc::new(Site {
         names,
@@ -82,7 +82,7 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         counters: [counters, Arc::clone(&own_counters)],
         stages,
         roster,
-        served,
+        shared,
         audit,
         node_timeout: 2 * request_timeout,
         ..Site::default()

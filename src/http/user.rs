@@ -2,9 +2,9 @@
 //!
 //! The page asks here first, so that it sends no request that the node would refuse.
 
-use raftkv_api::access::{AccessMode, Identity, Need, Permission, Power, Right};
+use raftkv_api::access::{AccessMode, Identity, Need, Permission, Privilege, Right};
 use raftkv_api::{Credentials, KeyRange, Outcome, Request};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 use serde_json::{Value, json};
 
 use super::query::Query;
@@ -18,13 +18,13 @@ pub fn own(request: &HttpRequest) -> Handled {
     // The answer to an empty login names the user of the request.
     ask(Request::Login(Box::new(Credentials::token(""))), move |answer, site| {
         let Outcome::LoggedIn(identity) = answer? else { return unexpected() };
-        respond(HttpResponse::json(200, &describe(&identity, KeyRange::prefix(prefix), &site.served)))
+        respond(HttpResponse::json(200, &describe(&identity, KeyRange::prefix(prefix), &site.shared)))
     })
 }
 
-fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, served: &Served) -> Value {
+fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, shared: &SharedState) -> Value {
     home.enter_range(&mut asked);
-    let access = served.access();
+    let access = shared.served.access();
     // While authentication is on trial, a user sees the rights that will apply afterwards.
     let is_open = access.mode() == AccessMode::Off || (access.mode() == AccessMode::Trial && caller.is_anonymous());
     let has = |right| is_open || access.grants(*caller, Need { operation: "use", right });
@@ -37,7 +37,7 @@ fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, ser
         "rights": rights.collect::<Value>(),
         "authentication": access.mode().as_str(),
         "takes_logins": !access.ignores_logins(),
-        "may_monitor": has(Right::Power(Power::Monitor)),
+        "may_monitor": has(Right::Privilege(Privilege::Monitor)),
         "may_read": has(Right::Range(Permission::Read, &asked)),
     })
 }

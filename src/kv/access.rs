@@ -5,7 +5,7 @@
 use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, UserId};
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::{Command, InstructionResult};
-use raftkv_auth::{Access, Judge, LeaseFacts};
+use raftkv_auth::{Access, Authorizer, LeaseFacts};
 use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REDIS_LEVEL;
@@ -23,7 +23,7 @@ use super::view::View;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CurrentCaller {
     pub caller: Caller,
-    /// See [`Judge::owner`] and [`Judge::listed_owner`].
+    /// See [`Authorizer::owner`] and [`Authorizer::listed_owner`].
     pub owner: UserId,
     pub listed_owner: Option<UserId>,
 }
@@ -46,8 +46,8 @@ impl<'a> View<'a> {
 
     /// Decides for `caller`, by the rules of this state.
     #[inline]
-    pub fn judge(self, caller: Caller) -> Judge<'a> {
-        self.store.access.judge(caller, &self.store.expiries)
+    pub fn authorizer(self, caller: Caller) -> Authorizer<'a> {
+        self.store.access.authorizer(caller, &self.store.expiries)
     }
 }
 
@@ -95,10 +95,10 @@ impl Store {
         if !matches!(commands.first(), Some(LoggedCommand::Simple(_))) {
             return 0;
         }
-        let (judge, quotas) = (self.view().judge(caller), self.access.quotas());
+        let (authorizer, quotas) = (self.view().authorizer(caller), self.access.quotas());
         let is_free = |command: &&LoggedCommand<'_>| {
             let LoggedCommand::Simple(write) = command else { return false };
-            (judge.enforce(write).is_ok() || !holds(Guard::JudgedAtApply))
+            (authorizer.enforce(write).is_ok() || !holds(Guard::JudgedAtApply))
                 && (quotas.is_empty() || quotas.prefix_of(write.key()).is_none())
         };
         commands.iter().take_while(is_free).count()
@@ -107,13 +107,14 @@ impl Store {
     /// The check comes before the session, so that a kept result never outlives its right.
     pub(super) fn begin_as(&mut self, caller: Caller, command: &Command) -> CommandResult {
         self.settle();
-        let judge = self.view().judge(caller);
-        if let Err(denial) = judge.enforce(command)
+        let authorizer = self.view().authorizer(caller);
+        if let Err(denial) = authorizer.enforce(command)
             && holds(Guard::JudgedAtApply)
         {
             return CommandResult::Denied(Box::new(denial));
         }
-        self.current_caller = CurrentCaller { caller, owner: judge.owner(), listed_owner: judge.listed_owner() };
+        self.current_caller =
+            CurrentCaller { caller, owner: authorizer.owner(), listed_owner: authorizer.listed_owner() };
         let result = self.begin(command);
         self.current_caller = CurrentCaller::default();
         result

@@ -92,7 +92,7 @@ pub(super) struct Counters {
 
 /// The next item of an auxiliary state. The default is the first item.
 #[derive(Clone, Debug, Default)]
-pub struct AnnexCursor {
+pub struct AuxiliaryCursor {
     has_counters: bool,
     versions: usize,
     labels: usize,
@@ -107,7 +107,7 @@ pub struct AnnexCursor {
 
 impl AuxiliaryState {
     /// Offers the items from `cursor` on to `take`. Returns `None` when `take` declines an item.
-    pub fn offer(&self, cursor: &mut AnnexCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
+    pub fn offer(&self, cursor: &mut AuxiliaryCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
         let mut offer = |item: &[u8]| take(item).then_some(());
         if let Some(item) = self.counters.item().filter(|_| !cursor.has_counters) {
             offer(item.bytes())?;
@@ -382,13 +382,13 @@ impl Digest {
         match item.first() {
             Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE)) => self.add_item(item),
             _ if Access::has_backup_tag_of(item) => self.add_item(item),
-            _ => Err(BadRecord::Annex),
+            _ => Err(BadRecord::Auxiliary),
         }
     }
 
     /// Adds an item of a snapshot's auxiliary state.
     pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
-        *self = self.plus(match AuxiliaryItem::unpack(item).ok_or(BadRecord::Annex)? {
+        *self = self.plus(match AuxiliaryItem::unpack(item).ok_or(BadRecord::Auxiliary)? {
             AuxiliaryItem::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
             AuxiliaryItem::Lease(head) => lease_digest(head).plus(extension_digest(head)),
             AuxiliaryItem::OldestKeys(_) => Digest::default(),

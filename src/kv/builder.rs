@@ -50,7 +50,7 @@ pub enum BadRecord {
     )]
     Numbers { create_revision: Revision, mod_revision: Revision, version: u64, revision: Revision },
     #[error("an item of the history, of a session, of a lease or of the users is malformed or out of place")]
-    Annex,
+    Auxiliary,
 }
 
 impl BadRecord {
@@ -144,9 +144,9 @@ impl StoreBuilder {
     /// Adds the next item of the auxiliary state.
     pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         let Store { history, sessions, expiries, maker, revision, readable_from, retention, .. } = &mut *self.store;
-        let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Annex) };
-        let history = history.as_mut().ok_or(BadRecord::Annex)?;
-        match AuxiliaryItem::unpack(item).ok_or(BadRecord::Annex)? {
+        let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Auxiliary) };
+        let history = history.as_mut().ok_or(BadRecord::Auxiliary)?;
+        match AuxiliaryItem::unpack(item).ok_or(BadRecord::Auxiliary)? {
             AuxiliaryItem::Counters(Counters { trimmed, last_session }) => {
                 let oldest = Revision(readable_from.0.saturating_add(trimmed));
                 require(oldest <= *revision && (sessions.last_id..=u64::MAX / 2).contains(&last_session))?;

@@ -14,7 +14,7 @@ use raftkv_api::Record;
 use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
 
-use super::auxiliary::{AnnexCursor, AuxiliaryState};
+use super::auxiliary::{AuxiliaryCursor, AuxiliaryState};
 use super::keys::KEYS_MAX;
 use super::store::Store;
 use super::tree::{Tree, TreeDrain};
@@ -94,7 +94,7 @@ impl Frozen {
 
     /// Passes the items of the auxiliary state to `take`, from `cursor` on, until `take` returns false. The next call begins with the
     /// declined item.
-    pub fn annex_items(&self, cursor: &mut AnnexCursor, take: impl FnMut(&[u8]) -> bool) {
+    pub fn auxiliary_items(&self, cursor: &mut AuxiliaryCursor, take: impl FnMut(&[u8]) -> bool) {
         self.auxiliary.offer(cursor, take);
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_api::access::UserId;
 use raftkv_api::past::{
-    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastEnd, PastQuery,
+    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastExpiry, PastQuery,
     VersionPage,
 };
 use raftkv_api::restored_revision::is_restored_after;
@@ -27,7 +27,7 @@ const USERS_PER_VISIT: usize = 16;
 
 impl<'a> View<'a> {
     /// `now_ms` is the cluster time.
-    pub fn recall(self, query: &PastQuery, now_ms: u64) -> Result<PastAnswer, RevisionError> {
+    pub fn query_past(self, query: &PastQuery, now_ms: u64) -> Result<PastAnswer, RevisionError> {
         Ok(match query {
             PastQuery::Versions { key, until } => {
                 PastAnswer::Versions(self.versions(key, until.unwrap_or(self.revision()))?)
@@ -148,9 +148,9 @@ impl<'a> View<'a> {
 
     fn state_of(self, version: Version<'_>) -> KeyState {
         let end = match self.end_of_version(version) {
-            None => PastEnd::Never,
-            Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastEnd::DeadlineMs(deadline_ms),
-            Some(KeyExpiry::Lease(id)) => PastEnd::Lease(id),
+            None => PastExpiry::Never,
+            Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastExpiry::DeadlineMs(deadline_ms),
+            Some(KeyExpiry::Lease(id)) => PastExpiry::Lease(id),
         };
         KeyState { value: version.record.found().value, end }
     }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::views::OperationView;
 use raftkv_api::{Operation, Record};
-use raftkv_auth::Growth;
+use raftkv_auth::QuotaDelta;
 
 use super::backlog::Backlog;
 use super::draft::Draft;
@@ -33,7 +33,9 @@ impl Store {
         let records = self.records.iter_from(Bound::Included(next));
         let mut records = records.take_while(|record| record.key().starts_with(prefix));
         for record in records.by_ref().take(STEP_KEYS) {
-            self.access.quotas_mut().count(record.key(), Growth::of(record.key(), None, Some(record.value().len())));
+            self.access
+                .quotas_mut()
+                .count(record.key(), QuotaDelta::of(record.key(), None, Some(record.value().len())));
             self.hidden_work += 1;
         }
         let Some(record) = records.next() else { return false };
@@ -61,7 +63,7 @@ impl View<'_> {
         self,
         changes: impl Iterator<Item = (&'k [u8], Option<usize>)>,
     ) -> Result<(), TransactionError> {
-        let growths = changes.map(|(key, new)| (key, Growth::of(key, self.get(key).map(value_bytes), new)));
+        let growths = changes.map(|(key, new)| (key, QuotaDelta::of(key, self.get(key).map(value_bytes), new)));
         let exceeded = self.access().quotas().first_exceeded(growths);
         exceeded.map_or(Ok(()), |(prefix, quota)| Err(TransactionError::QuotaExceeded { prefix, quota }))
     }

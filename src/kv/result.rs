@@ -62,10 +62,10 @@ pub enum CommandResult {
     /// The caller lacks a right. No session keeps this result.
     Denied(Box<Error>),
     /// The command's session did not let it run.
-    Barred {
+    SessionRefusal {
         session: SessionId,
         number: u64,
-        why: Barred,
+        why: SessionRefusal,
     },
 }
 
@@ -84,7 +84,7 @@ pub enum TransactionError {
 
 /// Why a session does not let a write run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Barred {
+pub enum SessionRefusal {
     UnknownSession,
     /// The session no longer knows whether it has run a write with this number.
     Forgotten,
@@ -115,7 +115,7 @@ impl CommandResult {
             }
             CommandResult::Routine(Err(error)) => pack_routine_error(out.tag(13), error),
             CommandResult::Lease { revision, result } => pack_lease(out.tag(11).number(revision.0), *result),
-            CommandResult::Session { .. } | CommandResult::Barred { .. } | CommandResult::Denied(_) => {
+            CommandResult::Session { .. } | CommandResult::SessionRefusal { .. } | CommandResult::Denied(_) => {
                 unreachable!("a session keeps only the results of writes that have run")
             }
         };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftkv_api::access::UserId;
 use raftkv_api::decimal::Decimal;
 use raftkv_api::{
-    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, NewEnd, Record,
+    Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, Record,
     Routine, RoutineCondition, RoutineResult, Scan,
 };
 use raftkv_auth::LeaseFacts;
@@ -236,8 +236,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Publish { channel, message } => self.defer(DeferredEffect::Publish(channel.clone(), message.clone())),
             ScanOn { scan, from } => draft.scan_on(scan, from)?,
             DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
-            Recall(query) => InstructionResult::Past(Box::new(
-                draft.stored.recall(query, self.now_ms).map_err(RoutineError::Revision)?,
+            QueryPast(query) => InstructionResult::Past(Box::new(
+                draft.stored.query_past(query, self.now_ms).map_err(RoutineError::Revision)?,
             )),
             Survey(prefix) => InstructionResult::Survey(Box::new(draft.stored.survey(prefix, []))),
             DeleteList(_) => return Err(RoutineError::Refused("a part of a list must be the whole routine".into())),
@@ -368,13 +368,13 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     // ---- writes --------------------------------------------------------------------------------------------
 
-    fn end(&self, key: &[u8], end: NewEnd) -> Result<Option<KeyExpiry>, TransactionError> {
+    fn end(&self, key: &[u8], end: Expiry) -> Result<Option<KeyExpiry>, TransactionError> {
         match end {
-            NewEnd::Never => Ok(None),
-            NewEnd::Kept => Ok(self.draft.end_of(key)),
-            NewEnd::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
-            NewEnd::AtMs(ms) => Ok(Some(KeyExpiry::DeadlineMs(ms))),
-            NewEnd::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
+            Expiry::Never => Ok(None),
+            Expiry::Kept => Ok(self.draft.end_of(key)),
+            Expiry::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
+            Expiry::AtMs(ms) => Ok(Some(KeyExpiry::DeadlineMs(ms))),
+            Expiry::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::routine::Operand;
 use raftkv_api::{
-    Instruction, InstructionResult, KeyRange, NewEnd, Order, Record, Routine, RoutineCondition, Scan, ScanPage,
+    Expiry, Instruction, InstructionResult, KeyRange, Order, Record, Routine, RoutineCondition, Scan, ScanPage,
     check_routine,
 };
 use raftkv_base::Revision;
@@ -181,11 +181,11 @@ impl ScriptDraft {
     fn write_of(&self, key: &Bytes, state: &ScriptKey) -> Instruction {
         let Some(record) = &state.record else { return Instruction::Delete(key.clone()) };
         let end = match state.end {
-            None => NewEnd::Never,
-            Some(KeyExpiry::DeadlineMs(deadline_ms)) => NewEnd::AtMs(deadline_ms),
+            None => Expiry::Never,
+            Some(KeyExpiry::DeadlineMs(deadline_ms)) => Expiry::AtMs(deadline_ms),
             // Keeping a lease needs no right on it.
-            end if self.seen.get(key).is_some_and(|seen| seen.end == end) => NewEnd::Kept,
-            Some(KeyExpiry::Lease(id)) => NewEnd::Lease(id),
+            end if self.seen.get(key).is_some_and(|seen| seen.end == end) => Expiry::Kept,
+            Some(KeyExpiry::Lease(id)) => Expiry::Lease(id),
         };
         Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), end }
     }
@@ -220,7 +220,7 @@ struct Layers<'s, 'v> {
 impl<'v> Layers<'_, 'v> {
     fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
         use Instruction::*;
-        let at = |ms: &u64| NewEnd::AtMs(deadline_ms(self.own.now_ms, *ms));
+        let at = |ms: &u64| Expiry::AtMs(deadline_ms(self.own.now_ms, *ms));
         let result = match instruction {
             If { conditions, then, otherwise } => {
                 let held =
@@ -235,11 +235,11 @@ impl<'v> Layers<'_, 'v> {
                 }
                 InstructionResult::Branch { held, results }
             }
-            Put { key, value, end: NewEnd::AfterMs(ms) } => {
+            Put { key, value, end: Expiry::AfterMs(ms) } => {
                 self.run(&Put { key: key.clone(), value: value.clone(), end: at(ms) })?
             }
-            Retime { key, end: NewEnd::AfterMs(ms) } => self.run(&Retime { key: key.clone(), end: at(ms) })?,
-            Put { end: NewEnd::Never | NewEnd::AtMs(_), .. } => self.perform(instruction, self.draft())?,
+            Retime { key, end: Expiry::AfterMs(ms) } => self.run(&Retime { key: key.clone(), end: at(ms) })?,
+            Put { end: Expiry::Never | Expiry::AtMs(_), .. } => self.perform(instruction, self.draft())?,
             Publish { channel, message } => {
                 self.own.effects_bytes += channel.len() + message.len();
                 self.own.messages.push(instruction.clone());
@@ -300,7 +300,7 @@ impl<'v> Layers<'_, 'v> {
     /// Runs an instruction on `draft`, which has each key that the instruction reads. Takes over its writes.
     fn perform(&mut self, instruction: &Instruction, mut draft: Draft<'_>) -> Result<InstructionResult, RoutineError> {
         let mut before = draft.changes.clone();
-        let listed_owner = self.view.judge(self.own.caller).listed_owner();
+        let listed_owner = self.view.authorizer(self.own.caller).listed_owner();
         let result = RoutineRunner::new(&mut draft, self.own.now_ms, listed_owner).run(instruction)?;
         for (key, record) in draft.changes {
             let state = ScriptKey { record, end: draft.ends.get(&key).copied() };

@@ -27,7 +27,7 @@ use super::auxiliary::{self, AuxiliaryItem};
 use super::digest::Digest;
 use super::fingerprint::fingerprint;
 use super::keys::Keyed;
-use super::result::{Barred, CommandResult};
+use super::result::{CommandResult, SessionRefusal};
 use super::tree::Tree;
 
 /// All sessions together are above their limit only if one of them has more than this.
@@ -150,21 +150,21 @@ impl Sessions {
     /// The answer to a write that must not run. `None`: run it, and call [`Sessions::keep`].
     pub fn answer_without_running(&self, command: &Command, user: UserId) -> Option<CommandResult> {
         let number = command.sequence;
-        let barred = |why| CommandResult::Barred { session: SessionId(command.session), number, why };
+        let barred = |why| CommandResult::SessionRefusal { session: SessionId(command.session), number, why };
         let Some(session) = self.get(command.session) else {
-            return holds(Guard::UnknownSessionRefused).then(|| barred(Barred::UnknownSession));
+            return holds(Guard::UnknownSessionRefused).then(|| barred(SessionRefusal::UnknownSession));
         };
         if session.head.owner != user && holds(Guard::SessionOwned) {
-            return Some(barred(Barred::UnknownSession));
+            return Some(barred(SessionRefusal::UnknownSession));
         }
         if number <= session.head.forgotten {
-            return holds(Guard::ForgottenNumberRefused).then(|| barred(Barred::Forgotten));
+            return holds(Guard::ForgottenNumberRefused).then(|| barred(SessionRefusal::Forgotten));
         }
         let at = session.place_of(number).ok().filter(|_| holds(Guard::ResendRecognized))?;
         let Some(AuxiliaryItem::Result { write, result, .. }) = AuxiliaryItem::unpack(&session.results[at].item) else {
             unreachable!("the item was packed here, or checked when it was loaded")
         };
-        Some(if write == fingerprint(command) { result } else { barred(Barred::NumberTaken) })
+        Some(if write == fingerprint(command) { result } else { barred(SessionRefusal::NumberTaken) })
     }
 
     /// Keeps the result of a write that has just run.

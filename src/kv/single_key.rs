@@ -9,7 +9,7 @@ use raftkv_api::{
     ActionResult, Expected, InstructionFault, InstructionResult, Lifetime, Record, RoutineResult, SimpleWrite,
     TransactionResult, Unmet, Written,
 };
-use raftkv_auth::Growth;
+use raftkv_auth::QuotaDelta;
 use raftkv_base::Revision;
 use raftkv_base::limits::KEY_WORK_BYTES;
 
@@ -153,7 +153,9 @@ impl Store {
                 SimpleExpiry::Kept => expiries.end_of(key),
             };
             if !access.quotas().is_empty() {
-                access.quotas_mut().count(key, Growth::of(key, record.as_deref().map(value_bytes), Some(value.len())));
+                access
+                    .quotas_mut()
+                    .count(key, QuotaDelta::of(key, record.as_deref().map(value_bytes), Some(value.len())));
             }
             *revision = revision.next();
             *bytes += record_bytes(key.len(), value.len());

@@ -43,7 +43,7 @@ pub enum RevisionError {
 
 /// The keys that [`View::walk`] visits.
 #[derive(Clone, Copy, Debug)]
-pub struct Walk<'a> {
+pub struct RangeWalk<'a> {
     pub range: &'a KeyRange,
     pub order: Order,
     /// No key is read at an earlier revision.
@@ -158,7 +158,7 @@ impl<'a> View<'a> {
     ) -> Result<ScanPage, RevisionError> {
         self.check_revision(at)?;
         let mut page = PageFiller::new(scan, bytes_max);
-        let walk = Walk { range: &scan.range, order: scan.order, earliest: at };
+        let walk = RangeWalk { range: &scan.range, order: scan.order, earliest: at };
         Ok(match self.walk(walk, |_| at, visits, |version| page.add(version.record)) {
             Some(next) => page.end_before(next),
             None => page.end(),
@@ -170,7 +170,7 @@ impl<'a> View<'a> {
     #[inline]
     pub fn walk(
         self,
-        Walk { range, order, earliest }: Walk<'a>,
+        RangeWalk { range, order, earliest }: RangeWalk<'a>,
         at: impl Fn(&[u8]) -> Revision,
         visits: &mut usize,
         mut take: impl FnMut(Version<'a>) -> bool,

@@ -86,7 +86,7 @@ pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
 pub use shared_budget::BudgetShare;
@@ -107,7 +107,7 @@ pub struct NetConfig {
     /// Seed for the random part of the pauses between attempts to connect.
     pub seed: u64,
     /// The applied state, for reads that this thread answers without consensus.
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     /// The node's clock, which counts suspended time.
     pub clock: fn() -> Moment,
     /// The histograms for the stages of requests. `None`: this node does not measure.

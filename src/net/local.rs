@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftkv_metrics::{NetCounters, Stages};
+use raftkv_shared::SharedState;
 use raftkv_shared::audit::AuditSink;
-use raftkv_shared::reads::Served;
 
 use super::{NodeTls, SharedRoster};
 
@@ -14,6 +14,6 @@ pub struct LocalAccess {
     pub stages: Option<Arc<Stages>>,
     pub tls: Option<NodeTls>,
     pub roster: SharedRoster,
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     pub audit: Option<Arc<dyn AuditSink>>,
 }

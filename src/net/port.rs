@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use raftkv_api::{CapacityLimit, CloseReason};
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
-use raftkv_shared::reads::{RefusalCounts, Served};
+use raftkv_shared::SharedState;
+use raftkv_shared::counters::RefusalCounts;
 
 use crate::event_loop::group::GroupMessage;
 use crate::tls::TlsPolicy;
@@ -26,7 +27,7 @@ pub struct PortHandles {
     pub node: NodeId,
     pub kind: PortKind,
     pub limits: Arc<NetLimits>,
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     pub roster: SharedRoster,
     pub tls: TlsPolicy,
     pub counts: Arc<PortCounts>,
@@ -41,14 +42,14 @@ impl PortHandles {
             clients: AtomicUsize::new(0),
             clients_max: config.limits.connections_max,
             long_lived: AtomicUsize::new(0),
-            refusals: config.served.refusals.clone(),
+            refusals: config.shared.refusals.clone(),
             acceptor: OnceLock::new(),
         };
         PortHandles {
             node: config.me.id,
             kind,
             limits: Arc::new(config.limits.clone()),
-            served: Arc::clone(&config.served),
+            shared: Arc::clone(&config.shared),
             roster,
             tls: TlsPolicy::new(config.tls.clone()),
             counts: Arc::new(counts),
@@ -113,7 +114,7 @@ impl PortCounts {
         self.refusals.count(match reason {
             CloseReason::TooManyConnections if self.kind == PortKind::Multiplexed => CapacityLimit::HttpConnections,
             CloseReason::TooManyConnections => CapacityLimit::Connections,
-            CloseReason::Jam | CloseReason::TooMuchUnread => CapacityLimit::Buffers,
+            CloseReason::BufferBudgetFull | CloseReason::TooMuchUnread => CapacityLimit::Buffers,
             _ => return,
         });
     }

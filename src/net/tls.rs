@@ -18,8 +18,8 @@ use raftkv_base::limits::{
     STRANGER_SHARES, TLS_RECHECK_INTERVAL, TLS_RELOAD_INTERVAL, TURN_HANDSHAKES_MAX, WARNING_PAUSE,
 };
 use raftkv_clock::unix_ms;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::ConnectionId;
-use raftkv_shared::reads::Served;
 use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
 use crate::SharedRoster;
@@ -92,7 +92,7 @@ impl TlsPolicy {
         let count = counts.get(&source).copied().unwrap_or(0);
         // A pool or a proxy opens many connections at once, which does no harm while the port has room.
         let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
-        if count >= connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::StrangerShare) {
+        if count >= connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::UnauthenticatedShare) {
             return Err(io::Error::new(
                 io::ErrorKind::QuotaExceeded,
                 format!("its address has {count} connections that have shown no certificate"),
@@ -121,13 +121,13 @@ impl TlsPolicy {
     }
 
     #[inline]
-    pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, served: &Served) {
+    pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, shared: &SharedState) {
         let Some(tls) = &self.tls else { return };
         match &mut reply.result {
             Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
                 status.problems.extend(tls.certificates.problems());
                 status.problems.extend((tls.mode == TlsMode::Optional).then(|| about_optional_mode(roster)));
-                let is_open = tls.mode == TlsMode::Login && served.access_mode() != AccessMode::On;
+                let is_open = tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On;
                 status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
             }
             Ok(Outcome::Storage(stored)) => stored.certificate_expires_ms = Some(unix_ms(tls.certificates.expires())),
@@ -146,8 +146,8 @@ fn about_optional_mode(roster: &SharedRoster) -> String {
 }
 
 /// A peer names the callers of its requests. So while authentication is on, a peer on another machine needs its certificate.
-pub fn why_unproved(served: &Served, peer: &OpenConnection) -> Option<String> {
-    is_unproved(served.access_mode(), peer.remote.ip(), peer.transport.is_encrypted()).then(|| {
+pub fn why_unproved(shared: &SharedState, peer: &OpenConnection) -> Option<String> {
+    is_unproved(shared.served.access_mode(), peer.remote.ip(), peer.transport.is_encrypted()).then(|| {
         "authentication is on, so a node on another machine must connect by TLS; start all nodes with --certs"
             .to_string()
     })

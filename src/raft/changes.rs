@@ -81,7 +81,7 @@ impl Raft {
     /// Whether this node leads, and may begin a change of the members now.
     pub fn may_change_members(&self, now: Moment) -> bool {
         let is_done = !self.is_changing() || !holds(Guard::OneChangeAtOnce);
-        let has_committed_in_term = !self.is_unopened() || !holds(Guard::ChangeAfterOwnEntry);
+        let has_committed_in_term = !self.awaits_first_commit() || !holds(Guard::ChangeAfterOwnEntry);
         self.may_propose(now).is_ok() && is_done && has_committed_in_term
     }
 
@@ -103,7 +103,7 @@ impl Raft {
 
     /// With each tick of a leader: ends a joint change whose first entry is committed, and a lead without a vote.
     pub(super) fn maybe_end_change(&mut self, now: Moment, out: &mut Outputs) {
-        if self.is_unopened() || self.membership.latest() > self.commit {
+        if self.awaits_first_commit() || self.membership.latest() > self.commit {
             return;
         }
         let members = self.membership.current();

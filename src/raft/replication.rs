@@ -135,7 +135,7 @@ impl Raft {
     }
 
     /// Whether this node leads, but has not committed the first entry of its term. Reads wait for this entry.
-    pub fn is_unopened(&self) -> bool {
+    pub fn awaits_first_commit(&self) -> bool {
         matches!(&self.state, RoleState::Leader(leading) if self.commit < leading.first_index)
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::KeyRange;
 use raftkv_api::access::Caller;
 use raftkv_api::redis::Cursor;
-use raftkv_wire::protocol::UserStanding;
+use raftkv_wire::protocol::UserState;
 
 use crate::commands::databases::Scope;
 use crate::pubsub::channels::Channels;
@@ -62,7 +62,7 @@ pub struct NodeFigures {
 #[derive(Debug)]
 pub struct UserHost {
     pub node: Arc<dyn RespHost>,
-    pub user: UserStanding,
+    pub user: UserState,
 }
 
 impl UserHost {

@@ -138,7 +138,7 @@ impl Defragmenter {
             *step_at = None;
             return;
         }
-        state.served().write().store.defragment(pass);
+        state.shared().served.write().store.defragment(pass);
         *step_at = Some(now + if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL });
         if matches!(pass, Defragmentation::Done) {
             *stage = DefragmenterStage::Returning { until: now + RETURN_DELAY };

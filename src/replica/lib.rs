@@ -1,7 +1,7 @@
 //! A node without threads. It takes events and returns [`Effects`].
 //!
 //! The replica owns the Raft state and all waiting requests. Only the replica writes the key-value state, and other
-//! threads read it through `Served`. The replica runs on the consensus thread of a real or embedded node. It uses no
+//! threads read it through `SharedState`. The replica runs on the consensus thread of a real or embedded node. It uses no
 //! clock, socket, file or thread, so the simulator runs it too.
 //!
 //! A turn consists of any number of events and one [`Replica::end_turn`]. `end_turn` proposes the collected writes,

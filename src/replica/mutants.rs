@@ -19,7 +19,7 @@ pub fn expire_by_own_clock(state: &StateMachine, now_ms: u64) -> bool {
     if holds(Guard::ExpiryByEntry) {
         return false;
     }
-    let store = &mut state.served().write().store;
+    let store = &mut state.shared().served.write().store;
     store.on_time(now_ms);
     store.apply(&CommandKind::Expire.into());
     true
@@ -30,7 +30,7 @@ pub fn trim_without_entry(state: &StateMachine, oldest: Revision) -> bool {
     if holds(Guard::TrimByEntry) {
         return false;
     }
-    state.served().write().store.apply(&CommandKind::Trim { oldest }.into());
+    state.shared().served.write().store.apply(&CommandKind::Trim { oldest }.into());
     true
 }
 

@@ -333,7 +333,7 @@ fn read(
 
 /// Adds this node's samples of reads, which are no part of the store.
 fn survey(state: &StateMachine, view: View<'_>, prefix: &[u8]) -> RoutineResult {
-    let reads = state.served().read_samples.look();
+    let reads = state.shared().read_samples.look();
     let survey = view.survey(prefix, reads.iter().map(Vec::as_slice));
     view.routine_result(view.revision(), InstructionResult::Survey(Box::new(survey)))
 }

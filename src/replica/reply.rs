@@ -4,8 +4,8 @@
 
 use raftkv_api::views::WrittenView;
 use raftkv_api::{Error, ErrorCode, Leader, Outcome, Reply};
-use raftkv_base::{NodeId, Revision, SessionId, Shortage, Space};
-use raftkv_kv::{Barred, CommandResult};
+use raftkv_base::{NodeId, Revision, SessionId, Space, SpaceShortage};
+use raftkv_kv::{CommandResult, SessionRefusal};
 use raftkv_shared::reads::{of_refusal, routine_error};
 
 use crate::reads::ConfirmedBy;
@@ -44,24 +44,24 @@ pub fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
         CommandResult::Denied(denial) => Err(*denial),
-        CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
+        CommandResult::SessionRefusal { session, number, why } => Err(of_barred(session, number, why)),
     }
 }
 
-fn of_barred(session: SessionId, number: u64, why: Barred) -> Error {
+fn of_barred(session: SessionId, number: u64, why: SessionRefusal) -> Error {
     const UNCERTAIN: &str = "nothing was done now, but an earlier copy of the write may have been applied";
     let (code, message) = match why {
-        Barred::UnknownSession => (
+        SessionRefusal::UnknownSession => (
             ErrorCode::SessionExpired,
             format!("session {session} is unknown or has expired; {UNCERTAIN}; open a new session"),
         ),
-        Barred::Forgotten => (
+        SessionRefusal::Forgotten => (
             ErrorCode::SessionExpired,
             format!(
                 "session {session} keeps no result for number {number} any more; {UNCERTAIN}; new writes need higher numbers"
             ),
         ),
-        Barred::NumberTaken => (
+        SessionRefusal::NumberTaken => (
             ErrorCode::BadArguments,
             format!("session {session} has used number {number} for another write; nothing was done; use a new number"),
         ),
@@ -158,7 +158,7 @@ pub fn leader_unreachable(id: NodeId, leader: Leader) -> Reply {
 
 /// The write needs space on the disks of `short`, which are the leader's disk or those of a majority. `own` is the
 /// reason for this node's disk.
-pub fn no_space(room: Space, short: Vec<NodeId>, own: Option<&Shortage>, leader: Option<Leader>) -> Reply {
+pub fn no_space(room: Space, short: Vec<NodeId>, own: Option<&SpaceShortage>, leader: Option<Leader>) -> Reply {
     let ids: Vec<String> = short.iter().map(NodeId::to_string).collect();
     let (how, what) = match room {
         Space::Exhausted => ("full", "no write is accepted"),

@@ -16,7 +16,8 @@ use raftkv_base::limits::REDIS_LEVEL;
 use raftkv_base::{Moment, Random};
 use raftkv_kv::{PendingEffects, ScriptDraft, ScriptEffects, View};
 use raftkv_redis::{Interpreter, PlanHost, ScriptStore, answer_script_call};
-use raftkv_shared::reads::{Served, routine_error};
+use raftkv_shared::SharedState;
+use raftkv_shared::reads::routine_error;
 
 /// A transaction begins no further command after this time.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
@@ -50,7 +51,7 @@ pub enum ScriptResult {
 
 /// The state of the thread without its channel and its clocks.
 pub struct ScriptWork {
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     interpreter: Box<dyn Interpreter>,
     pending: PendingEffects,
     /// Stands still, except in a real node.
@@ -58,8 +59,8 @@ pub struct ScriptWork {
 }
 
 impl ScriptWork {
-    pub fn new(served: Arc<Served>, interpreter: Box<dyn Interpreter>) -> ScriptWork {
-        ScriptWork { served, interpreter, pending: PendingEffects::default(), clock: || Moment::ZERO }
+    pub fn new(shared: Arc<SharedState>, interpreter: Box<dyn Interpreter>) -> ScriptWork {
+        ScriptWork { shared, interpreter, pending: PendingEffects::default(), clock: || Moment::ZERO }
     }
 
     pub fn with_clock(self, clock: fn() -> Moment) -> ScriptWork {
@@ -82,10 +83,10 @@ impl ScriptWork {
 
     /// `None`: the store can't be read now.
     fn run_one(&mut self, script: &JobScript, now_ms: u64, unix_ms: u64) -> Option<Result<ScriptResult, Error>> {
-        let ScriptWork { served, interpreter, pending, clock } = self;
+        let ScriptWork { shared, interpreter, pending, clock } = self;
         let (caller, draft) = (script.caller, ScriptDraft::new(now_ms, script.caller));
         let mut store = DraftStore {
-            served,
+            shared,
             caller,
             pending,
             draft,
@@ -94,7 +95,7 @@ impl ScriptWork {
             deadline: clock() + CALL_TIME_MAX,
         };
         let random = RefCell::new(Random::new(unix_ms ^ script.number.rotate_left(32)));
-        let host = ScriptHost { served, unix_ms, random, cursors: RefCell::default() };
+        let host = ScriptHost { shared, unix_ms, random, cursors: RefCell::default() };
         let answer = answer_script_call(&script.call, &mut **interpreter, &mut store, &host);
         let DraftStore { draft, is_readable, .. } = store;
         let answer = match answer {
@@ -103,7 +104,7 @@ impl ScriptWork {
         };
         // A script without effects has no entry, so this is the last check of its right.
         let finish = |view: View<'_>| draft.finish(view, pending, script.number);
-        let effects = served.read_sound(caller, &Instruction::BeginScript, finish)?;
+        let effects = shared.served.read_sound(caller, &Instruction::BeginScript, finish)?;
         Some(effects.and_then(|effects| effects.map_err(routine_error)).map(|effects| match effects {
             ScriptEffects::None => ScriptResult::Read(answer),
             ScriptEffects::Outdated => ScriptResult::Outdated,
@@ -113,7 +114,7 @@ impl ScriptWork {
 }
 
 struct DraftStore<'a> {
-    served: &'a Served,
+    shared: &'a SharedState,
     caller: Caller,
     pending: &'a PendingEffects,
     draft: ScriptDraft,
@@ -154,7 +155,7 @@ impl ScriptStore for DraftStore<'_> {
 
     fn run(&mut self, instruction: &Instruction) -> Result<Result<InstructionResult, Error>, Error> {
         let run = |view: View<'_>| self.draft.run(view, self.pending, instruction);
-        match self.served.read_sound(self.caller, &ScriptCommand(instruction), run) {
+        match self.shared.served.read_sound(self.caller, &ScriptCommand(instruction), run) {
             Some(Ok(result)) => result.map(Ok).map_err(routine_error),
             Some(Err(denial)) => Ok(Err(denial)),
             None => {
@@ -167,7 +168,7 @@ impl ScriptStore for DraftStore<'_> {
 
 /// The node, as one run of a script sees it. The time of day stands still.
 struct ScriptHost<'a> {
-    served: &'a Served,
+    shared: &'a SharedState,
     unix_ms: u64,
     random: RefCell<Random>,
     /// Only the script knows the keys that it has made, so no search would find them.
@@ -201,10 +202,10 @@ impl PlanHost for ScriptHost<'_> {
     }
 
     fn receivers(&self, channel: &[u8]) -> usize {
-        self.served.redis.receivers(channel, self.unix_ms())
+        self.shared.redis.receivers(channel, self.unix_ms())
     }
 
     fn warn_of_flush(&self) {
-        self.served.redis.warn_of_flush(self.unix_ms());
+        self.shared.redis.warn_of_flush(self.unix_ms());
     }
 }

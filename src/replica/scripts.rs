@@ -161,7 +161,9 @@ impl Scripts {
                 }
                 ScriptResult::Failed(error) => answer_script(cluster, &script, Err(error), effects),
                 ScriptResult::Outdated => self.retry(script),
-                ScriptResult::Read(answer) if now < state.served().until() || !holds(Guard::ScriptReadConfirmed) => {
+                ScriptResult::Read(answer)
+                    if now < state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
+                {
                     answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects)
                 }
                 ScriptResult::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
@@ -216,7 +218,7 @@ impl Scripts {
             }
             let script = self.queue.pop_front().expect("it has a first one");
             if has_failed {
-                state.served().refusals.count(CapacityLimit::Queues);
+                state.shared().refusals.count(CapacityLimit::Queues);
                 let why = "earlier scripts, or writes to the same keys, have kept this script from running; nothing was changed";
                 effects.reply(script.recipient, reply::busy(why, cluster.leader()));
             } else {

@@ -11,8 +11,8 @@ use raftkv_base::{
     Term, limits,
 };
 use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered, StateDigest};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin, ToNet};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::EngineId;
 use raftkv_watch::{WatchBudget, WatchEngine};
 
@@ -70,7 +70,7 @@ pub fn members() -> Members {
     Members::of(ClusterId(1), voters)
 }
 
-pub fn config(seed: u64, served: Arc<Served>) -> ReplicaConfig {
+pub fn config(seed: u64, shared: Arc<SharedState>) -> ReplicaConfig {
     ReplicaConfig {
         retires_ids: false,
         raft: raft_config(members(), seed),
@@ -79,14 +79,14 @@ pub fn config(seed: u64, served: Arc<Served>) -> ReplicaConfig {
         request_timeout: Duration::from_secs(5),
         level: PEER_PROTOCOL_LEVEL,
         state: None,
-        served,
+        shared,
     }
 }
 
 /// Node 1 of five. The cluster has formed, and the log contains only the members.
 pub struct Rig {
     pub replica: Replica,
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     /// Stands between the clients and the replica, as in an event loop.
     pub engine: WatchEngine,
     pub now: Moment,
@@ -116,11 +116,11 @@ impl Rig {
     }
 
     fn with_bootstrap(bootstrap: Members, recovered: Recovered, seed: u64) -> Rig {
-        let (now, served) = (Moment(1_000_000_000), Arc::<Served>::default());
+        let (now, shared) = (Moment(1_000_000_000), Arc::<SharedState>::default());
         let raft = raft_config(bootstrap, seed);
-        let config = ReplicaConfig { raft, ..config(seed, Arc::clone(&served)) };
-        let engine = WatchEngine::new(EngineId(0), Arc::clone(&served));
-        Rig { replica: Replica::new(config, recovered, now), served, engine, now, sequence: 0 }
+        let config = ReplicaConfig { raft, ..config(seed, Arc::clone(&shared)) };
+        let engine = WatchEngine::new(EngineId(0), Arc::clone(&shared));
+        Rig { replica: Replica::new(config, recovered, now), shared, engine, now, sequence: 0 }
     }
 
     /// Runs one turn with one event. Its persists are durable at once, and the next turns report them to the replica.

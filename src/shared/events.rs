@@ -87,19 +87,19 @@ pub struct Origin {
     /// The number of requests that the node's limit counts for them.
     pub admitted: u32,
     pub requester: Requester,
-    pub flight: FlightId,
+    pub in_flight: InFlightId,
 }
 
 /// The place of a request among those that its loop watches for slowness, and whether its client traces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FlightId(u32);
+pub struct InFlightId(u32);
 
-impl FlightId {
+impl InFlightId {
     /// The loop does not watch the request. This is the least id.
-    pub const NONE: FlightId = FlightId(0);
+    pub const NONE: InFlightId = InFlightId(0);
 
-    pub fn new(place: u32, is_traced: bool) -> FlightId {
-        FlightId((place + 1) << 1 | u32::from(is_traced))
+    pub fn new(place: u32, is_traced: bool) -> InFlightId {
+        InFlightId((place + 1) << 1 | u32::from(is_traced))
     }
 
     pub fn place(self) -> Option<u32> {
@@ -149,12 +149,19 @@ impl Origin {
     /// The origin of one request from an anonymous client.
     #[inline]
     pub fn new(address: ReplyAddress, sequence: u64) -> Origin {
-        Origin { address, sequence, requests: 1, admitted: 1, requester: Requester::ANONYMOUS, flight: FlightId::NONE }
+        Origin {
+            address,
+            sequence,
+            requests: 1,
+            admitted: 1,
+            requester: Requester::ANONYMOUS,
+            in_flight: InFlightId::NONE,
+        }
     }
 
     /// The start of a range over the earlier requests of the same connection.
     pub fn first_of_connection(self) -> Origin {
-        Origin { sequence: 0, flight: FlightId::NONE, ..self }
+        Origin { sequence: 0, in_flight: InFlightId::NONE, ..self }
     }
 }
 
@@ -202,7 +209,7 @@ pub enum ClusterSign {
 /// Why connections must end, and which ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
-    /// See [`crate::reads::NodeCondition::Isolated`]. Only the connections of Redis end, because other clients understand `no_leader`.
+    /// See [`crate::status::NodeCondition::Isolated`]. Only the connections of Redis end, because other clients understand `no_leader`.
     Isolated,
     /// The node has just learned of its removal. All connections of clients end.
     Removed,
@@ -357,7 +364,7 @@ pub enum FromNet {
     },
     /// Two processes run as `node`, which may be this node itself. `text` describes both. Each attempt of the refused
     /// process to connect causes this event.
-    Rivals {
+    DuplicateId {
         node: NodeId,
         text: String,
     },

@@ -5,10 +5,27 @@
 //! | [`events`] | the events between consensus and the event loops |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
+//! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
+//! | [`counters`] | the counts of refusals and logins |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
+pub mod counters;
 pub mod events;
 pub mod range_index;
 pub mod reads;
+pub mod status;
+pub mod users;
 pub mod watch_index;
+
+/// The parts of a node that several threads use. Each part has its own synchronisation.
+#[derive(Debug, Default)]
+pub struct SharedState {
+    pub served: reads::Served,
+    pub status: status::NodeStatus,
+    pub watch_index: watch_index::WatchIndex,
+    pub redis: raftkv_redis::SharedRedis,
+    pub read_samples: reads::ReadSamples,
+    pub refusals: counters::RefusalCounts,
+    pub access_counters: counters::AccessCounters,
+}

@@ -23,7 +23,7 @@ const ROUND_MAX: Duration = Duration::from_millis(10);
 
 /// The chosen time for polling, and the reason. `Display` writes a sentence for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum SpinDecision {
     /// The operator has set the time.
     Set(Duration),
     OneCore,
@@ -37,32 +37,32 @@ pub enum Choice {
 }
 
 /// Chooses the time for polling. `set`: the operator's choice.
-pub fn choose(set: Option<Duration>) -> Choice {
+pub fn choose(set: Option<Duration>) -> SpinDecision {
     match set {
-        Some(set) => Choice::Set(set),
-        None if std::thread::available_parallelism().map_or(1, usize::from) == 1 => Choice::OneCore,
-        None => measure().map_or(Choice::Busy, |wake| Choice::Measured { wake }),
+        Some(set) => SpinDecision::Set(set),
+        None if std::thread::available_parallelism().map_or(1, usize::from) == 1 => SpinDecision::OneCore,
+        None => measure().map_or(SpinDecision::Busy, |wake| SpinDecision::Measured { wake }),
     }
 }
 
-impl Choice {
+impl SpinDecision {
     pub fn spin(self) -> Spin {
         match self {
-            Choice::Set(set) => Spin::new(set),
-            Choice::Measured { wake } if wake > CHEAP => Spin::new((wake * SPIN_WAKES).min(SPIN_MAX)),
-            Choice::Busy => Spin::new(SPIN_MAX),
-            Choice::OneCore | Choice::Measured { .. } => Spin::OFF,
+            SpinDecision::Set(set) => Spin::new(set),
+            SpinDecision::Measured { wake } if wake > CHEAP => Spin::new((wake * SPIN_WAKES).min(SPIN_MAX)),
+            SpinDecision::Busy => Spin::new(SPIN_MAX),
+            SpinDecision::OneCore | SpinDecision::Measured { .. } => Spin::OFF,
         }
     }
 }
 
-impl fmt::Display for Choice {
+impl fmt::Display for SpinDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Choice::Set(_) => write!(f, "as --spin-us says")?,
-            Choice::OneCore => write!(f, "this process has one core at most")?,
-            Choice::Measured { wake } => write!(f, "waking a thread takes {} us here", wake.as_micros())?,
-            Choice::Busy => write!(f, "this machine is too busy to measure how long a wake takes")?,
+            SpinDecision::Set(_) => write!(f, "as --spin-us says")?,
+            SpinDecision::OneCore => write!(f, "this process has one core at most")?,
+            SpinDecision::Measured { wake } => write!(f, "waking a thread takes {} us here", wake.as_micros())?,
+            SpinDecision::Busy => write!(f, "this machine is too busy to measure how long a wake takes")?,
         }
         let spin = self.spin();
         match spin.is_off() {
@@ -147,18 +147,18 @@ mod tests {
 
     #[test]
     fn threads_stay_awake_only_where_a_wake_is_dear() {
-        let spins = |choice: Choice| choice.spin().at_most();
-        assert_eq!(spins(Choice::Measured { wake: us(3) }), us(0));
-        assert_eq!(spins(Choice::Measured { wake: us(20) }), us(20) * SPIN_WAKES);
-        assert_eq!(spins(Choice::Measured { wake: us(40_000) }), SPIN_MAX);
-        assert_eq!(spins(Choice::OneCore), us(0));
-        assert_eq!(spins(Choice::Busy), SPIN_MAX);
+        let spins = |choice: SpinDecision| choice.spin().at_most();
+        assert_eq!(spins(SpinDecision::Measured { wake: us(3) }), us(0));
+        assert_eq!(spins(SpinDecision::Measured { wake: us(20) }), us(20) * SPIN_WAKES);
+        assert_eq!(spins(SpinDecision::Measured { wake: us(40_000) }), SPIN_MAX);
+        assert_eq!(spins(SpinDecision::OneCore), us(0));
+        assert_eq!(spins(SpinDecision::Busy), SPIN_MAX);
         assert_eq!(spins(choose(Some(us(7)))), us(7));
     }
 
     #[test]
     fn the_operator_is_told_what_was_measured_and_what_follows() {
-        let said = Choice::Measured { wake: us(40) }.to_string();
+        let said = SpinDecision::Measured { wake: us(40) }.to_string();
         assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
         assert!(choose(Some(us(0))).to_string().contains("--spin-us says: threads sleep"));
     }

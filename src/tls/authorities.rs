@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 6;
 #[derive(Debug)]
 pub(super) struct Authorities {
     /// The authorities of the nodes, then those of the clients, then the own chain.
-    entries: Vec<Entry>,
+    entries: Vec<AuthorityEntry>,
     /// One anchor for each entry before the own chain.
     anchors: Vec<TrustAnchor<'static>>,
     node_anchor_count: usize,
@@ -31,7 +31,7 @@ pub(super) struct Authorities {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct AuthorityEntry {
     place: BlockPlace,
     certificate: Certificate,
     /// The entries whose key has signed this certificate. Empty for a root.
@@ -43,7 +43,7 @@ impl Authorities {
     pub fn new(contents: &Contents, algorithms: Algorithms) -> Result<Authorities, CertificateError> {
         let trusted = || contents.node_authorities.iter().chain(&contents.client_authorities);
         let anchors = trusted().map(anchor).collect::<Result<Vec<_>, _>>()?;
-        let mut entries = trusted().chain(&contents.chain).map(Entry::new).collect::<Result<Vec<_>, _>>()?;
+        let mut entries = trusted().chain(&contents.chain).map(AuthorityEntry::new).collect::<Result<Vec<_>, _>>()?;
         let known: Vec<_> = entries.iter().map(|entry| &entry.certificate).collect();
         let revocations = Revocations::new(&contents.lists, &known, algorithms)?;
         for index in 0..entries.len() {
@@ -95,7 +95,7 @@ impl Authorities {
 
     /// The faults without a context stand for an authority's dates. webpki's faults for dates always have a context.
     fn check_entry(&self, index: usize, now: SystemTime, depth: usize) -> Result<(), Fault> {
-        let Entry { certificate, issuers, is_revoked, .. } = &self.entries[index];
+        let AuthorityEntry { certificate, issuers, is_revoked, .. } = &self.entries[index];
         if *is_revoked {
             return Err(Fault::Revoked);
         }
@@ -123,7 +123,7 @@ impl Authorities {
 
     /// The certificates and lists that have no effect, or will soon lose it.
     pub fn problems(&self, now: SystemTime) -> impl Iterator<Item = String> {
-        let about = move |(index, entry): (usize, &Entry)| {
+        let about = move |(index, entry): (usize, &AuthorityEntry)| {
             let why = if index < self.anchors.len() { self.about_anchor(index, now) } else { self.about_own(index) };
             Some(format!("{}: {}", entry.place, why?))
         };
@@ -131,7 +131,7 @@ impl Authorities {
     }
 
     fn about_anchor(&self, index: usize, now: SystemTime) -> Option<String> {
-        let Entry { certificate, issuers, .. } = &self.entries[index];
+        let AuthorityEntry { certificate, issuers, .. } = &self.entries[index];
         let why = match self.check_entry(index, now, DEPTH_MAX) {
             Err(Fault::Revoked) => "this authority or its issuer is revoked, so it admits nobody; remove it",
             Err(Fault::Expired) => {
@@ -182,17 +182,17 @@ impl Authorities {
 
     /// Whether the entry or an issuer above it is trusted.
     fn descends(&self, index: usize, is_trusted: &impl Fn(&Signer) -> bool, depth: usize) -> bool {
-        let Entry { certificate, issuers, .. } = &self.entries[index];
+        let AuthorityEntry { certificate, issuers, .. } = &self.entries[index];
         is_trusted(&certificate.signer)
             || (depth > 0 && issuers.iter().any(|&issuer| self.descends(issuer, is_trusted, depth - 1)))
     }
 }
 
-impl Entry {
-    fn new(item: &Item) -> Result<Entry, CertificateError> {
+impl AuthorityEntry {
+    fn new(item: &Item) -> Result<AuthorityEntry, CertificateError> {
         let certificate = Certificate::parse(&item.block.der);
         let certificate = certificate.ok_or_else(|| item.place.error("this certificate is malformed"))?;
-        Ok(Entry { place: item.place.clone(), certificate, issuers: Vec::new(), is_revoked: false })
+        Ok(AuthorityEntry { place: item.place.clone(), certificate, issuers: Vec::new(), is_revoked: false })
     }
 }
 
@@ -204,7 +204,7 @@ fn anchor(item: &Item) -> Result<TrustAnchor<'static>, CertificateError> {
 }
 
 /// The entry and its issuers up to a root. Among several lines, it takes the one that lasts longest.
-fn longest_line(entries: &[Entry], index: usize, depth: usize) -> Vec<usize> {
+fn longest_line(entries: &[AuthorityEntry], index: usize, depth: usize) -> Vec<usize> {
     let issuers = entries[index].issuers.iter().filter(|&&issuer| depth > 0 && !entries[issuer].is_revoked);
     let lines = issuers.map(|&issuer| longest_line(entries, issuer, depth - 1));
     let line = lines.max_by_key(|line| line.iter().map(|&at| entries[at].certificate.lifetime.end).min());

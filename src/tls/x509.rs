@@ -28,30 +28,30 @@ impl Name {
 
 /// An authority as a certificate or a list describes it. Only a signature proves the description.
 #[derive(Clone, Debug)]
-pub(super) struct Description {
+pub(super) struct AuthorityId {
     pub name: Name,
     key_id: Option<Vec<u8>>,
 }
 
-impl Description {
-    fn of_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> Description {
+impl AuthorityId {
+    fn of_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
         let key_id = extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
             _ => None,
         });
-        Description { name: Name::new(name), key_id }
+        AuthorityId { name: Name::new(name), key_id }
     }
 
-    fn of_subject(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> Description {
+    fn of_subject(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
         let key_id = extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
             _ => None,
         });
-        Description { name: Name::new(name), key_id }
+        AuthorityId { name: Name::new(name), key_id }
     }
 
     /// The key identifiers decide if both exist. They distinguish a new key under an old name.
-    pub fn matches(&self, other: &Description) -> bool {
+    pub fn matches(&self, other: &AuthorityId) -> bool {
         match (&self.key_id, &other.key_id) {
             (Some(own), Some(other)) => own == other,
             _ => self.name == other.name,
@@ -101,8 +101,8 @@ pub(super) struct Signer {
 
 #[derive(Debug)]
 pub(super) struct Certificate {
-    pub subject: Description,
-    pub issuer: Description,
+    pub subject: AuthorityId,
+    pub issuer: AuthorityId,
     pub signer: Signer,
     pub serial: BigUint,
     pub lifetime: Lifetime,
@@ -116,8 +116,8 @@ impl Certificate {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let validity = parsed.validity();
         Some(Certificate {
-            subject: Description::of_subject(parsed.subject(), parsed.extensions()),
-            issuer: Description::of_issuer(parsed.issuer(), parsed.extensions()),
+            subject: AuthorityId::of_subject(parsed.subject(), parsed.extensions()),
+            issuer: AuthorityId::of_issuer(parsed.issuer(), parsed.extensions()),
             signer: Signer { key: parsed.public_key().raw.to_vec(), name: Name::new(parsed.subject()) },
             serial: parsed.serial.clone(),
             lifetime: Lifetime::between(validity.not_before.timestamp(), validity.not_after.timestamp()),
@@ -134,7 +134,7 @@ impl Certificate {
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct RevocationList {
-    pub(super) issuer: Description,
+    pub(super) issuer: AuthorityId,
     pub number: Option<BigUint>,
     /// `thisUpdate`, in seconds since 1970.
     pub(super) issued_s: i64,
@@ -148,7 +148,7 @@ impl RevocationList {
     pub fn parse(der: &[u8]) -> Option<RevocationList> {
         let (_, list) = x509_parser::parse_x509_crl(der).ok()?;
         Some(RevocationList {
-            issuer: Description::of_issuer(list.issuer(), list.extensions()),
+            issuer: AuthorityId::of_issuer(list.issuer(), list.extensions()),
             number: list.crl_number().cloned(),
             issued_s: list.last_update().timestamp(),
             revoked: list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect(),

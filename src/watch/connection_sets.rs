@@ -259,9 +259,10 @@ impl OpenSet {
             self.judging = (view.access().changes(), Some(i64::MIN));
         }
         let Some(first) = self.judging.1 else { return false };
-        let (judge, mut watches) = (view.judge(self.caller), self.set.watches().range(first..));
+        let (authorizer, mut watches) = (view.authorizer(self.caller), self.set.watches().range(first..));
         for (id, watch) in watches.by_ref().take(TURN_WATCHES_MAX) {
-            page.ended.extend(judge.enforce(&Need::watch(&watch.range)).err().map(|error| (id.cast_unsigned(), error)));
+            page.ended
+                .extend(authorizer.enforce(&Need::watch(&watch.range)).err().map(|error| (id.cast_unsigned(), error)));
         }
         self.judging.1 = watches.next().map(|(id, _)| *id);
         for (id, _) in &page.ended {

@@ -19,8 +19,9 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{Deliver, FromNet, Origin, ReplyAddress, result_cost_bytes};
-use raftkv_shared::reads::{Permit, Served};
+use raftkv_shared::reads::Permit;
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
 use crate::connection_sets::{ConnectionSets, Polled};
@@ -52,7 +53,7 @@ enum Verdict {
 
 pub struct WatchEngine {
     id: EngineId,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     polls: Polls,
     singles: SingleWatches,
     connection_sets: ConnectionSets,
@@ -69,11 +70,11 @@ pub struct WatchEngine {
 }
 
 impl WatchEngine {
-    pub fn new(id: EngineId, served: Arc<Served>) -> WatchEngine {
+    pub fn new(id: EngineId, shared: Arc<SharedState>) -> WatchEngine {
         WatchEngine {
             id,
-            connection_sets: ConnectionSets::new(served.watch_index.clone()),
-            served,
+            connection_sets: ConnectionSets::new(shared.watch_index.clone()),
+            shared,
             polls: Polls::default(),
             singles: SingleWatches::default(),
             unconfirmed: BTreeMap::new(),
@@ -102,7 +103,7 @@ impl WatchEngine {
             return;
         }
         self.is_active = true;
-        if self.served.access_mode() == AccessMode::Trial && request.describe().wait().is_some() {
+        if self.shared.served.access_mode() == AccessMode::Trial && request.describe().wait().is_some() {
             consensus.deliver(FromNet::PollInTrial { origin, request: request.clone() });
         }
         match request {
@@ -111,7 +112,7 @@ impl WatchEngine {
                 if let Some(set) = poll.set {
                     self.polls.add(origin, PollKind::Signal(poll), set, until);
                 } else {
-                    let set = self.singles.join(&poll.watch.range, &self.served.watch_index);
+                    let set = self.singles.join(&poll.watch.range, &self.shared.watch_index);
                     self.polls.add(origin, PollKind::Single(poll), set, until);
                 }
             }
@@ -229,8 +230,8 @@ impl WatchEngine {
         self.polls.end_overdue(now);
         self.free_memory(now);
         if self.needs_state() {
-            let served = Arc::clone(&self.served);
-            let store = served.store();
+            let shared = Arc::clone(&self.shared);
+            let store = shared.served.store();
             if store.is_settled() {
                 self.serve_from(now, store.view(), budget, answers, consensus);
             } else {
@@ -295,7 +296,7 @@ impl WatchEngine {
     /// The caller holds the lock of the state. Until it lets go, the set of each parked poll has had no change.
     fn take_signals(&mut self) -> WatchStatus {
         self.has_signals = false;
-        let mut index = self.served.watch_index.lock();
+        let mut index = self.shared.watch_index.lock();
         let signals = index.take_signals(self.id);
         let status = index.status().clone();
         drop(index);
@@ -334,7 +335,7 @@ impl WatchEngine {
         let permit = Permit::new(view, origin.requester.caller, &*call)?;
         self.connection_sets.change(origin, &permit).inspect_err(|error| {
             if matches!(error.code, ErrorCode::Busy | ErrorCode::TooManyKeys) {
-                self.served.refusals.count(CapacityLimit::Watches);
+                self.shared.refusals.count(CapacityLimit::Watches);
             }
         })?;
         Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() })
@@ -346,7 +347,7 @@ impl WatchEngine {
             return Verdict::AskConsensus;
         }
         let (caller, present) = (poll.origin.requester.caller, view.revision());
-        let quiet_after = self.served.watch_index.lock().follow(poll.set, present, self.id);
+        let quiet_after = self.shared.watch_index.lock().follow(poll.set, present, self.id);
         let may_park = poll.may_wait() && quiet_after.is_some();
         let quiet_after = quiet_after.unwrap_or(present);
         let result = match &poll.kind {
@@ -406,6 +407,6 @@ fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut Connection
 
 impl Drop for WatchEngine {
     fn drop(&mut self) {
-        self.served.watch_index.lock().remove_engine(self.id);
+        self.shared.watch_index.lock().remove_engine(self.id);
     }
 }

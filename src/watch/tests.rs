@@ -10,8 +10,8 @@ use raftkv_api::{
 };
 use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
 use crate::single::IDLE_SETS_MAX;
@@ -23,7 +23,7 @@ const UNLIMITED: WatchBudget = WatchBudget::UNLIMITED;
 type Page = (u32, Vec<u64>, u64);
 
 struct Rig {
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     engine: WatchEngine,
     now: Moment,
     to_consensus: Vec<FromNet>,
@@ -47,20 +47,20 @@ fn summary((origin, reply): (Origin, Reply)) -> Page {
 impl Rig {
     /// The state is at revision 1.
     fn new() -> Rig {
-        let served = Arc::<Served>::default();
-        served.write().store.on_level(EXPIRY_LEVEL);
-        let engine = WatchEngine::new(EngineId(0), Arc::clone(&served));
-        let mut rig = Rig { served, engine, now: Moment(1), to_consensus: Vec::new() };
+        let shared = Arc::<SharedState>::default();
+        shared.served.write().store.on_level(EXPIRY_LEVEL);
+        let engine = WatchEngine::new(EngineId(0), Arc::clone(&shared));
+        let mut rig = Rig { shared, engine, now: Moment(1), to_consensus: Vec::new() };
         rig.put("first");
-        assert_eq!(rig.served.store().view().revision(), Revision(1));
+        assert_eq!(rig.shared.served.store().view().revision(), Revision(1));
         rig
     }
 
     fn apply(&mut self, command: Command) {
-        let mut state = self.served.write();
+        let mut state = self.shared.served.write();
         let before = state.store.view().revision();
         state.store.apply(&command);
-        self.served.watch_index.lock().on_applied(before, state.store.view());
+        self.shared.watch_index.lock().on_applied(before, state.store.view());
     }
 
     fn put(&mut self, key: &'static str) {
@@ -68,7 +68,7 @@ impl Rig {
     }
 
     fn set_mode(&mut self, mode: WatchMode) {
-        self.served.watch_index.lock().publish(WatchStatus { mode, ..WatchStatus::default() });
+        self.shared.watch_index.lock().publish(WatchStatus { mode, ..WatchStatus::default() });
     }
 
     fn submit(&mut self, client: u32, request: Request) {
@@ -85,7 +85,7 @@ impl Rig {
     }
 
     fn serve(&mut self, budget: WatchBudget) -> Vec<(Origin, Reply)> {
-        self.served.watch_index.lock().take_signaled().for_each(|_| self.engine.on_signal());
+        self.shared.watch_index.lock().take_signaled().for_each(|_| self.engine.on_signal());
         let mut answers = Vec::new();
         self.engine.serve(self.now, budget, &mut answers, &mut |event| self.to_consensus.push(event));
         answers
@@ -233,10 +233,10 @@ fn the_ranges_of_finished_watches_leave_the_index() {
         rig.engine.close(origin(0).address);
         assert_eq!(rig.pages().len(), 1);
     }
-    assert_eq!([b"0", b"1"].map(|key| rig.served.watch_index.lock().is_watched(key)), [false, true]);
+    assert_eq!([b"0", b"1"].map(|key| rig.shared.watch_index.lock().is_watched(key)), [false, true]);
     rig.now = rig.engine.deadline().unwrap();
     rig.pages();
-    assert!(!rig.served.watch_index.has_sets() && !rig.engine.is_active());
+    assert!(!rig.shared.watch_index.has_sets() && !rig.engine.is_active());
 }
 
 #[test]
@@ -250,8 +250,8 @@ fn a_set_changes_only_after_its_confirmation_and_frees_its_memory_with_its_engin
     assert!(!rig.engine.takes_reply(&origin(1), &confirmation));
     assert!(rig.engine.takes_reply(&origin(0), &confirmation));
     assert_eq!(rig.serve(UNLIMITED), [(origin(0), confirmation)]);
-    assert!(rig.served.watch_index.lock().sets_bytes() > 0);
+    assert!(rig.shared.watch_index.lock().sets_bytes() > 0);
     drop(rig.engine);
-    assert_eq!(rig.served.watch_index.lock().sets_bytes(), 0);
-    assert!(!rig.served.watch_index.lock().is_watched(b"k"));
+    assert_eq!(rig.shared.watch_index.lock().sets_bytes(), 0);
+    assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
 }

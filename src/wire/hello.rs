@@ -57,12 +57,12 @@ pub struct Hello {
     /// The sender's log lists a member with a data directory at the dialed address.
     pub expects_directory: bool,
     /// `None` from an older node.
-    pub attempt: Option<Attempt>,
+    pub attempt: Option<HelloId>,
 }
 
 /// Identifies one hello. The network may deliver it after a later hello of the same process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempt {
+pub struct HelloId {
     /// A random number of the sender's process.
     pub process: NonZeroU64,
     /// Grows with each hello of this process.
@@ -128,7 +128,7 @@ fn decode_hello(frame: Bytes) -> Result<Hello, BadFrame> {
         from: identity_from_proto(hello.from)?,
         to: node_id("the id that a hello is for", hello.to)?,
         expects_directory: hello.expects_directory,
-        attempt: NonZeroU64::new(hello.process).map(|process| Attempt { process, number: hello.attempt }),
+        attempt: NonZeroU64::new(hello.process).map(|process| HelloId { process, number: hello.attempt }),
     })
 }
 

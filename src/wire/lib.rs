@@ -27,7 +27,7 @@ pub mod subscribers;
 pub mod testing;
 
 pub use hello::{
-    Attempt, FirstFrame, Hello, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
+    FirstFrame, Hello, HelloId, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
 };
 pub use line::*;
 pub use peer::{PeerFrame, REACHED_PEERS_MAX, decode_peer, encode_peer};

@@ -30,7 +30,7 @@ fn identity(random: &mut Random) -> Identity {
 }
 
 pub fn hello(random: &mut Random) -> Hello {
-    let attempt = |random: &mut Random| crate::Attempt {
+    let attempt = |random: &mut Random| crate::HelloId {
         process: std::num::NonZeroU64::MIN | random.next(),
         number: random.next(),
     };

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use raftkv::api::{Credentials, ErrorCode, LeaseCommand, Outcome, Request, WriteId};
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 use raftkv::base::{
-    Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, RoutineCondition, RoutineResult,
+    Expiry, Instruction, InstructionFault, InstructionResult, LeaseId, Revision, RoutineCondition, RoutineResult,
     SessionId,
 };
 use raftkv::client::Client;
@@ -258,7 +258,7 @@ fn repeat_routines(client: &mut Client, round: u64) {
     let error = repeat(4, refuse).expect_err("the routine has refused");
     assert!(error.is(ErrorCode::BadArguments) && error.to_string().ends_with("too early"), "{error}");
 
-    let put = Instruction::Put { key: "leased".into(), value: "v".into(), end: NewEnd::Lease(LeaseId(7)) };
+    let put = Instruction::Put { key: "leased".into(), value: "v".into(), end: Expiry::Lease(LeaseId(7)) };
     let error = repeat(5, if_early(vec![put])).expect_err("the lease has never existed");
     assert!(error.is(ErrorCode::LeaseExpired), "{error}");
 }

@@ -12,7 +12,7 @@ use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{LogIndex, Term};
 use raftkv_disk::{MemoryDisk, Wal};
-use raftkv_kv::{AnnexCursor, StoreBuilder};
+use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 
 use super::checkers::state::UNREAD;
 use super::disk::{Place, reliable_copy};
@@ -56,7 +56,7 @@ impl World {
             return;
         }
         let Some(running) = self.nodes[at].running() else { return };
-        let mut state = running.actors.net.served.write();
+        let mut state = running.actors.net.shared.served.write();
         let frozen = state.store.freeze();
         let time_ms = self.checks.cluster_time_ms(running.replica().applied());
         let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(running.replica().level(), time_ms);
@@ -69,7 +69,7 @@ impl World {
             }
             builder.push(RecordParts { value: &value, ..record.parts() }).expect("the record was in a state");
         }
-        frozen.annex_items(&mut AnnexCursor::default(), |item| {
+        frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| {
             builder.push_item(item).expect("the item was in a state");
             true
         });

@@ -7,7 +7,7 @@ use raftkv_base::{Moment, Random};
 use raftkv_disk::DiskRates;
 use raftkv_replica::MemoryUse;
 use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::Exits as _;
+use raftkv_server::node::exits::EventSink as _;
 use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 
 use super::chance::Chance;

@@ -103,7 +103,7 @@ pub enum Event {
         stage: Stage,
     },
     /// The time of a session on the HTTP port has come.
-    SessionWake {
+    HttpWake {
         at: usize,
         epoch: u32,
     },
@@ -354,11 +354,11 @@ impl World {
             Event::Reading { at, epoch, connection, stage } if self.nodes[at].epoch == epoch => {
                 self.on_reading(at, connection, stage)
             }
-            Event::SessionWake { at, epoch } if self.nodes[at].epoch == epoch => {
-                self.on_session_wake(at, epoch);
+            Event::HttpWake { at, epoch } if self.nodes[at].epoch == epoch => {
+                self.on_http_wake(at, epoch);
                 Ok(())
             }
-            Event::Reading { .. } | Event::SessionWake { .. } => Ok(()),
+            Event::Reading { .. } | Event::HttpWake { .. } => Ok(()),
             Event::ToServer { conn, parcel } => self.on_parcel_for_server(conn, parcel),
             Event::ToClient { conn, parcel } => self.on_parcel_for_client(conn, parcel),
             Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake),

@@ -183,7 +183,7 @@ impl Home {
                     self.enter_key(key);
                 }
             }
-            Recall(query) => match &mut **query {
+            QueryPast(query) => match &mut **query {
                 PastQuery::Versions { key, .. } => self.enter_key(key),
                 PastQuery::Differences { range, .. } => self.enter_range(range),
                 PastQuery::RevisionAt { .. } => {}

@@ -25,7 +25,7 @@ pub use changes::{
 };
 pub use codec::{PackAccess, UnpackAccess};
 pub use home::Home;
-pub use needs::{LeaseUse, Need, Needs, Power, Right};
+pub use needs::{LeaseUse, Need, Needs, Privilege, Right};
 
 /// Each token of a program begins with this text.
 pub const TOKEN_PREFIX: &str = "rkv_";

@@ -12,7 +12,7 @@ use super::{AccessChange, AccessQuery, Caller};
 use crate::past::PastQuery;
 use crate::protobuf::LoggedCommand;
 use crate::{
-    Action, Command, CommandKind, Instruction, KeyRange, LeaseCommand, Lifetime, NewEnd, Operation, Request,
+    Action, Command, CommandKind, Expiry, Instruction, KeyRange, LeaseCommand, Lifetime, Operation, Request,
     RoutineCondition, SimpleWrite, SlowCommand, Transaction, WatchPoll, WatchSetCall,
 };
 
@@ -31,7 +31,7 @@ pub enum Right<'a> {
     Range(Permission, &'a KeyRange),
     Prefix(Permission, &'a [u8]),
     Lease(LeaseUse, LeaseId),
-    Power(Power),
+    Privilege(Privilege),
     /// The user of this name has it, and root.
     BeUser(&'a str),
     /// The holders of this role have it, and root.
@@ -49,7 +49,7 @@ pub enum LeaseUse {
 
 /// A right that names no key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Power {
+pub enum Privilege {
     Monitor,
     Backup,
     Compact,
@@ -75,8 +75,8 @@ fn on_key<'a>(operation: &'static str, permission: Permission, key: &'a [u8]) ->
     need(operation, Right::Key(permission, key))
 }
 
-fn power(operation: &'static str, power: Power) -> Need<'static> {
-    need(operation, Right::Power(power))
+fn power(operation: &'static str, power: Privilege) -> Need<'static> {
+    need(operation, Right::Privilege(power))
 }
 
 fn attach(lease: LeaseId) -> Need<'static> {
@@ -108,7 +108,7 @@ impl Needs for Request {
             Request::Once { write, .. } => write.try_each_need(meet),
             Request::Run(run) => run.try_each_command(|command| command.try_each_need(meet)),
             // The worker judges each command, and each node judges the effects.
-            Request::Script(_) => meet(power("run scripts", Power::Scripts)),
+            Request::Script(_) => meet(power("run scripts", Privilege::Scripts)),
             Request::OpenSession => meet(need("open a session", Right::Login)),
 
             Request::Get { key, .. } | Request::GetAt { key, .. } | Request::KeyTimeLeft(key) => meet(Need::get(key)),
@@ -122,22 +122,22 @@ impl Needs for Request {
             // before any other, so its refusal must not name the status.
             Request::Status => meet(need("use this cluster", Right::Login)),
             Request::Members => meet(need("list the members", Right::Login)),
-            Request::Latency => meet(power("read the latencies", Power::Monitor)),
+            Request::Latency => meet(power("read the latencies", Privilege::Monitor)),
             // The node leaves out the keys and users that need more.
-            Request::Slow(SlowCommand::List) => meet(power("read the slow requests", Power::Monitor)),
-            Request::Slow(SlowCommand::Reset) => meet(power("forget the slow requests", Power::Root)),
+            Request::Slow(SlowCommand::List) => meet(power("read the slow requests", Privilege::Monitor)),
+            Request::Slow(SlowCommand::Reset) => meet(power("forget the slow requests", Privilege::Root)),
             Request::Trace(_) => meet(need("trace a request", Right::Login)),
-            Request::Storage => meet(power("read the figures of the storage", Power::Monitor)),
-            Request::Image { .. } | Request::ImageChunk { .. } => meet(power("make a backup", Power::Backup)),
-            Request::WholeImage | Request::Log(_) => meet(power("make a continuous backup", Power::Backup)),
+            Request::Storage => meet(power("read the figures of the storage", Privilege::Monitor)),
+            Request::Image { .. } | Request::ImageChunk { .. } => meet(power("make a backup", Privilege::Backup)),
+            Request::WholeImage | Request::Log(_) => meet(power("make a continuous backup", Privilege::Backup)),
             // The member judges the question again.
-            Request::OfMember { .. } => meet(power("ask another node", Power::Monitor)),
-            Request::Report => meet(power("read the node's log", Power::Root)),
-            Request::Scrub => meet(power("start a scrub", Power::Root)),
-            Request::Snapshot { .. } => meet(power("ask for a snapshot", Power::Root)),
-            Request::ChangeMembers { .. } => meet(power("change the members", Power::Root)),
-            Request::Transfer { .. } => meet(power("change the leader", Power::Root)),
-            Request::HashPassword(_) => meet(power("set a password", Power::Root)),
+            Request::OfMember { .. } => meet(power("ask another node", Privilege::Monitor)),
+            Request::Report => meet(power("read the node's log", Privilege::Root)),
+            Request::Scrub => meet(power("start a scrub", Privilege::Root)),
+            Request::Snapshot { .. } => meet(power("ask for a snapshot", Privilege::Root)),
+            Request::ChangeMembers { .. } => meet(power("change the members", Privilege::Root)),
+            Request::Transfer { .. } => meet(power("change the leader", Privilege::Root)),
+            Request::HashPassword(_) => meet(power("set a password", Privilege::Root)),
         }
     }
 }
@@ -258,11 +258,11 @@ impl Needs for Action {
     }
 }
 
-impl Needs for NewEnd {
+impl Needs for Expiry {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         match *self {
-            NewEnd::Never | NewEnd::Kept | NewEnd::AfterMs(_) | NewEnd::AtMs(_) => Ok(()),
-            NewEnd::Lease(id) => meet(attach(id)),
+            Expiry::Never | Expiry::Kept | Expiry::AfterMs(_) | Expiry::AtMs(_) => Ok(()),
+            Expiry::Lease(id) => meet(attach(id)),
         }
     }
 }
@@ -320,18 +320,18 @@ impl Needs for Instruction {
             Refuse(_) | HoldHistory | RequireRevision(_) | BeginRevisions => {
                 meet(need("run a transaction", Right::Login))
             }
-            Trim(_) | Compact(_) => meet(power("compact the history", Power::Compact)),
-            ExtendLeases { .. } | NoteUrl { .. } => meet(power("act as a node", Power::Node)),
-            BeginScript => meet(power("run scripts", Power::Scripts)),
+            Trim(_) | Compact(_) => meet(power("compact the history", Privilege::Compact)),
+            ExtendLeases { .. } | NoteUrl { .. } => meet(power("act as a node", Privilege::Node)),
+            BeginScript => meet(power("run scripts", Privilege::Scripts)),
             Publish { channel, .. } => meet(on_key("publish to the channel named like", Write, channel)),
             ChangeAccess(change) => change.try_each_need(meet),
             DescribeAccess(query) => query.try_each_need(meet),
             // It shows what other users read.
             Survey(prefix) => {
-                meet(power("survey the keys", Power::Monitor))?;
+                meet(power("survey the keys", Privilege::Monitor))?;
                 meet(need("survey", Right::Prefix(Read, prefix)))
             }
-            Recall(query) => meet(match &**query {
+            QueryPast(query) => meet(match &**query {
                 PastQuery::Versions { key, .. } => on_key("read the history of", Read, key),
                 PastQuery::Differences { range, .. } => need("compare", Right::Range(Read, range)),
                 PastQuery::RevisionAt { .. } => need("find the revision of a date", Right::Login),
@@ -344,19 +344,19 @@ impl Needs for AccessChange {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         use AccessChange::*;
         meet(match self {
-            SetMode(_) => power("turn authentication on or off", Power::Root),
+            SetMode(_) => power("turn authentication on or off", Privilege::Root),
             AddUser(_) | RemoveUser { .. } | SetPassword { .. } | SetHome { .. } | SetRate { .. } => {
-                power("change users", Power::Root)
+                power("change users", Privilege::Root)
             }
             GrantRole { .. } | RevokeRole { .. } | AddToken { .. } | RemoveToken { .. } => {
-                power("change users", Power::Root)
+                power("change users", Privilege::Root)
             }
             AddRole { .. } | RemoveRole { .. } | AddRule { .. } | RemoveRule { .. } => {
-                power("change roles", Power::Root)
+                power("change roles", Privilege::Root)
             }
-            SetQuota { .. } | RemoveQuota { .. } => power("change quotas", Power::Root),
-            SetRedisPrefix(_) => power("change the prefix of Redis's clients", Power::Root),
-            SetSigningKey(_) => power("act as a node", Power::Node),
+            SetQuota { .. } | RemoveQuota { .. } => power("change quotas", Privilege::Root),
+            SetRedisPrefix(_) => power("change the prefix of Redis's clients", Privilege::Root),
+            SetSigningKey(_) => power("act as a node", Privilege::Node),
         })
     }
 }
@@ -367,9 +367,9 @@ impl Needs for AccessQuery {
             // Each refusal shows the mode too.
             AccessQuery::Status => Ok(()),
             AccessQuery::RedisPrefix => meet(need("read the prefix of Redis's clients", Right::Login)),
-            AccessQuery::Users => meet(power("list the users", Power::Root)),
-            AccessQuery::Roles => meet(power("list the roles", Power::Root)),
-            AccessQuery::Quotas => meet(power("list the quotas", Power::Monitor)),
+            AccessQuery::Users => meet(power("list the users", Privilege::Root)),
+            AccessQuery::Roles => meet(power("list the roles", Privilege::Root)),
+            AccessQuery::Quotas => meet(power("list the quotas", Privilege::Monitor)),
             AccessQuery::User(user) | AccessQuery::Explain { user, .. } => meet(need("read", Right::BeUser(user))),
             AccessQuery::Role(role) => meet(need("read", Right::HoldRole(role))),
         }

@@ -15,7 +15,7 @@ use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, Revision};
 
 use super::{
-    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastEnd, PastQuery,
+    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastExpiry, PastQuery,
     VersionPage,
 };
 use crate::Value;
@@ -50,18 +50,18 @@ impl KeyState {
     pub fn pack<'o>(out: &'o mut Vec<u8>, state: &KeyState) -> &'o mut Vec<u8> {
         out.sized(&state.value);
         match state.end {
-            PastEnd::Never => out.tag(0),
-            PastEnd::DeadlineMs(ms) => out.tag(1).number(ms),
-            PastEnd::Lease(id) => out.tag(2).number(id.0),
+            PastExpiry::Never => out.tag(0),
+            PastExpiry::DeadlineMs(ms) => out.tag(1).number(ms),
+            PastExpiry::Lease(id) => out.tag(2).number(id.0),
         }
     }
 
     pub fn unpack(from: &mut Unpacker<'_>) -> Option<KeyState> {
         let value = from.sized()?.into();
         let end = match from.tag()? {
-            0 => PastEnd::Never,
-            1 => PastEnd::DeadlineMs(from.number()?),
-            2 => PastEnd::Lease(LeaseId(from.number()?)),
+            0 => PastExpiry::Never,
+            1 => PastExpiry::DeadlineMs(from.number()?),
+            2 => PastExpiry::Lease(LeaseId(from.number()?)),
             _ => return None,
         };
         Some(KeyState { value, end })

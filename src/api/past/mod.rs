@@ -95,12 +95,12 @@ pub struct Difference {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyState {
     pub value: Value,
-    pub end: PastEnd,
+    pub end: PastExpiry,
 }
 
 /// When a version expires, or would have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PastEnd {
+pub enum PastExpiry {
     Never,
     /// In cluster time.
     DeadlineMs(u64),

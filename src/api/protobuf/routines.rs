@@ -45,7 +45,7 @@ use crate::past::{PastAnswer, PastQuery};
 use crate::redis::{Cursor, Resume};
 use crate::routine::ListPart;
 use crate::{
-    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition,
+    Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition,
     RoutineResult, SimpleWrite,
 };
 
@@ -99,7 +99,7 @@ pub(super) fn decode_simple(code: &[u8]) -> Option<SimpleWrite<'_>> {
     let write = match from.tag()? {
         8 => {
             let (key, value) = (from.sized()?, from.sized()?);
-            let NewEnd::AfterMs(ttl_ms) = unpack_end(&mut from)? else { return None };
+            let Expiry::AfterMs(ttl_ms) = unpack_end(&mut from)? else { return None };
             SimpleWrite::PutExpiring { key, value, ttl_ms }
         }
         12 => SimpleWrite::Add { key: from.sized()?, amount: from.signed()? },
@@ -163,7 +163,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         Publish { channel, message } => out.tag(33).sized(channel).sized(message),
         ScanOn { scan, from: Resume::Key(key) } => out.tag(34).scan(scan).sized(key),
         ScanOn { scan, from: Resume::Cursor(cursor) } => out.tag(35).scan(scan).number(cursor.0),
-        Recall(query) => query.pack(out.tag(36)),
+        QueryPast(query) => query.pack(out.tag(36)),
         Survey(prefix) => out.tag(37).sized(prefix),
         DeleteList(part) => {
             out.tag(38).number(part.list).number(part.number).tag(part.is_last.into());
@@ -172,13 +172,13 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
     }
 }
 
-fn pack_end(out: &mut Vec<u8>, end: NewEnd) -> &mut Vec<u8> {
+fn pack_end(out: &mut Vec<u8>, end: Expiry) -> &mut Vec<u8> {
     match end {
-        NewEnd::Never => out.tag(0),
-        NewEnd::Kept => out.tag(1),
-        NewEnd::AfterMs(ms) => out.tag(2).number(ms),
-        NewEnd::Lease(id) => out.tag(3).number(id.0),
-        NewEnd::AtMs(ms) => out.tag(4).number(ms),
+        Expiry::Never => out.tag(0),
+        Expiry::Kept => out.tag(1),
+        Expiry::AfterMs(ms) => out.tag(2).number(ms),
+        Expiry::Lease(id) => out.tag(3).number(id.0),
+        Expiry::AtMs(ms) => out.tag(4).number(ms),
     }
 }
 
@@ -332,13 +332,13 @@ fn unpack_lease(from: &mut Unpacker<'_>) -> Option<LeaseId> {
     from.number().map(LeaseId)
 }
 
-fn unpack_end(from: &mut Unpacker<'_>) -> Option<NewEnd> {
+fn unpack_end(from: &mut Unpacker<'_>) -> Option<Expiry> {
     match from.tag()? {
-        0 => Some(NewEnd::Never),
-        1 => Some(NewEnd::Kept),
-        2 => from.number().map(NewEnd::AfterMs),
-        3 => unpack_lease(from).map(NewEnd::Lease),
-        4 => from.number().map(NewEnd::AtMs),
+        0 => Some(Expiry::Never),
+        1 => Some(Expiry::Kept),
+        2 => from.number().map(Expiry::AfterMs),
+        3 => unpack_lease(from).map(Expiry::Lease),
+        4 => from.number().map(Expiry::AtMs),
         _ => None,
     }
 }
@@ -392,7 +392,7 @@ mod tests {
         let golden = [
             (BeginScript, "20"),
             (Publish { channel: key(), message: "m".into() }, "21 000000016b 000000016d"),
-            (Retime { key: key(), end: NewEnd::AtMs(5) }, "09 000000016b 04 0000000000000005"),
+            (Retime { key: key(), end: Expiry::AtMs(5) }, "09 000000016b 04 0000000000000005"),
             (
                 ScanOn { scan: scan.clone(), from: Resume::Key(key()) },
                 "22 0000000161 01 0000000162 00 01 0000000000000003 000000016b",

@@ -5,8 +5,8 @@ use crate::decimal::Decimal;
 use crate::redis::{Cursor, DATABASES, Resume, ScriptCall};
 use crate::survey::{KeyGroup, Survey};
 use crate::{
-    Attribute, Change, ChangePage, Instruction, InstructionFault, InstructionResult, LeaseCommand, LeaseResult,
-    Lifetime, NewEnd, RoutineCondition, RoutineResult, TimeLeft, Watch, WatchPoll,
+    Attribute, Change, ChangePage, Expiry, Instruction, InstructionFault, InstructionResult, LeaseCommand, LeaseResult,
+    Lifetime, RoutineCondition, RoutineResult, TimeLeft, Watch, WatchPoll,
 };
 
 pub(super) fn range(random: &mut Random) -> KeyRange {
@@ -154,7 +154,7 @@ pub fn instruction(random: &mut Random) -> Instruction {
     use Instruction::*;
     let (key, id, amount) = (bytes(random, 1), LeaseId(number(random)), random.next().cast_signed());
     let end =
-        one_of([NewEnd::Never, NewEnd::Kept, NewEnd::AfterMs(id.0), NewEnd::Lease(id), NewEnd::AtMs(id.0)], random);
+        one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(id.0), Expiry::Lease(id), Expiry::AtMs(id.0)], random);
     match random.below(14) {
         0 => If {
             conditions: several(random, condition),

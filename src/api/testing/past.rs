@@ -7,7 +7,7 @@ use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LeaseId, LogIndex, Rando
 use super::data::range;
 use super::{bytes, flag, maybe, number, one_of, revision, several, text};
 use crate::past::{
-    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastEnd, PastQuery,
+    Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastExpiry, PastQuery,
     VersionPage,
 };
 use crate::{LogPage, LogPoll};
@@ -79,7 +79,8 @@ fn version(random: &mut Random) -> KeyVersion {
 
 fn difference(random: &mut Random) -> Difference {
     let state = |random: &mut Random| {
-        let end = [PastEnd::Never, PastEnd::DeadlineMs(number(random)), PastEnd::Lease(LeaseId(number(random)))];
+        let end =
+            [PastExpiry::Never, PastExpiry::DeadlineMs(number(random)), PastExpiry::Lease(LeaseId(number(random)))];
         KeyState { value: bytes(random, 0)[..].into(), end: one_of(end, random) }
     };
     Difference { key: bytes(random, 1), old: maybe(random, state), new: maybe(random, state) }

@@ -59,7 +59,7 @@ fn a_caller_ends_with_its_credential_and_never_returns() {
         let by_token = access.identify_token(token.as_bytes()).unwrap().caller;
         let callers = [access.password_of("ann").unwrap().0, by_token, caller_of(&access, "ann")];
         apply(&mut access, changes.clone());
-        let may_get = |caller| access.judge(caller, &NoLeases).enforce(&Need::get(b"h/k")).is_ok();
+        let may_get = |caller| access.authorizer(caller, &NoLeases).enforce(&Need::get(b"h/k")).is_ok();
         assert_eq!(callers.map(may_get), stay, "{changes:?}");
     }
 }
@@ -70,14 +70,15 @@ fn a_credential_from_a_later_state_is_not_refused_for_ever() {
     let (ended, later) = (caller_of(&access, "ann"), Caller(access.head.last_number + 1));
     apply(&mut access, [RemoveUser { user: "ann".into() }]);
     let callers = [Caller::ANONYMOUS, Caller::FAILED, ended, later, caller_of(&access, ROOT), Caller::RESCUE];
-    assert_eq!(callers.map(|caller| access.is_stranger(caller)), [true, true, true, false, false, false]);
+    assert_eq!(callers.map(|caller| access.is_unauthenticated(caller)), [true, true, true, false, false, false]);
 }
 
 #[test]
 fn a_role_that_is_removed_and_added_again_has_no_holders() {
     let role = [AddRole { role: "r".into() }, add_rule("r", Permission::Read, KeyRange::default())];
     let mut access = protected(role.clone().into_iter().chain([add_user("ann", b"", &["r"])]));
-    let may_get = |access: &Access| access.judge(caller_of(access, "ann"), &NoLeases).decide(&Need::get(b"k")).is_ok();
+    let may_get =
+        |access: &Access| access.authorizer(caller_of(access, "ann"), &NoLeases).decide(&Need::get(b"k")).is_ok();
     assert!(may_get(&access));
     apply(&mut access, [RemoveRole { role: "r".into() }].into_iter().chain(role));
     assert!(!may_get(&access));

@@ -58,8 +58,8 @@ fn the_verdicts_on_keys_and_ranges_equal_those_of_a_naive_model() {
             let _ = access.apply(Caller::NODE, &add_rule(role, permission, range(random, stem_bytes)));
         }
         let rules = roles[..3].iter().flat_map(|role| access.roles[*role].rules.clone()).collect();
-        let (model, judge) = (Model { home, rules }, access.judge(caller_of(&access, "ann"), &NoLeases));
-        let allows = |right: Right<'_>| judge.decide(&Need { operation: "use", right }).is_ok();
+        let (model, authorizer) = (Model { home, rules }, access.authorizer(caller_of(&access, "ann"), &NoLeases));
+        let allows = |right: Right<'_>| authorizer.decide(&Need { operation: "use", right }).is_ok();
         for _ in 0..60 {
             let (permission, range) = (one_of(Permission::ALL, random), range(random, stem_bytes));
             let (key, is_allowed) = (&range.start, model.has_range(permission, &range));

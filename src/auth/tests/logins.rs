@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftkv_base::Moment;
 
 use super::*;
-use crate::logins::{Attempt, JobResult, Logins, PasswordJob, Verdict};
+use crate::logins::{JobResult, LoginAttempt, Logins, PasswordJob, PasswordVerdict};
 
 const ANN: Caller = Caller(7);
 const RIGHT: &str = "right";
@@ -19,7 +19,7 @@ struct Node {
     now: Moment,
     attempts: usize,
     hashes: Vec<Secret>,
-    verdicts: BTreeMap<usize, Verdict>,
+    verdicts: BTreeMap<usize, PasswordVerdict>,
 }
 
 fn address(number: u32) -> IpAddr {
@@ -34,7 +34,7 @@ impl Node {
 
     fn add(&mut self, address: IpAddr, user: &str, password: &str) -> usize {
         let stored = (user == "ann").then(|| (ANN, Secret::new(RIGHT)));
-        let attempt = Attempt { address, user: user.into(), password: Secret::new(password), stored };
+        let attempt = LoginAttempt { address, user: user.into(), password: Secret::new(password), stored };
         self.attempts += 1;
         self.logins.add(self.now, attempt, self.attempts, self.now + Duration::from_secs(5));
         self.verdicts.extend(self.logins.take_answers());
@@ -56,7 +56,7 @@ impl Node {
     }
 
     /// Returns the verdict, and the time that it took.
-    fn log_in(&mut self, address: IpAddr, user: &str, password: &str) -> (Verdict, Duration) {
+    fn log_in(&mut self, address: IpAddr, user: &str, password: &str) -> (PasswordVerdict, Duration) {
         let (began, attempt) = (self.now, self.add(address, user, password));
         while !self.verdicts.contains_key(&attempt) {
             self.step();
@@ -71,10 +71,10 @@ impl Node {
             self.add(address, &user, &format!("guess {at}"));
             self.step();
         }
-        self.count(&Verdict::Wrong)
+        self.count(&PasswordVerdict::Wrong)
     }
 
-    fn count(&self, verdict: &Verdict) -> usize {
+    fn count(&self, verdict: &PasswordVerdict) -> usize {
         self.verdicts.values().filter(|given| *given == verdict).count()
     }
 }
@@ -87,7 +87,7 @@ fn a_pool_with_one_right_password_needs_one_hash() {
             node.add(address(at % addresses), "ann", RIGHT);
         }
         (0..3).for_each(|_| node.step());
-        assert_eq!((node.count(&Verdict::Right(ANN)), node.hashes.len()), (200, 1), "{addresses} addresses");
+        assert_eq!((node.count(&PasswordVerdict::Right(ANN)), node.hashes.len()), (200, 1), "{addresses} addresses");
         assert!(node.logins.is_idle());
     }
 }
@@ -106,7 +106,7 @@ fn guesses_from_other_addresses_do_not_delay_a_known_address() {
     let mut node = Node::new();
     node.log_in(address(0), "ann", RIGHT);
     node.guess(|at| (address(at + 1), "ann".into()));
-    assert_eq!(node.log_in(address(0), "ann", RIGHT), (Verdict::Right(ANN), Duration::ZERO));
+    assert_eq!(node.log_in(address(0), "ann", RIGHT), (PasswordVerdict::Right(ANN), Duration::ZERO));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn one_guesser_does_not_lock_a_user_out_of_a_new_address() {
     node.guess(|_| (address(1), "ann".into()));
     let attempt = node.add(address(2), "ann", RIGHT);
     node.guess(|_| (address(1), "ann".into()));
-    assert_eq!(node.verdicts[&attempt], Verdict::Right(ANN));
+    assert_eq!(node.verdicts[&attempt], PasswordVerdict::Right(ANN));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn the_remembered_password_is_no_quick_oracle() {
         assert!(node.guess(|_| (guesser, "ann".into())) <= examined_max);
         let [right, wrong] = [RIGHT, "wrong"].map(|password| node.add(guesser, "ann", password));
         for attempt in [right, wrong] {
-            assert!(matches!(node.verdicts.get(&attempt), None | Some(Verdict::Busy)), "{guesser}");
+            assert!(matches!(node.verdicts.get(&attempt), None | Some(PasswordVerdict::Busy)), "{guesser}");
         }
     }
 }
@@ -134,10 +134,10 @@ fn the_remembered_password_is_no_quick_oracle() {
 #[test]
 fn a_password_that_cannot_be_right_takes_a_turn_of_the_worker_but_no_hash() {
     let mut node = Node::new();
-    assert_eq!(node.log_in(address(1), "ann", "wrong"), (Verdict::Wrong, STEP));
-    assert_eq!(node.log_in(address(1), "unknown", "wrong"), (Verdict::Wrong, STEP));
+    assert_eq!(node.log_in(address(1), "ann", "wrong"), (PasswordVerdict::Wrong, STEP));
+    assert_eq!(node.log_in(address(1), "unknown", "wrong"), (PasswordVerdict::Wrong, STEP));
     node.log_in(address(2), "ann", RIGHT);
-    assert_eq!(node.log_in(address(1), "ann", "wrong"), (Verdict::Wrong, STEP));
+    assert_eq!(node.log_in(address(1), "ann", "wrong"), (PasswordVerdict::Wrong, STEP));
     assert_eq!(node.hashes.len(), 2);
 }
 
@@ -157,7 +157,7 @@ fn guessers_at_many_addresses_do_not_lock_a_user_out_of_a_new_address() {
         flood(&mut node, 600);
         let attempt = node.add(address(999), "ann", RIGHT);
         flood(&mut node, 110);
-        assert_eq!(node.verdicts.get(&attempt), Some(&Verdict::Right(ANN)), "{users} users");
+        assert_eq!(node.verdicts.get(&attempt), Some(&PasswordVerdict::Right(ANN)), "{users} users");
     }
 }
 
@@ -167,7 +167,7 @@ fn the_queues_are_bounded_and_each_attempt_ends_by_its_deadline() {
     for at in 0..2000 {
         node.add(address(at), &format!("user {at}"), "guess");
     }
-    assert_eq!(node.count(&Verdict::Busy), 2000 - 1024 - 64);
+    assert_eq!(node.count(&PasswordVerdict::Busy), 2000 - 1024 - 64);
     (0..502).for_each(|_| node.step());
     assert!(node.verdicts.len() == 2000 && node.logins.is_idle());
 }
@@ -177,7 +177,7 @@ fn an_ended_credential_is_forgotten() {
     let mut node = Node::new();
     for is_live in [true, true, false, true] {
         node.logins.retain(|_| is_live);
-        assert_eq!(node.log_in(address(1), "ann", RIGHT).0, Verdict::Right(ANN));
+        assert_eq!(node.log_in(address(1), "ann", RIGHT).0, PasswordVerdict::Right(ANN));
     }
     assert_eq!(node.hashes.len(), 2);
 }
@@ -187,5 +187,5 @@ fn the_rescue_password_fits_only_root() {
     let mut node = Node::new();
     let verdicts = [(ROOT, "rescue"), ("ann", "rescue"), (ROOT, "")]
         .map(|(user, password)| node.log_in(address(1), user, password).0);
-    assert_eq!(verdicts, [Verdict::Right(Caller::RESCUE), Verdict::Wrong, Verdict::Wrong]);
+    assert_eq!(verdicts, [PasswordVerdict::Right(Caller::RESCUE), PasswordVerdict::Wrong, PasswordVerdict::Wrong]);
 }

@@ -26,7 +26,7 @@ fn is_on_keys(need: Need<'_>) -> bool {
 fn a_request_that_has_entered_a_home_names_only_keys_of_that_home() {
     for home in [&b"h/"[..], b"\xff", b"a\xff", b"\0"] {
         let access = protected([add_user("ann", home, &["home"]), add_user("bob", b"other", &["home"])]);
-        let [ann, bob] = ["ann", "bob"].map(|user| access.judge(caller_of(&access, user), &NoLeases));
+        let [ann, bob] = ["ann", "bob"].map(|user| access.authorizer(caller_of(&access, user), &NoLeases));
         let mut checked = 0;
         for request in requests() {
             let entered = Home(Bytes::copy_from_slice(home)).enter(request.clone());
@@ -49,7 +49,7 @@ fn an_unauthenticated_client_may_only_log_in_and_ask_for_the_mode() {
     for request in requests() {
         let is_open = matches!(request, Request::Login(_)) || request == ask_for_mode;
         for caller in [Caller::ANONYMOUS, Caller::FAILED, Caller(1000)] {
-            let refusal = access.judge(caller, &NoLeases).enforce(&request).err().map(|error| error.code);
+            let refusal = access.authorizer(caller, &NoLeases).enforce(&request).err().map(|error| error.code);
             assert_eq!(refusal, (!is_open).then_some(ErrorCode::LoginRequired), "{request:?}");
         }
     }
@@ -60,7 +60,7 @@ fn only_a_caller_whose_credential_has_ended_is_refused_before_authentication_is_
     for mode in [AccessMode::Off, AccessMode::Trial] {
         let access = protected([add_user("ann", b"", &[]), SetMode(mode)]);
         let callers = [Caller::ANONYMOUS, caller_of(&access, "ann"), Caller::FAILED, Caller(1000)];
-        let passes = callers.map(|caller| access.judge(caller, &NoLeases).enforce(&Need::get(b"k")).is_ok());
+        let passes = callers.map(|caller| access.authorizer(caller, &NoLeases).enforce(&Need::get(b"k")).is_ok());
         assert_eq!(passes, [true, true, false, false], "{mode:?}");
     }
 }
@@ -80,9 +80,9 @@ fn each_built_in_role_has_only_its_own_power() {
         [("monitor", 0..1), ("backup", 1..2), ("compact", 2..3), ("scripts", 3..4), ("home", 0..0), (ROOT, 0..6)]
     {
         let access = protected([add_user("ann", b"", &[role])]);
-        let judge = access.judge(caller_of(&access, "ann"), &NoLeases);
+        let authorizer = access.authorizer(caller_of(&access, "ann"), &NoLeases);
         for (at, request) in requests.iter().enumerate() {
-            assert_eq!(judge.decide(request).is_ok(), allowed.contains(&at), "{role}: {request:?}");
+            assert_eq!(authorizer.decide(request).is_ok(), allowed.contains(&at), "{role}: {request:?}");
         }
     }
 }
@@ -92,7 +92,7 @@ fn a_simple_write_has_the_verdict_of_its_general_form_also_in_a_run_and_in_a_ses
     let rules = Permission::ALL.map(|permission| add_rule("r", permission, KeyRange::key(permission.as_str())));
     let mut access = protected([AddRole { role: "r".into() }, add_user("ann", b"", &["r"])]);
     apply(&mut access, rules);
-    let judge = access.judge(caller_of(&access, "ann"), &NoLeases);
+    let authorizer = access.authorizer(caller_of(&access, "ann"), &NoLeases);
     for seed in 0..300 {
         let random = &mut Random::new(seed);
         let key = one_of(["read", "write", "readwrite", "none"], random);
@@ -100,9 +100,9 @@ fn a_simple_write_has_the_verdict_of_its_general_form_also_in_a_run_and_in_a_ses
         let (request, mut run) = (write.to_command().into_request(), WriteRun::new(RunAdmission::EachWrite));
         assert!(run.push_simple(&write));
         let numbered = request.clone().numbered(Some(WriteId { session: SessionId(1), number: 1, confirmed: 0 }));
-        let forms = [request, numbered, Request::Run(Box::new(run))].map(|form| judge.decide(&form).is_ok());
-        let is_allowed = judge.decide(&write).is_ok();
-        assert_eq!((forms, judge.decide(&write.to_command()).is_ok()), ([is_allowed; 3], is_allowed), "{write:?}");
+        let forms = [request, numbered, Request::Run(Box::new(run))].map(|form| authorizer.decide(&form).is_ok());
+        let is_allowed = authorizer.decide(&write).is_ok();
+        assert_eq!((forms, authorizer.decide(&write.to_command()).is_ok()), ([is_allowed; 3], is_allowed), "{write:?}");
         assert!(key == "write" || is_allowed == (key == "readwrite"), "{write:?}");
     }
 }
@@ -112,7 +112,7 @@ fn a_branch_that_would_not_run_needs_its_rights_too() {
     let access = protected([add_user("ann", b"h/", &["home"])]);
     let hidden = Instruction::If { conditions: vec![], then: vec![], otherwise: vec![Instruction::Get("x".into())] };
     let request = Request::from(Instruction::all(vec![Instruction::Get("h/a".into()), hidden]));
-    let refusal = access.judge(caller_of(&access, "ann"), &NoLeases).decide(&request).unwrap_err();
+    let refusal = access.authorizer(caller_of(&access, "ann"), &NoLeases).decide(&request).unwrap_err();
     assert_eq!(refusal.message, r#"the user "ann" may not get the key "x": it is outside the user's home"#);
 }
 
@@ -120,5 +120,5 @@ fn a_branch_that_would_not_run_needs_its_rights_too() {
 fn an_unknown_lease_is_left_to_the_store() {
     let access = protected([add_user("ann", b"", &[])]);
     let need = Need { operation: "end", right: Right::Lease(LeaseUse::End, raftkv_base::LeaseId(1)) };
-    assert_eq!(access.judge(caller_of(&access, "ann"), &NoLeases).decide(&need), Ok(()));
+    assert_eq!(access.authorizer(caller_of(&access, "ann"), &NoLeases).decide(&need), Ok(()));
 }

@@ -107,7 +107,7 @@ impl<R: Read> ImageReader<R> {
         let damaged = |at, what: &str| Err(ImageError::Damaged { at, what: what.to_string() });
         match content {
             ChunkContent::Records => return Ok(true),
-            ChunkContent::Annex(items) => {
+            ChunkContent::Auxiliary(items) => {
                 let added = items.try_for_each(|item| {
                     *access_mode = Access::mode_in(item).unwrap_or(*access_mode);
                     match kind {

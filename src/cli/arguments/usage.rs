@@ -7,7 +7,7 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
 use raftkv_args::addresses::without_password;
-use raftkv_wire::Instead;
+use raftkv_wire::Alternative;
 
 use super::variables;
 use crate::Exit;
@@ -106,8 +106,8 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
                 _ => {}
             }
             let own = match raftkv_wire::instead_of(typed.as_bytes()) {
-                Some(Instead::Use(own)) => own.split([' ', ',']).next().unwrap_or_default(),
-                Some(Instead::Nothing(why)) => return Some(why.to_string()),
+                Some(Alternative::Use(own)) => own.split([' ', ',']).next().unwrap_or_default(),
+                Some(Alternative::Nothing(why)) => return Some(why.to_string()),
                 // The prompt accepts `GET`. The shell needs `raftkv get`.
                 None => typed,
             };

@@ -33,14 +33,14 @@ const ISSUED: &str = "authority/issued.txt";
 
 /// A node or a client.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct CertificateSubject {
     pub name: String,
     /// Empty for a client.
     pub hosts: BTreeSet<String>,
 }
 
 struct Issued {
-    subject: Subject,
+    subject: CertificateSubject,
     is_valid: bool,
 }
 
@@ -106,7 +106,7 @@ impl Authority {
     }
 
     /// The subject of each valid certificate, oldest first.
-    pub fn subjects(&self) -> Vec<Subject> {
+    pub fn subjects(&self) -> Vec<CertificateSubject> {
         self.issued.iter().filter(|issued| issued.is_valid).map(|issued| issued.subject.clone()).collect()
     }
 
@@ -115,7 +115,7 @@ impl Authority {
     }
 
     /// A subject with a valid certificate keeps its hosts, and its key if the folder still has it.
-    pub fn issue(&mut self, mut subject: Subject, days: u64) -> io::Result<()> {
+    pub fn issue(&mut self, mut subject: CertificateSubject, days: u64) -> io::Result<()> {
         let folder = self.folder.join(&subject.name);
         let earlier = self.subjects().into_iter().rfind(|earlier| earlier.name == subject.name);
         let key = match earlier.is_some() && folder.join("key.pem").exists() {
@@ -192,7 +192,10 @@ impl Issued {
     fn parse(line: &str) -> Option<Issued> {
         let mut words = line.split_whitespace().map(String::from);
         let state = words.next().filter(|state| state == "valid" || state == "revoked")?;
-        Some(Issued { is_valid: state == "valid", subject: Subject { name: words.next()?, hosts: words.collect() } })
+        Some(Issued {
+            is_valid: state == "valid",
+            subject: CertificateSubject { name: words.next()?, hosts: words.collect() },
+        })
     }
 
     fn line(&self) -> String {

@@ -11,7 +11,7 @@ use raftkv_args::addresses::{Servers, parse_id};
 use raftkv_base::counted;
 use raftkv_tls::{NODE_DOMAIN, node_name};
 
-use self::authority::{Authority, Subject};
+use self::authority::{Authority, CertificateSubject};
 use super::Exit;
 use super::arguments::units::Unit;
 use super::output::{complain, emit, shell_word};
@@ -38,7 +38,7 @@ enum CertsVerb {
         issuing: IssuingArgs,
         /// The nodes, with the names or IP addresses that clients dial. Repeat an id for further names
         #[arg(long, required = true, value_name = "ID=HOST,...", value_delimiter = ',', value_parser = node)]
-        nodes: Vec<Subject>,
+        nodes: Vec<CertificateSubject>,
     },
     /// Makes a folder for a further node or client, or adds a host to a node
     Add {
@@ -46,7 +46,7 @@ enum CertsVerb {
         issuing: IssuingArgs,
         /// ID=HOST for a node, or the name of a client
         #[arg(required = true, value_name = "ID=HOST|NAME", value_delimiter = ',', value_parser = node_or_client)]
-        subjects: Vec<Subject>,
+        subjects: Vec<CertificateSubject>,
     },
     /// Makes a folder whose certificate logs in as this user, without a password
     AddUser {
@@ -54,7 +54,7 @@ enum CertsVerb {
         issuing: IssuingArgs,
         /// The name of the user, exactly as in raftkv user add
         #[arg(value_name = "USER", value_parser = user)]
-        user: Subject,
+        user: CertificateSubject,
     },
     /// Replaces each cert.pem with one that lasts from now on. A folder without its key.pem gets a new key
     Renew(IssuingArgs),
@@ -76,7 +76,7 @@ struct IssuingArgs {
     days: u64,
 }
 
-fn node(text: &str) -> Result<Subject, String> {
+fn node(text: &str) -> Result<CertificateSubject, String> {
     let (id, hosts) = text.split_once('=').ok_or("write ID=HOST, as in 1=db1.example.com")?;
     let id = parse_id(id.trim())?;
     let hosts: Vec<String> = match hosts.trim().parse::<std::net::IpAddr>() {
@@ -95,14 +95,14 @@ fn node(text: &str) -> Result<Subject, String> {
         return Err(format!("a certificate can't name {host}; use the IP address or the ASCII name that clients dial"));
     }
     let always = [&node_name(id), "localhost", "127.0.0.1", "::1"].map(String::from);
-    Ok(Subject { name: format!("node{id}"), hosts: hosts.into_iter().chain(always).collect() })
+    Ok(CertificateSubject { name: format!("node{id}"), hosts: hosts.into_iter().chain(always).collect() })
 }
 
 fn is_node(name: &str) -> bool {
     name.strip_prefix("node").is_some_and(|id| parse_id(id).is_ok())
 }
 
-fn node_or_client(text: &str) -> Result<Subject, String> {
+fn node_or_client(text: &str) -> Result<CertificateSubject, String> {
     if text.contains('=') {
         return node(text);
     }
@@ -111,7 +111,7 @@ fn node_or_client(text: &str) -> Result<Subject, String> {
         name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     let is_reserved = name == "authority" || is_node(&name);
     match is_word && name.len() <= 64 && !is_reserved {
-        true => Ok(Subject { name, hosts: Default::default() }),
+        true => Ok(CertificateSubject { name, hosts: Default::default() }),
         false => Err(
             "write ID=HOST for a node. A client's name has a letter and up to 63 further letters, digits, - and _, \
                       and is not authority or nodeID"
@@ -121,7 +121,7 @@ fn node_or_client(text: &str) -> Result<Subject, String> {
 }
 
 /// The name is also that of a folder, and a word of the authority's list.
-fn user(name: &str) -> Result<Subject, String> {
+fn user(name: &str) -> Result<CertificateSubject, String> {
     if !name.is_ascii() {
         return Err(
             "this command takes only names in ASCII; give this user a password or a token, or add a user with a \
@@ -139,7 +139,7 @@ fn user(name: &str) -> Result<Subject, String> {
                 .to_string(),
         );
     }
-    Ok(Subject { name: name.to_string(), hosts: Default::default() })
+    Ok(CertificateSubject { name: name.to_string(), hosts: Default::default() })
 }
 
 pub fn run(args: CertsArgs) -> Exit {
@@ -155,7 +155,7 @@ pub fn run(args: CertsArgs) -> Exit {
 fn perform(verb: CertsVerb) -> io::Result<String> {
     match verb {
         CertsVerb::NewCluster { issuing, mut nodes } => {
-            nodes.push(Subject { name: "client".to_string(), hosts: Default::default() });
+            nodes.push(CertificateSubject { name: "client".to_string(), hosts: Default::default() });
             let issued = issue(&mut Authority::create(&issuing.dir)?, nodes, &issuing)?;
             let secret = issuing.dir.join("authority");
             Ok(format!(
@@ -187,14 +187,14 @@ fn perform(verb: CertsVerb) -> io::Result<String> {
 
 fn issue(
     authority: &mut Authority,
-    subjects: Vec<Subject>,
+    subjects: Vec<CertificateSubject>,
     IssuingArgs { dir, days }: &IssuingArgs,
 ) -> io::Result<String> {
     let mut merged = BTreeMap::new();
     for subject in subjects {
         merged.entry(subject.name.clone()).or_insert(subject.clone()).hosts.extend(subject.hosts);
     }
-    let issue_one = |(name, subject): (String, Subject)| {
+    let issue_one = |(name, subject): (String, CertificateSubject)| {
         authority.issue(subject, *days)?;
         let days = counted(*days, "day", "days");
         Ok(format!("{name}: valid for {days}, with --certs {}\n", shell_word(&dir.join(&name).to_string_lossy())))

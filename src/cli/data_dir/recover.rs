@@ -12,7 +12,7 @@ use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
 use raftkv_disk::{DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted};
-use raftkv_server::node::survivor::{LostEntries, Survivor};
+use raftkv_server::node::survivor::{LostEntries, RecoveredState};
 
 use super::inspect::members_text;
 use crate::Exit;
@@ -129,16 +129,16 @@ fn member_of_cluster(directory: &ReplacedDirectory) -> Result<(Identity, Cluster
     member.ok_or_else(|| "this node has never belonged to a cluster, so it has no data to recover".to_string())
 }
 
-fn load(directory: &ReplacedDirectory, cluster: ClusterId, args: &RecoverArgs) -> Result<Survivor, String> {
+fn load(directory: &ReplacedDirectory, cluster: ClusterId, args: &RecoverArgs) -> Result<RecoveredState, String> {
     let disk = directory.disk().map_err(explain)?;
     let lost = if args.accept_loss { LostEntries::GiveUp } else { LostEntries::Refuse };
     let mut progress = Progress::new("recover");
     let report = &mut |read: ReadSoFar| progress.at(read.bytes_done, read.bytes_total);
-    Survivor::load(&disk, cluster, lost, report).map_err(explain)
+    RecoveredState::load(&disk, cluster, lost, report).map_err(explain)
 }
 
 /// A node that is a majority by itself needs no recovery.
-fn check_is_needed(survivor: &Survivor, old: &Identity) -> Result<(), String> {
+fn check_is_needed(survivor: &RecoveredState, old: &Identity) -> Result<(), String> {
     let members = &survivor.about.members.1;
     if members.is_joint() || members.voters.iter().any(|voter| voter.id != old.node) {
         return Ok(());
@@ -150,7 +150,7 @@ fn check_is_needed(survivor: &Survivor, old: &Identity) -> Result<(), String> {
 }
 
 /// A majority that still runs has all the data. A second cluster beside it would take a part of its clients.
-fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), String> {
+fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<(), String> {
     let members = &survivor.about.members.1;
     let others = members.voters.iter().filter(|voter| voter.id != old.node);
     let addresses = others.map(|voter| voter.address.to_string()).collect();
@@ -192,7 +192,7 @@ fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), Stri
 }
 
 /// Prints what the survivor has, and what may be missing.
-fn show(survivor: &Survivor, old: &Identity) {
+fn show(survivor: &RecoveredState, old: &Identity) {
     let about = &survivor.about;
     let written = survivor.written_ms.map_or("unknown".to_string(), |ms| {
         format!("{} ({}); a start of the node counts, too", Utc::of_unix_ms(ms), ago(ms, SystemTime::now()))
@@ -212,7 +212,7 @@ fn show(survivor: &Survivor, old: &Identity) {
     let _ = io::stderr().lock().write_all(format!("{facts}{WARNING}").as_bytes());
 }
 
-fn condition(survivor: &Survivor) -> String {
+fn condition(survivor: &RecoveredState) -> String {
     let given_up = survivor.given_up.map(|(first, last)| format!("entries {first} to {last} are given up"));
     let end = survivor.end_uncertain.then(|| "the log has lost its end, and nobody knows how much".to_string());
     let details: Vec<String> = given_up.into_iter().chain(end).collect();
@@ -226,12 +226,12 @@ fn condition(survivor: &Survivor) -> String {
 /// Makes the directory of the new cluster beside the old files, with the same code as `raftkv restore`.
 fn make_new(
     directory: &ReplacedDirectory,
-    survivor: Survivor,
+    survivor: RecoveredState,
     old: &Identity,
     floor: RevisionFloor,
     interrupt: &Interrupt,
 ) -> Result<(), RestoreError> {
-    let Survivor { about, records, written_ms, .. } = survivor;
+    let RecoveredState { about, records, written_ms, .. } = survivor;
     let address = address_of(&about.members.1, old.node);
     let head = ImageHead { taken_ms: written_ms.unwrap_or(floor.now_ms), cluster_name: old.cluster_name.clone() };
     let image = ImageReader::open(ImageSource::new(&head, about, records))?;

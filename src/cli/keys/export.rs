@@ -92,22 +92,22 @@ impl ExportArgs {
 type Opened = Result<BackupFile, Refusal>;
 
 /// Why an export ends early.
-enum Failure {
+enum ExportError {
     /// The records can't be read.
     Source(Error),
     /// The text can't be written.
     Sink(io::Error),
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        Failure::Source(error)
+impl From<Error> for ExportError {
+    fn from(error: Error) -> ExportError {
+        ExportError::Source(error)
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(Refusal { message, .. }: Refusal) -> Failure {
-        Failure::Source(Error::Refused(api::Error::new(ErrorCode::BadArguments, message)))
+impl From<Refusal> for ExportError {
+    fn from(Refusal { message, .. }: Refusal) -> ExportError {
+        ExportError::Source(Error::Refused(api::Error::new(ErrorCode::BadArguments, message)))
     }
 }
 
@@ -165,8 +165,8 @@ fn export(
     let exported = text.write_all(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
     let revision = match exported {
         Ok(revision) => revision,
-        Err(Failure::Sink(error)) => return unwritten(&error, destination),
-        Err(Failure::Source(error)) if destination.is_stream() => {
+        Err(ExportError::Sink(error)) => return unwritten(&error, destination),
+        Err(ExportError::Source(error)) if destination.is_stream() => {
             text.end_with(&error, if args.json { Format::Json } else { Format::Text });
             // With both streams in one file, the last line has the reason.
             if text.keys == 0 && matches!(error, Error::Refused(_)) {
@@ -176,7 +176,7 @@ fn export(
             }
             return Exit::from(&error);
         }
-        Err(Failure::Source(error)) => {
+        Err(ExportError::Source(error)) => {
             destination::give_up();
             complain(&format!("{}; no file was written", why(&error)));
             return Exit::from(&error);
@@ -244,7 +244,7 @@ impl Text<'_> {
         backup: Option<Opened>,
         interrupt: &Interrupt,
         progress: Option<Progress>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ExportError> {
         let prefix = args.prefix.clone().into_vec();
         let revision = match backup {
             None => self.write_cluster(args, interrupt, prefix, progress)?,
@@ -267,7 +267,7 @@ impl Text<'_> {
         interrupt: &Interrupt,
         prefix: Vec<u8>,
         mut progress: Option<Progress>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ExportError> {
         let is_part = !prefix.is_empty();
         let mut client = args.servers.client(interrupt);
         let waiting = Waiting::of(&client);
@@ -301,7 +301,7 @@ impl Text<'_> {
     }
 
     /// For a user without the role backup. It fails if the history drops the revision of the first page before the last one.
-    fn write_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<Revision, Failure> {
+    fn write_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<Revision, ExportError> {
         let mut revision = Revision::ZERO;
         for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
             let (read_at, page) = page?;
@@ -318,7 +318,7 @@ impl Text<'_> {
         interrupt: &Interrupt,
         prefix: &[u8],
         mut progress: Option<Progress>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ExportError> {
         loop {
             let add = |record: RecordParts<'_>| {
                 if record.key.starts_with(prefix) {
@@ -348,13 +348,13 @@ impl Text<'_> {
         (self.write_line)(key, value, &mut self.lines);
     }
 
-    fn flush(&mut self) -> Result<(), Failure> {
+    fn flush(&mut self) -> Result<(), ExportError> {
         self.write(self.lines.len().saturating_sub(self.held_bytes))
     }
 
-    fn write(&mut self, bytes: usize) -> Result<(), Failure> {
+    fn write(&mut self, bytes: usize) -> Result<(), ExportError> {
         self.bytes += bytes as u64;
-        self.sink.write_all(&self.lines.split_to(bytes)).map_err(Failure::Sink)
+        self.sink.write_all(&self.lines.split_to(bytes)).map_err(ExportError::Sink)
     }
 }
 

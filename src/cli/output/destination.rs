@@ -50,13 +50,13 @@ pub fn give_up() {
 #[derive(Debug)]
 pub struct Destination {
     path: PathBuf,
-    way: Way,
+    way: OutputTarget,
     shares_stdout: bool,
 }
 
 /// How the data reach the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum OutputTarget {
     Stdout,
     Stderr,
     Path,
@@ -82,13 +82,13 @@ impl Destination {
         let is_pipe = !is_device && target.as_ref().is_some_and(|target| !target.is_file());
         let is_stream = is_dash || is_pipe || names_descriptor(path);
         let way = if is_stream && shares_stdout {
-            Way::Stdout
+            OutputTarget::Stdout
         } else if is_stream && shares_stderr {
-            Way::Stderr
+            OutputTarget::Stderr
         } else {
-            Way::Path
+            OutputTarget::Path
         };
-        let shares_stdout = way == Way::Stdout || (shares_stdout && !is_device);
+        let shares_stdout = way == OutputTarget::Stdout || (shares_stdout && !is_device);
         Destination { path: path.to_path_buf(), way, shares_stdout }
     }
 
@@ -99,7 +99,7 @@ impl Destination {
 
     /// Whether the data are written to standard output.
     pub fn is_stdout(&self) -> bool {
-        self.way == Way::Stdout
+        self.way == OutputTarget::Stdout
     }
 
     /// Whether a result on standard output would land in the destination.
@@ -109,23 +109,23 @@ impl Destination {
 
     /// Whether written bytes can't be taken back.
     pub fn is_stream(&self) -> bool {
-        self.way != Way::Path || self.path.metadata().is_ok_and(|found| !found.is_file())
+        self.way != OutputTarget::Path || self.path.metadata().is_ok_and(|found| !found.is_file())
     }
 
     pub fn is_terminal(&self) -> bool {
         match self.way {
-            Way::Stdout => io::stdout().is_terminal(),
-            Way::Stderr => io::stderr().is_terminal(),
-            Way::Path => false,
+            OutputTarget::Stdout => io::stdout().is_terminal(),
+            OutputTarget::Stderr => io::stderr().is_terminal(),
+            OutputTarget::Path => false,
         }
     }
 
     /// A standard stream is not opened again: a socket would refuse that, and a file would lose its position.
     pub fn open(&self, if_exists: IfExists) -> io::Result<NewFile> {
         let stream = match self.way {
-            Way::Stdout => check_stdout().and_then(|()| duplicate(io::stdout()))?,
-            Way::Stderr => duplicate(io::stderr())?,
-            Way::Path => return NewFile::create(&self.path, if_exists),
+            OutputTarget::Stdout => check_stdout().and_then(|()| duplicate(io::stdout()))?,
+            OutputTarget::Stderr => duplicate(io::stderr())?,
+            OutputTarget::Path => return NewFile::create(&self.path, if_exists),
         };
         Ok(NewFile::of_stream(self.name().into(), stream))
     }

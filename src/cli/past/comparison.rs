@@ -16,7 +16,7 @@ use raftkv_base::Revision;
 use raftkv_client::Client;
 use raftkv_kv::Store;
 
-use super::{Failure, present_keys, recall, run, unexpected, with_way_to_backups};
+use super::{Failure, present_keys, query_past, run, unexpected, with_way_to_backups};
 use crate::Exit;
 use crate::access::own;
 use crate::backup::file::{Refusal, open_backup};
@@ -75,7 +75,7 @@ impl LoadedBackup {
             home.enter_range(&mut range);
         }
         let query = PastQuery::Differences { range, from: None, to: None };
-        let Ok(PastAnswer::Differences(mut page)) = view.recall(&query, 0) else {
+        let Ok(PastAnswer::Differences(mut page)) = view.query_past(&query, 0) else {
             unreachable!("each state has its own revision")
         };
         let keys = page.differences.iter_mut().map(|difference| &mut difference.key);
@@ -279,7 +279,7 @@ impl StateComparison {
     fn fill_from_cluster(&mut self, client: &mut Client) -> Result<(), Failure> {
         let from = if let OldSide::History(revision) = self.old { Some(revision) } else { None };
         self.in_cluster.fill(|range| {
-            let mut read = |to| recall(client, PastQuery::Differences { range: range.clone(), from, to });
+            let mut read = |to| query_past(client, PastQuery::Differences { range: range.clone(), from, to });
             let answer = match read(Some(self.new.revision).filter(|_| !self.follows_present)) {
                 Err(error) if from.is_some() => return Err(with_way_to_backups(error)),
                 Err(error) if self.is_with_present && error.is(ErrorCode::RevisionCompacted) => {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::{BufMut, BytesMut};
 use clap::Args;
-use raftkv_api::past::{Difference, KeyState, PastEnd};
+use raftkv_api::past::{Difference, KeyState, PastExpiry};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 
@@ -144,6 +144,6 @@ fn difference_json(Difference { key, old, new }: &Difference) -> Value {
 }
 
 pub(super) fn state_json(KeyState { value, end }: &KeyState) -> Value {
-    let lease = if let PastEnd::Lease(id) = end { Some(id.to_string()) } else { None };
-    json!({ "value": bytes_json(value), "expires": *end != PastEnd::Never, "lease": lease })
+    let lease = if let PastExpiry::Lease(id) = end { Some(id.to_string()) } else { None };
+    json!({ "value": bytes_json(value), "expires": *end != PastExpiry::Never, "lease": lease })
 }

@@ -82,14 +82,14 @@ fn run(client: &mut Client, root: Instruction) -> Result<RoutineResult, Error> {
     Ok(*result)
 }
 
-fn recall(client: &mut Client, query: PastQuery) -> Result<PastAnswer, Error> {
+fn query_past(client: &mut Client, query: PastQuery) -> Result<PastAnswer, Error> {
     let InstructionResult::Past(answer) = run(client, query.into())?.returned else { return Err(unexpected()) };
     Ok(*answer)
 }
 
 /// The first page of the keys in `range`, as differences from an empty state.
 fn present_keys(client: &mut Client, range: KeyRange) -> Result<DifferencePage, Error> {
-    let answer = recall(client, PastQuery::Differences { range, from: None, to: None })?;
+    let answer = query_past(client, PastQuery::Differences { range, from: None, to: None })?;
     let PastAnswer::Differences(page) = answer else { return Err(unexpected()) };
     Ok(page)
 }

@@ -262,14 +262,14 @@ fn read_record(file: &mut impl Read) -> io::Result<Record> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::past::PastEnd;
+    use raftkv_api::past::PastExpiry;
     use raftkv_api::testing::from_hex;
     use raftkv_base::LeaseId;
 
     use super::*;
 
     fn steps() -> [Step; 2] {
-        let old = Some(KeyState { value: "v".into(), end: PastEnd::Lease(LeaseId(5)) });
+        let old = Some(KeyState { value: "v".into(), end: PastExpiry::Lease(LeaseId(5)) });
         [Step { key: "a".into(), is_present: false, old }, Step { key: "b".into(), is_present: true, old: None }]
     }
 

@@ -9,8 +9,8 @@
 //! | absent | yes | the key is unchanged: nobody has created and deleted it meanwhile |
 //! | absent | no | the key is absent |
 
-use raftkv_api::past::{KeyState, PastEnd};
-use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, NewEnd, RoutineCondition, RoutineResult};
+use raftkv_api::past::{KeyState, PastExpiry};
+use raftkv_api::{ErrorCode, Expiry, Instruction, InstructionResult, KeyRange, RoutineCondition, RoutineResult};
 use raftkv_base::Revision;
 use raftkv_base::limits::COMMAND_OVERHEAD_BYTES;
 use raftkv_client::{Client, Error};
@@ -54,11 +54,11 @@ impl Step {
     }
 
     fn has_lease(&self) -> bool {
-        matches!(self.old, Some(KeyState { end: PastEnd::Lease(_), .. }))
+        matches!(self.old, Some(KeyState { end: PastExpiry::Lease(_), .. }))
     }
 
     fn deadline_ms(&self) -> Option<u64> {
-        let PastEnd::DeadlineMs(deadline_ms) = self.old.as_ref()?.end else { return None };
+        let PastExpiry::DeadlineMs(deadline_ms) = self.old.as_ref()?.end else { return None };
         Some(deadline_ms)
     }
 
@@ -66,9 +66,9 @@ impl Step {
         let key = self.key.clone();
         let Some(KeyState { value, end }) = &self.old else { return Instruction::Delete(key) };
         let end = match *end {
-            PastEnd::Never => NewEnd::Never,
-            PastEnd::DeadlineMs(ms) => NewEnd::AtMs(ms),
-            PastEnd::Lease(id) => NewEnd::Lease(id),
+            PastExpiry::Never => Expiry::Never,
+            PastExpiry::DeadlineMs(ms) => Expiry::AtMs(ms),
+            PastExpiry::Lease(id) => Expiry::Lease(id),
         };
         Instruction::Put { key, value: value.to_vec().into(), end }
     }

@@ -97,7 +97,7 @@ pub enum Flow {
     Leave,
 }
 
-pub struct Interpreter {
+pub struct PromptInterpreter {
     pub client: Client,
     pub printer: Printer,
     /// Holds the lines of an open transaction.
@@ -161,9 +161,9 @@ impl Printer {
     }
 }
 
-impl Interpreter {
-    pub fn new(client: Client, format: Format) -> Interpreter {
-        Interpreter {
+impl PromptInterpreter {
+    pub fn new(client: Client, format: Format) -> PromptInterpreter {
+        PromptInterpreter {
             client,
             printer: Printer { format, worst: Exit::Done, line: None },
             reader: LineReader::default(),

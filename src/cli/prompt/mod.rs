@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use interpreter::{Command, Flow, Interpreter};
+use interpreter::{Command, Flow, PromptInterpreter};
 use raftkv_api as api;
 use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
@@ -134,7 +134,7 @@ fn converse_until(
         settings.interrupt = Some(interrupt.clone());
     }
     let (client, unprotected_address) = connect(settings);
-    let mut interpreter = Interpreter::new(client, format);
+    let mut interpreter = PromptInterpreter::new(client, format);
     interpreter.unprotected_address = unprotected_address;
     let ended = match at_terminal {
         true => at_prompt(&mut interpreter, &interrupt),
@@ -155,7 +155,7 @@ fn converse_until(
     }
 }
 
-fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::Result<()> {
+fn at_prompt(interpreter: &mut PromptInterpreter, interrupt: &Arc<AtomicBool>) -> io::Result<()> {
     let registered = signal_hook::flag::register(signal_hook::consts::SIGINT, interrupt.clone())?;
     mark_as_handled(signal_hook::consts::SIGINT);
     interpreter.greet();
@@ -189,7 +189,7 @@ fn tell_refusal(refusal: Option<&api::Error>) {
 }
 
 /// Runs each line that was typed or pasted. Ctrl-C skips the lines that are left.
-fn run_lines(interpreter: &mut Interpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
+fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
     for line in lines.lines() {
         let command = Command::read(line.as_bytes(), &mut interpreter.reader);
         tell_refusal(interpreter.reader.new_refusal());

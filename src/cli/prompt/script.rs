@@ -23,7 +23,7 @@ use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 
-use super::interpreter::{Command, Flow, Interpreter, Listing, Printer};
+use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
@@ -46,7 +46,12 @@ pub enum OnError {
 }
 
 /// Runs all lines up to the end of the input, or up to `QUIT`.
-pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write, on_error: OnError) -> io::Result<()> {
+pub fn run(
+    interpreter: &mut PromptInterpreter,
+    mut lines: Lines,
+    out: &mut dyn Write,
+    on_error: OnError,
+) -> io::Result<()> {
     let mut script = Script {
         interpreter,
         out,
@@ -89,7 +94,7 @@ pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write,
 }
 
 struct Script<'a> {
-    interpreter: &'a mut Interpreter,
+    interpreter: &'a mut PromptInterpreter,
     out: &'a mut dyn Write,
     group: Group,
     writes: Writes,
@@ -104,13 +109,13 @@ struct Script<'a> {
 struct Group {
     items: VecDeque<Item>,
     /// `None`: the group holds no request yet.
-    kind: Option<Kind>,
+    kind: Option<BatchKind>,
     bytes: usize,
     items_max: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum BatchKind {
     Writes,
     /// One group has only reads for the leader, or only reads for any node. Otherwise an earlier line could show a
     /// newer state than a later line.
@@ -120,10 +125,10 @@ enum Kind {
 /// A line that waits for its answer.
 struct Item {
     line: u64,
-    asked: Wanted,
+    asked: PendingLine,
 }
 
-enum Wanted {
+enum PendingLine {
     /// A read or a write with one answer.
     Request(Request, LineForm),
     Scan(PagedScan),
@@ -170,22 +175,26 @@ impl Script<'_> {
                     Request::Write(operation) => operation.cost_bytes(),
                     other => other.describe().memory_bytes(),
                 };
-                (Some(Kind::Writes), bytes, Wanted::Request(request, form))
+                (Some(BatchKind::Writes), bytes, PendingLine::Request(request, form))
             }
             Command::Line(LineCommand::Request { request, read_by, form })
                 if matches!(request.describe().handling, Handling::Read | Handling::TimedRead)
                     && !matches!(request, Request::Login(_)) =>
             {
-                (Some(Kind::Reads(read_by)), request.describe().memory_bytes(), Wanted::Request(request, form))
+                (
+                    Some(BatchKind::Reads(read_by)),
+                    request.describe().memory_bytes(),
+                    PendingLine::Request(request, form),
+                )
             }
             Command::Line(LineCommand::Scan { scan, read_by }) => {
-                (Some(Kind::Reads(read_by)), scan.request().describe().memory_bytes(), Wanted::Scan(scan))
+                (Some(BatchKind::Reads(read_by)), scan.request().describe().memory_bytes(), PendingLine::Scan(scan))
             }
             Command::Line(LineCommand::ListAll { prefix, after, limit, read_by }) => {
                 let bytes = prefix.len() + after.as_ref().map_or(0, Bytes::len);
-                (Some(Kind::Reads(read_by)), bytes, Wanted::List { prefix, after, limit })
+                (Some(BatchKind::Reads(read_by)), bytes, PendingLine::List { prefix, after, limit })
             }
-            Command::Wrong(error) => (None, 0, Wanted::Wrong(error)),
+            Command::Wrong(error) => (None, 0, PendingLine::Wrong(error)),
             other => {
                 self.run_group()?;
                 self.interpreter.printer.line = Some(line);
@@ -211,8 +220,8 @@ impl Script<'_> {
     /// Sends the requests of the group, and prints all answers.
     fn run_group(&mut self) -> io::Result<()> {
         match self.group.kind {
-            Some(Kind::Writes) => self.write()?,
-            Some(Kind::Reads(read_by)) => {
+            Some(BatchKind::Writes) => self.write()?,
+            Some(BatchKind::Reads(read_by)) => {
                 let before = self.interpreter.client.settings().read_by;
                 if read_by == ReadBy::Any {
                     self.interpreter.client.set_read_by(ReadBy::Any);
@@ -232,7 +241,7 @@ impl Script<'_> {
 
     fn write(&mut self) -> io::Result<()> {
         let writes: Vec<Request> = self.group.items.iter().filter_map(Item::request).collect();
-        let Interpreter { client, printer, .. } = &mut *self.interpreter;
+        let PromptInterpreter { client, printer, .. } = &mut *self.interpreter;
         let mut rest = &writes[..];
         while !rest.is_empty() {
             let list: Vec<Operation> = rest.iter().map_while(operation_of).cloned().collect();
@@ -255,7 +264,7 @@ impl Script<'_> {
             let reads: Vec<Request> = self.group.items.iter().filter_map(Item::request).take(self.reads_max).collect();
             let Some(first) = reads.first() else { return Ok(()) };
             let mut taken = Ok(None);
-            let Interpreter { client, printer, .. } = &mut *self.interpreter;
+            let PromptInterpreter { client, printer, .. } = &mut *self.interpreter;
             let count = match reads.len() {
                 1 => 0,
                 _ => client.read_each(&reads, |outcome| {
@@ -297,17 +306,17 @@ impl Group {
         Group { items: VecDeque::new(), kind: None, bytes: 0, items_max }
     }
 
-    fn has_room(&self, kind: Option<Kind>, bytes: usize, writes: &Writes) -> bool {
+    fn has_room(&self, kind: Option<BatchKind>, bytes: usize, writes: &Writes) -> bool {
         let (items_max, bytes_max) = match self.kind.or(kind) {
-            Some(Kind::Reads(_)) => (READS_MAX.min(self.items_max), READS_BYTES_MAX),
-            Some(Kind::Writes) | None => (self.items_max, writes.bytes_max()),
+            Some(BatchKind::Reads(_)) => (READS_MAX.min(self.items_max), READS_BYTES_MAX),
+            Some(BatchKind::Writes) | None => (self.items_max, writes.bytes_max()),
         };
         let fits = self.bytes == 0 || self.bytes + bytes <= bytes_max;
         let is_alike = self.kind.is_none() || kind.is_none() || self.kind == kind;
         self.items.len() < items_max && fits && is_alike
     }
 
-    fn push(&mut self, item: Item, kind: Option<Kind>, bytes: usize) {
+    fn push(&mut self, item: Item, kind: Option<BatchKind>, bytes: usize) {
         self.items.push_back(item);
         self.kind = self.kind.or(kind);
         self.bytes += bytes;
@@ -316,7 +325,7 @@ impl Group {
     /// Prints the errors of the lines before the next request.
     fn answer_wrong(&mut self, printer: &mut Printer, out: &mut dyn Write) -> io::Result<()> {
         while self.items.front().is_some_and(Item::is_wrong)
-            && let Some(Item { line, asked: Wanted::Wrong(error) }) = self.items.pop_front()
+            && let Some(Item { line, asked: PendingLine::Wrong(error) }) = self.items.pop_front()
         {
             printer.line = Some(line);
             printer.fail(&Error::Refused(error), out)?;
@@ -330,7 +339,7 @@ impl Group {
         let Item { line, asked } = self.items.pop_front().expect("each request has one answer");
         printer.line = Some(line);
         match asked {
-            Wanted::Request(request, form) => printer.answer_to(&request, form, answer, out),
+            PendingLine::Request(request, form) => printer.answer_to(&request, form, answer, out),
             _ => printer.answer(answer, out),
         }
     }
@@ -354,18 +363,18 @@ impl Group {
 
 impl Item {
     fn is_wrong(&self) -> bool {
-        matches!(self.asked, Wanted::Wrong(_))
+        matches!(self.asked, PendingLine::Wrong(_))
     }
 
     /// What is left of this read after its first `page`.
     fn rest_after(&self, page: &Outcome) -> Option<RemainingPages> {
         match (&self.asked, page) {
-            (Wanted::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {
+            (PendingLine::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {
                 let left = limit.map(|limit| limit.saturating_sub(keys.len()));
                 let after = keys.last().filter(|_| left != Some(0))?.clone();
                 Some(RemainingPages::List { prefix: prefix.clone(), after, left })
             }
-            (Wanted::Scan(scan), Outcome::Scanned { revision, page }) => {
+            (PendingLine::Scan(scan), Outcome::Scanned { revision, page }) => {
                 scan.rest(*revision, page).map(|_| RemainingPages::Scan(scan.clone()))
             }
             _ => None,
@@ -375,13 +384,13 @@ impl Item {
     /// Of a listing or a scan, the request asks for the first page.
     fn request(&self) -> Option<Request> {
         match &self.asked {
-            Wanted::Request(request, _) => Some(request.clone()),
-            Wanted::Scan(scan) => Some(scan.request()),
-            Wanted::List { prefix, after, limit } => {
+            PendingLine::Request(request, _) => Some(request.clone()),
+            PendingLine::Scan(scan) => Some(scan.request()),
+            PendingLine::List { prefix, after, limit } => {
                 let limit = limit.unwrap_or(PAGE_KEYS_DEFAULT).min(PAGE_KEYS_DEFAULT);
                 Some(Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: None })
             }
-            Wanted::Wrong(_) => None,
+            PendingLine::Wrong(_) => None,
         }
     }
 }

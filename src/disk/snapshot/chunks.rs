@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
-use raftkv_kv::{AnnexCursor, Frozen};
+use raftkv_kv::{AuxiliaryCursor, Frozen};
 
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, about_chunk, put_item, put_record, record_bytes,
@@ -16,7 +16,7 @@ pub struct ChunkMaker {
     state: Frozen,
     /// Only records with this prefix get into the chunks.
     prefix: Bytes,
-    annex: AnnexCursor,
+    annex: AuxiliaryCursor,
     /// The number of chunks so far.
     chunks: u32,
     /// The number of records in them.
@@ -32,7 +32,7 @@ impl ChunkMaker {
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
     pub fn with_prefix(mut state: Frozen, prefix: Bytes) -> ChunkMaker {
         state.begin_taking(&prefix);
-        ChunkMaker { state, prefix, annex: AnnexCursor::default(), chunks: 0, records: 0, is_complete: false }
+        ChunkMaker { state, prefix, annex: AuxiliaryCursor::default(), chunks: 0, records: 0, is_complete: false }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -48,7 +48,7 @@ impl ChunkMaker {
         let kind = if self.put_records(&mut chunk) {
             ChunkKind::Records
         } else if self.prefix.is_empty() && self.put_items(&mut chunk) {
-            ChunkKind::Annex
+            ChunkKind::Auxiliary
         } else {
             chunk.extend_from_slice(&self.records.to_be_bytes());
             self.is_complete = true;
@@ -81,7 +81,7 @@ impl ChunkMaker {
 
     /// Appends the next items of the annex. Returns false if there are none.
     fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
-        self.state.annex_items(&mut self.annex, |item| {
+        self.state.auxiliary_items(&mut self.annex, |item| {
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;
             let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= SNAPSHOT_CHUNK_BYTES;
             if fits {

@@ -141,12 +141,12 @@ pub(super) enum ChunkKind {
     About = 1,
     Records = 2,
     End = 3,
-    Annex = 4,
+    Auxiliary = 4,
 }
 
 impl ChunkKind {
     fn from_number(number: u32) -> Option<ChunkKind> {
-        [ChunkKind::About, ChunkKind::Records, ChunkKind::End, ChunkKind::Annex]
+        [ChunkKind::About, ChunkKind::Records, ChunkKind::End, ChunkKind::Auxiliary]
             .into_iter()
             .find(|kind| *kind as u32 == number)
     }
@@ -207,21 +207,21 @@ pub enum ChunkContent {
     /// The reader has passed on the records already.
     Records,
     /// Items of the history and the sessions.
-    Annex(AnnexItems),
+    Auxiliary(AuxiliaryItems),
     /// The last chunk says how many records all chunks before it have.
     End { records: u64 },
 }
 
 /// The payload of a chunk of the annex.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AnnexItems(Vec<u8>);
+pub struct AuxiliaryItems(Vec<u8>);
 
-impl AnnexItems {
+impl AuxiliaryItems {
     pub fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
         let mut rest = &self.0[..];
         while !rest.is_empty() {
             let length = rest.split_off(..ITEM_HEADER_BYTES).map(|header| be_u32(header, 0) as usize);
-            take(length.and_then(|length| rest.split_off(..length)).ok_or(BadRecord::Annex)?)?;
+            take(length.and_then(|length| rest.split_off(..length)).ok_or(BadRecord::Auxiliary)?)?;
         }
         Ok(())
     }
@@ -251,7 +251,7 @@ pub(in super::super) fn read_chunk(
             }
             Ok(ChunkContent::Records)
         }
-        ChunkKind::Annex => Ok(ChunkContent::Annex(AnnexItems(payload.to_vec()))),
+        ChunkKind::Auxiliary => Ok(ChunkContent::Auxiliary(AuxiliaryItems(payload.to_vec()))),
         ChunkKind::End => match <[u8; 8]>::try_from(payload) {
             Ok(records) => Ok(ChunkContent::End { records: u64::from_be_bytes(records) }),
             Err(_) => damaged("its last chunk has a wrong length"),

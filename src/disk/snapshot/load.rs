@@ -182,7 +182,7 @@ impl Loading {
         self.loaded_bytes = end;
         self.records += records.records();
         self.builder.append(records).map_err(|error| refusal(name, start, Unreadable::Damaged(error.to_string())))?;
-        if let ChunkContent::Annex(items) = &content {
+        if let ChunkContent::Auxiliary(items) = &content {
             let pushed = items.try_for_each(|item| self.builder.push_item(item));
             pushed.map_err(|error| Damage::new(name, error.to_string()))?;
         }

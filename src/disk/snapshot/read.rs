@@ -176,7 +176,7 @@ impl Check {
             Ok(())
         })?;
         // The chunk is sound, so a malformed item was already wrong in memory.
-        if let ChunkContent::Annex(items) = &read
+        if let ChunkContent::Auxiliary(items) = &read
             && items.try_for_each(|item| digest.add_item(item)).is_err()
         {
             return Ok(Some(false));

@@ -30,7 +30,7 @@ impl<W: Write> ChunkSink<W> {
     }
 
     pub fn add_item(&mut self, item: &[u8]) -> io::Result<()> {
-        self.make_room(ChunkKind::Annex, ITEM_HEADER_BYTES + item.len())?;
+        self.make_room(ChunkKind::Auxiliary, ITEM_HEADER_BYTES + item.len())?;
         put_item(&mut self.chunk, item);
         Ok(())
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::{KeyRange, Order};
 use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_kv::{View, Walk};
+use raftkv_kv::{RangeWalk, View};
 
 use super::read::ReadAt;
 
@@ -38,7 +38,7 @@ impl Counting {
         let (count, visits) = (&mut self.count, &mut 0);
         match &mut self.strategy {
             CountStrategy::Walking(rest) => {
-                let walk = Walk { range: rest, order: Order::Ascending, earliest: instant.earliest() };
+                let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: instant.earliest() };
                 let add = |_| {
                     *count += 1;
                     true

@@ -15,7 +15,7 @@ use crate::messages::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::methods::request;
 use crate::state::{SlicedRead, confirm};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Flow, Until, wait};
+use crate::step::{Context, StepResult, WakeOn, wait};
 
 /// A message of RangeStream ends after this many bytes.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -52,8 +52,8 @@ fn when_current(
     asked: &RangeRequest,
     read: RangeRead,
     cx: &mut Context<'_>,
-    then: impl FnOnce(RangeRead, Revision, &mut Context<'_>) -> Flow + Send + 'static,
-) -> Flow {
+    then: impl FnOnce(RangeRead, Revision, &mut Context<'_>) -> StepResult + Send + 'static,
+) -> StepResult {
     cx.node.note_read(&read.range().start);
     if needs_verdict(read.range(), cx) {
         return ask_verdict(read.range().clone(), |needed, cx| then(read, needed, cx));
@@ -65,13 +65,13 @@ fn when_current(
     }
 }
 
-pub(crate) fn range(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn range(cx: &mut Context<'_>) -> StepResult {
     let asked: RangeRequest = request(cx)?;
     let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?;
     when_current(&asked, read, cx, |read, needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
 }
 
-fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> Flow {
+fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> StepResult {
     let fresh = read.restarted_if_current();
     read.run(needed, cx, move |read, cx| match (read, fresh) {
         (Ok(read), _) => {
@@ -87,13 +87,13 @@ fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, 
     })
 }
 
-pub(crate) fn range_stream(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn range_stream(cx: &mut Context<'_>) -> StepResult {
     let asked: RangeRequest = request(cx)?;
     let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?.in_chunks_of(CHUNK_BYTES)?;
     when_current(&asked, read, cx, read_chunk)
 }
 
-fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
+fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepResult {
     read.run(needed, cx, move |read, cx| {
         let mut read = read?;
         if read.is_complete() {
@@ -103,7 +103,7 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
         let chunk = ChunkedMessage::of(&RangeResponse::default()).with_pairs(2, read.take_pairs());
         ChunkedMessage::default()
             .with_nested(1, chunk)
-            .send(cx, move |_| wait(Until::Turn, move |cx| read_chunk(read, needed, cx)))
+            .send(cx, move |_| wait(WakeOn::Turn, move |cx| read_chunk(read, needed, cx)))
     })
 }
 

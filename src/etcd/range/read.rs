@@ -12,7 +12,7 @@ use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
 use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_kv::{StoredRecord, Version, View, Walk};
+use raftkv_kv::{RangeWalk, StoredRecord, Version, View};
 
 use super::count::Counting;
 use super::ranking::Ranking;
@@ -294,7 +294,7 @@ impl RangeRead {
         }
         let (range, order) = (rest.unwrap_or_else(|| self.query.range.clone()), self.query.walking_order());
         let instant = self.instant.clone();
-        let walk = Walk { range: &range, order, earliest: instant.earliest() };
+        let walk = RangeWalk { range: &range, order, earliest: instant.earliest() };
         match view.walk(walk, |key| instant.of_key(key), visits, |version| self.take(view, version, maker)) {
             Some(next) if !self.has_ended_early => RangeStage::Walking(Some(range.clone().starting_at(next, order))),
             _ => RangeStage::Ordering,

@@ -14,7 +14,7 @@ use raftkv_kv::{CommandResult, Store, View};
 use raftkv_shared::watch_index::WatchIndex;
 
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress, ReadNeeds};
+use crate::{Call, CallError, CallHost, CallOptions, CallProgress, Dialect, Method, ReadNeeds};
 
 /// A call that is still ready after this many runs spins.
 const RUNS_MAX: usize = 100;
@@ -94,7 +94,7 @@ impl Follower {
             if !caller.call.is_ready() {
                 return;
             }
-            if let Progress::Ended(end) = caller.call.run(self) {
+            if let CallProgress::Ended(end) = caller.call.run(self) {
                 caller.end = Some(end);
             }
         }
@@ -273,7 +273,7 @@ impl CallHost for Follower {
         Ok(())
     }
 
-    fn passes_unseen(&self, _: access::Caller, _: &ReadNeeds) -> bool {
+    fn may_bypass_consensus(&self, _: access::Caller, _: &ReadNeeds) -> bool {
         true
     }
 

@@ -30,9 +30,9 @@ use crate::methods::{only_message, request};
 use crate::range::require_key;
 use crate::state::{SlicedRead, read_once, when_applied};
 use crate::status::CallError;
-use crate::step::{Answer, Context, Flow, ask, decode};
+use crate::step::{Answer, Context, StepResult, ask, decode};
 
-pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
     let mut asked: PutRequest = request(cx)?;
     if asked.lease != 0 || asked.prev_kv || asked.ignore_value || asked.ignore_lease {
         return begin(OperationRequest::RequestPut(asked), cx);
@@ -45,24 +45,26 @@ pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn delete_range(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn delete_range(cx: &mut Context<'_>) -> StepResult {
     begin(OperationRequest::RequestDeleteRange(request(cx)?), cx)
 }
 
-pub(crate) fn txn(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn txn(cx: &mut Context<'_>) -> StepResult {
     let message = only_message(cx)?;
     plan::check_element_count(&message)?;
     begin(OperationRequest::RequestTxn(decode(message)?), cx)
 }
 
-fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> Flow {
+fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     let call = TxnCall {
         plan: TxnPlan::new(asked, cx)?,
         level: InstructionSet::Current,
         restarts: ListingRestarts::default(),
     };
     match call.plan.serializable_reads().map(ReadNeeds::Ranges) {
-        Some(needs) if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &needs) => call.run_locally(needs, cx),
+        Some(needs) if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &needs) => {
+            call.run_locally(needs, cx)
+        }
         _ => call.submit(),
     }
 }
@@ -76,7 +78,7 @@ struct TxnCall {
 
 impl TxnCall {
     /// Runs the conditions on the node's own state, so the transaction needs no leader.
-    fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> Flow {
+    fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> StepResult {
         let request = routine::translate(&self.plan, self.level);
         request.check()?;
         let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
@@ -93,13 +95,13 @@ impl TxnCall {
         })
     }
 
-    fn submit(self) -> Flow {
+    fn submit(self) -> StepResult {
         let request =
             compare_and_swap::translate(&self.plan).unwrap_or_else(|| routine::translate(&self.plan, self.level));
         ask(request, |answer, cx| self.on_answer(answer, cx))
     }
 
-    fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> Flow {
+    fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
         let report = match answer {
             Ok(Outcome::Transaction(result)) => TxnReport::of_compare_and_swap(self.plan.root(), &result, cx.home())?,
             Ok(Outcome::Routine(result)) => TxnReport::of_routine(self.plan.root(), *result, cx.home())?,
@@ -113,7 +115,7 @@ impl TxnCall {
     }
 
     /// Runs the reads, and sends the answer. A transaction that has written nothing runs again if the history drops its revision.
-    fn respond(mut self, report: TxnReport, cx: &mut Context<'_>) -> Flow {
+    fn respond(mut self, report: TxnReport, cx: &mut Context<'_>) -> StepResult {
         let revision = report.revision();
         if !report.has_reads() {
             return report.into_answer(cx.header(revision)).finish(cx);

@@ -1,7 +1,7 @@
 //! Translates a plan into a routine, which can express every request of etcd.
 
 use bytes::Bytes;
-use raftkv_api::{Attribute, Instruction, KeyRange, NewEnd, Request, RoutineCondition};
+use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, Request, RoutineCondition};
 use raftkv_base::LeaseId;
 
 use super::plan::{CompareOperand, KEY_NOT_FOUND, TxnCompare, TxnOperation, TxnPlan};
@@ -99,13 +99,13 @@ fn condition(compare: &TxnCompare) -> RoutineCondition {
     RoutineCondition::Each { range: compare.range.clone(), how: compare.how, attribute }
 }
 
-pub(crate) fn expiry_of_lease(lease: i64) -> NewEnd {
-    if lease == 0 { NewEnd::Never } else { NewEnd::Lease(LeaseId(lease.cast_unsigned())) }
+pub(crate) fn expiry_of_lease(lease: i64) -> Expiry {
+    if lease == 0 { Expiry::Never } else { Expiry::Lease(LeaseId(lease.cast_unsigned())) }
 }
 
 fn put_instruction(put: &PutRequest) -> Instruction {
     let key = || put.key.clone();
-    let end = if put.ignore_lease { NewEnd::Kept } else { expiry_of_lease(put.lease) };
+    let end = if put.ignore_lease { Expiry::Kept } else { expiry_of_lease(put.lease) };
     let retime = || Instruction::Retime { key: key(), end };
     let write =
         if put.ignore_value { retime() } else { Instruction::Put { key: key(), value: put.value.clone(), end } };

@@ -35,7 +35,9 @@ use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRespo
 use crate::range::selected_in;
 use crate::state::{Signal, await_set, confirmation, confirmed_revision};
 use crate::status::CallError;
-use crate::step::{Answer, Context, Flow, Step, Until, ask, read_state, revision_of, routine_result, wait};
+use crate::step::{
+    Answer, Context, HandlerStep, StepResult, WakeOn, ask, read_state, revision_of, routine_result, wait,
+};
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
@@ -84,7 +86,7 @@ struct WatchStream {
     stalled_since: Option<Moment>,
 }
 
-pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
+pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
     let stream = WatchStream {
         caller: cx.caller(),
         judged_changes: 0,
@@ -119,13 +121,13 @@ fn watched_by(asked: &WatchCreateRequest, home: &Home) -> KeyRange {
 }
 
 impl WatchStream {
-    fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+    fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         cx.call.gathered_bytes = self.set.bytes();
         if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::has_begun) {
             return self.confirm_messages(cx);
         }
         if self.set.watches().is_empty() && cx.is_gateway() {
-            return Ok(Step::Done);
+            return Ok(HandlerStep::Done);
         }
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer::new(header, dialect, &mut cx.call.out);
@@ -135,7 +137,7 @@ impl WatchStream {
             Some(work) => {
                 self.stalled_since = None;
                 match work {
-                    Work::Left => wait(Until::Turn, |cx| self.go_on(cx)),
+                    Work::Left => wait(WakeOn::Turn, |cx| self.go_on(cx)),
                     Work::Done => self.rest(cx),
                 }
             }
@@ -146,19 +148,19 @@ impl WatchStream {
     fn await_state(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        then: impl FnOnce(Box<Self>, &mut Context<'_>) -> Flow + Send + 'static,
-    ) -> Flow {
+        then: impl FnOnce(Box<Self>, &mut Context<'_>) -> StepResult + Send + 'static,
+    ) -> StepResult {
         let now = cx.node.now();
         if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX {
             return Err(CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node"));
         }
-        wait(Until::Pause, |cx| then(self, cx))
+        wait(WakeOn::Pause, |cx| then(self, cx))
     }
 
     // ---- the client's messages ---------------------------------------------------------------------------------
 
     /// A new watch and a progress message must not lag behind a revision that the client has seen at another node.
-    fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+    fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         let count = cx.call.inbox.len().min(STEP_MESSAGES_MAX);
         if cx.node.leaderless_since().is_some() && !cx.is_gateway() {
             return self.take_messages(count, Revision::ZERO, cx);
@@ -172,12 +174,12 @@ impl WatchStream {
     }
 
     /// The client's next message creates a watch of `range`.
-    fn ask_verdict(self: Box<Self>, range: KeyRange) -> Flow {
+    fn ask_verdict(self: Box<Self>, range: KeyRange) -> StepResult {
         ask(Instruction::RequireRead(range).into(), |answer, cx| match answer {
             Err(error) if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::RateLimited) => {
                 cx.call.inbox.pop_front();
                 refuse(CallError::from(error).as_cancel_reason(), cx.local_revision(), cx);
-                wait(Until::Turn, |cx| self.go_on(cx))
+                wait(WakeOn::Turn, |cx| self.go_on(cx))
             }
             answer => self.on_confirmation(1, routine_result(answer).map(|result| result.revision), cx),
         })
@@ -188,14 +190,14 @@ impl WatchStream {
         count: usize,
         confirmed: Result<Revision, CallError>,
         cx: &mut Context<'_>,
-    ) -> Flow {
+    ) -> StepResult {
         match confirmed {
             Err(status) if cx.is_gateway() => Err(status),
             confirmed => self.take_messages(count, confirmed.unwrap_or_default(), cx),
         }
     }
 
-    fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
+    fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> StepResult {
         let Some((local, compacted)) = cx.read(&ReadNeeds::Login, |view| (view.revision(), view.compacted()))? else {
             return self.await_state(cx, move |stream, cx| stream.take_messages(count, confirmed, cx));
         };
@@ -228,7 +230,7 @@ impl WatchStream {
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer::new(header, dialect, &mut cx.call.out);
         too_old.into_iter().for_each(|id| self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer));
-        wait(Until::Turn, |cx| self.go_on(cx))
+        wait(WakeOn::Turn, |cx| self.go_on(cx))
     }
 
     /// Returns the id of the new watch.
@@ -337,14 +339,14 @@ impl WatchStream {
     // ---- progress ----------------------------------------------------------------------------------------------
 
     /// All events up to the revision of the node are written.
-    fn rest(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+    fn rest(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         let complete = self.set.complete_revision().max(Revision(1));
         let (owed, needed) = &mut self.owed_progress;
         if *owed > 0 && complete >= *needed && self.set.watches().values().all(|watch| watch.from <= complete.next()) {
             let count = STEP_MESSAGES_MAX.min(*owed);
             *owed -= count;
             (0..count).for_each(|_| cx.send(&answer(NO_WATCH, complete, cx)));
-            return wait(Until::Turn, |cx| self.go_on(cx));
+            return wait(WakeOn::Turn, |cx| self.go_on(cx));
         }
         let now = cx.node.now();
         if now >= self.progress_at {
@@ -355,10 +357,10 @@ impl WatchStream {
                     cx.send(&answer(id, complete, cx));
                 }
             }
-            return wait(Until::Turn, |cx| self.go_on(cx));
+            return wait(WakeOn::Turn, |cx| self.go_on(cx));
         }
         if self.set.watches().is_empty() && cx.is_gateway() {
-            return Ok(Step::Done);
+            return Ok(HandlerStep::Done);
         }
         // Progress that waits for a revision must notice the changes of all keys.
         let set = (self.owed_progress.0 == 0).then(|| self.set.id());
@@ -367,7 +369,7 @@ impl WatchStream {
         await_set(range, set, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
     }
 
-    fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> Flow {
+    fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> StepResult {
         self.set.skip_to(signal.quiet_before);
         if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < self.progress_at {
             return self.go_on(cx);

@@ -28,8 +28,8 @@ pub(super) fn first_for_verdict(count: usize, cx: &Context<'_>) -> Option<(usize
 impl WatchStream {
     /// Cancels each watch that the rules of `view` refuse.
     pub(super) fn judge_again(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<(), CallError> {
-        let judge = view.judge(self.caller);
-        let verdict = |range: &KeyRange| judge.enforce(&need_to_read(range)).map_err(CallError::from);
+        let authorizer = view.authorizer(self.caller);
+        let verdict = |range: &KeyRange| authorizer.enforce(&need_to_read(range)).map_err(CallError::from);
         // No cancel fits into a message that is partly written. So only the end of the stream can stop that message.
         if let Some(delivery) = self.deliveries.front().filter(|delivery| delivery.has_begun()) {
             return verdict(&self.set.watches()[&delivery.id].range);

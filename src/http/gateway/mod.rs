@@ -19,7 +19,9 @@ use answers::JsonWriter;
 use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
-use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, ETCD_VERSION, Method, Progress, Shape};
+use raftkv_etcd::{
+    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, Dialect, ETCD_VERSION, Method,
+};
 use raftkv_net::PortState;
 
 use super::events::{check_room, stream_head};
@@ -36,7 +38,7 @@ const GATHERED_BYTES_MAX: usize = GATEWAY_RANGE_BYTES_MAX / 2 * 3;
 
 pub struct GatewayCall {
     call: Call,
-    shape: Shape,
+    shape: CallShape,
     version: HttpVersion,
     /// The header `Authorization` has the scheme Basic, which the call takes for a wrong token.
     has_basic_login: bool,
@@ -76,12 +78,12 @@ impl GatewayCall {
             check_room(shape, port, site)?;
         }
         let count_max = match shape {
-            Shape::Watch => GATEWAY_WATCHES_MAX,
-            Shape::Dialogue => GATEWAY_OPERATIONS_MAX,
+            CallShape::Watch => GATEWAY_WATCHES_MAX,
+            CallShape::Dialogue => GATEWAY_OPERATIONS_MAX,
             _ => 1,
         };
         let mut messages = requests::encode_all(&request.body, asked, count_max)?;
-        if messages.is_empty() && shape != Shape::Dialogue {
+        if messages.is_empty() && shape != CallShape::Dialogue {
             messages.push(Default::default());
         }
         let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
@@ -114,7 +116,7 @@ impl GatewayCall {
     }
 
     pub fn is_queued(&self) -> bool {
-        self.shape == Shape::Queued
+        self.shape == CallShape::Queued
     }
 
     pub fn is_streaming(&self) -> bool {
@@ -195,10 +197,10 @@ impl GatewayCall {
             self.call.on_sweep(node);
         }
         match self.call.run(node) {
-            Progress::Waits => {}
-            Progress::Pauses => _ = self.pauses_until.get_or_insert(now + PAUSE),
-            Progress::Ended(end) if self.has_basic_login => self.end = Some(end.map_err(error::about_basic_login)),
-            Progress::Ended(end) => self.end = Some(end),
+            CallProgress::Waits => {}
+            CallProgress::Pauses => _ = self.pauses_until.get_or_insert(now + PAUSE),
+            CallProgress::Ended(end) if self.has_basic_login => self.end = Some(end.map_err(error::about_basic_login)),
+            CallProgress::Ended(end) => self.end = Some(end),
         }
         let sweep_at = *self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         self.pauses_until.unwrap_or(sweep_at)

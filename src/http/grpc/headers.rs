@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use raftkv_api::access::Secret;
-use raftkv_etcd::{Call, CallError, CallOptions, Code, Dialect, Method, Shape};
+use raftkv_etcd::{Call, CallError, CallOptions, CallShape, Code, Dialect, Method};
 use raftkv_http2::{FIELD_BYTES_MAX, Header};
 
 use super::GrpcStream;
@@ -103,7 +103,7 @@ impl GrpcHead {
                 stream.inbound = Inbound::new(self.compression);
                 stream.needs_certificate = method.needs_certificate();
                 stream.timeout = self.timeout;
-                if stream.shape == Shape::Download || method.path().ends_with("/Range") {
+                if stream.shape == CallShape::Download || method.path().ends_with("/Range") {
                     stream.class = TrafficClass::Bulk;
                 }
                 if let Some(token) = token {
@@ -114,7 +114,7 @@ impl GrpcHead {
             Some(Err(status)) => (status, "200"),
             None => (CallError::new(Code::Internal, "a call needs POST and the content type application/grpc"), "415"),
         };
-        GrpcStream { http_status, ..GrpcStream::new(Call::refused(status, options), Shape::Unary) }
+        GrpcStream { http_status, ..GrpcStream::new(Call::refused(status, options), CallShape::Unary) }
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
 use raftkv_api::ErrorCode;
-use raftkv_etcd::{Call, CallError, Progress, Shape};
+use raftkv_etcd::{Call, CallError, CallProgress, CallShape};
 use raftkv_http2::Header;
 
 use super::etcd_node::EtcdNode;
@@ -27,7 +27,7 @@ const TLS_REQUIRED: &str = "this node requires https, and a client's certificate
 pub struct GrpcStream {
     pub call: Call,
     pub inbound: Inbound,
-    shape: Shape,
+    shape: CallShape,
     class: TrafficClass,
     needs_certificate: bool,
     timeout: Option<Duration>,
@@ -46,7 +46,7 @@ enum Response {
 }
 
 impl GrpcStream {
-    fn new(call: Call, shape: Shape) -> GrpcStream {
+    fn new(call: Call, shape: CallShape) -> GrpcStream {
         GrpcStream {
             call,
             inbound: Inbound::default(),
@@ -66,7 +66,7 @@ impl GrpcStream {
     }
 
     pub fn is_long_lived(&self) -> bool {
-        self.shape.is_endless() || self.shape == Shape::Dialogue
+        self.shape.is_endless() || self.shape == CallShape::Dialogue
     }
 
     pub fn has_output_stream(&self) -> bool {
@@ -94,7 +94,7 @@ impl GrpcStream {
 
     /// The node is about to stop. A stream that would never end does so now.
     pub fn on_drain(&mut self, node: &mut EtcdNode<'_, '_>) {
-        if matches!(self.shape, Shape::Watch | Shape::Subscription | Shape::Dialogue) {
+        if matches!(self.shape, CallShape::Watch | CallShape::Subscription | CallShape::Dialogue) {
             self.call.fail(node, CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one"));
         }
     }
@@ -107,11 +107,11 @@ impl GrpcStream {
         self.pass_input(turn);
         let before = self.call.output().len();
         let must_wait = turn.has_backpressure && before == 0 && !self.call.has_ended();
-        let progress = if must_wait { Progress::Pauses } else { self.call.run(&mut turn.node) };
+        let progress = if must_wait { CallProgress::Pauses } else { self.call.run(&mut turn.node) };
         match progress {
-            Progress::Waits => {}
-            Progress::Pauses => turn.must_pause = true,
-            Progress::Ended(end) => self.end = Some(end),
+            CallProgress::Waits => {}
+            CallProgress::Pauses => turn.must_pause = true,
+            CallProgress::Ended(end) => self.end = Some(end),
         }
         if self.shape.has_input_stream() && self.call.unread_bytes() == 0 {
             turn.http2.consume(turn.id, self.inbound.take_passed_bytes());

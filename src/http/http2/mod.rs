@@ -22,15 +22,14 @@ mod turns;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use raftkv_api::Answer;
-use raftkv_api::CloseReason;
+use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_base::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use responder::Responder;
 pub use responder::{StreamTurn, TrafficClass};
 use streams::{OpenStreams, Stream};
@@ -77,7 +76,7 @@ impl Http2Connection {
             resets_per_second: GRPC_RESETS_PER_SECOND,
         });
         Http2Connection {
-            withholds_settings: site.served.conditions.has(NodeCondition::Removed),
+            withholds_settings: site.shared.status.conditions.has(NodeCondition::Removed),
             site,
             known_users: KnownUsers::default(),
             last_user: HttpUser::default(),
@@ -213,7 +212,7 @@ impl MultiplexedProtocol for Http2Connection {
         let now = context.port.now;
         self.active_at = now;
         self.cancel_closed(context);
-        let must_leave = context.port.is_draining || context.served().conditions.has(NodeCondition::Removed);
+        let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);
         if must_leave && !self.streams.has_gone_away() {
             self.go_away(context);
         }

@@ -1,7 +1,7 @@
 //! The probes that etcd has too: `/health`, `/livez` and `/readyz`. Anyone may ask, so a failure shows only an error's code.
 
 use raftkv_api::{Outcome, Request, Status};
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use serde_json::json;
 
 use super::{check_reads, probing_read};
@@ -33,7 +33,7 @@ impl ProbeCheck {
     fn failure(self, findings: &ProbeFindings, site: &Site) -> Option<&'static str> {
         match self {
             ProbeCheck::DataCorruption => {
-                site.served.conditions.has(NodeCondition::Diverged).then_some("alarm activated: CORRUPT")
+                site.shared.status.conditions.has(NodeCondition::Diverged).then_some("alarm activated: CORRUPT")
             }
             ProbeCheck::SerializableRead => findings.status.as_ref().err().map(|error| error.code),
             ProbeCheck::LinearizableRead => findings.read_failure,
@@ -83,12 +83,12 @@ pub fn health(HttpRequest { query, .. }: HttpRequest, site: &Site) -> Handled {
     let serializable = values_of(&query, "serializable").next();
     let is_strict = serializable.is_some() || values_of(&query, "exclude").next().is_some();
     let needs_leader = serializable.is_none_or(|value| value != "true");
-    let must_read = is_strict && needs_leader && site.served.leaderless_since().is_none();
+    let must_read = is_strict && needs_leader && site.shared.status.leaderless_since().is_none();
     examine(must_read.then(probing_read), move |ProbeFindings { status, read_failure }, site| {
         let lacks_leader = status?.leader.is_none() && needs_leader;
         let reason = [(NodeCondition::Full, "NOSPACE"), (NodeCondition::Diverged, "CORRUPT")]
             .into_iter()
-            .find(|(condition, name)| site.served.conditions.has(*condition) && !excludes(&query, name))
+            .find(|(condition, name)| site.shared.status.conditions.has(*condition) && !excludes(&query, name))
             .map(|(_, name)| format!("ALARM {name}"))
             .or_else(|| lacks_leader.then(|| "RAFT NO LEADER".to_string()))
             .or_else(|| read_failure.map(|code| format!("RANGE ERROR:{code}")));

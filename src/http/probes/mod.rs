@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 pub use etcd::{has_checks, health, run_checks};
 use raftkv_api::{Action, Error, ErrorCode, Outcome, Request, Status, Transaction};
 use raftkv_base::Role;
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use serde_json::json;
 
 use super::origin;
@@ -39,7 +39,7 @@ pub fn ready(request: &HttpRequest, caller: ClientTrust, site: &Site) -> Handled
             };
             match check_reads(read, &status) {
                 Err(error) => not_ready(error, &status.problems, caller),
-                Ok(()) if must_write && site.served.conditions.has(NodeCondition::Full) => {
+                Ok(()) if must_write && site.shared.status.conditions.has(NodeCondition::Full) => {
                     let why =
                         "the cluster refuses writes for lack of memory or disk space; raftkv status shows the cause";
                     not_ready(Error::new(ErrorCode::NoSpace, why).into(), &status.problems, caller)

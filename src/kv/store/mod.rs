@@ -14,7 +14,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::views::OperationView;
 use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, Written, prefetch};
-use raftkv_auth::{Access, Growth};
+use raftkv_auth::{Access, QuotaDelta};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{NodeId, Revision};
 
@@ -307,7 +307,9 @@ impl Store {
             history.add_creation(new, self.time_ms);
         }
         if !self.access.quotas().is_empty() {
-            self.access.quotas_mut().count(key, Growth::of(key, old.as_ref().map(value_bytes), new.map(value_bytes)));
+            self.access
+                .quotas_mut()
+                .count(key, QuotaDelta::of(key, old.as_ref().map(value_bytes), new.map(value_bytes)));
         }
         let Some(old) = old else { return false };
         let hash = self.digest.remove(old.parts());

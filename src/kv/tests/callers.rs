@@ -6,13 +6,13 @@ use raftkv_api::access::AccessChange::*;
 use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule};
 use raftkv_api::protobuf::{encode_envelope, read_envelope};
 use raftkv_api::{
-    Envelope, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Lifetime, NewEnd, Routine,
+    Envelope, Expiry, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Lifetime, Routine,
 };
 use raftkv_base::LeaseId;
 use raftkv_base::limits::ACCESS_LEVEL;
 
 use super::*;
-use crate::{Barred, PendingEffects, ScriptDraft, ScriptEffects};
+use crate::{PendingEffects, ScriptDraft, ScriptEffects, SessionRefusal};
 
 pub fn routine(root: impl Into<Instruction>) -> Command {
     CommandKind::Routine(Routine::new(root.into()).into()).into()
@@ -180,7 +180,7 @@ fn a_script_copies_a_key_out_of_the_lease_of_another_user_too() {
         };
         let Instruction::If { then, .. } = effects.root() else { panic!("it has conditions") };
         let Some(Instruction::Put { end, .. }) = then.last() else { panic!("it puts the copy") };
-        assert_eq!(*end == NewEnd::Lease(id), keeps_lease, "{end:?}");
+        assert_eq!(*end == Expiry::Lease(id), keeps_lease, "{end:?}");
     }
 }
 
@@ -195,7 +195,10 @@ fn a_retry_never_gets_the_result_of_another_user() {
     change(store, RemoveUser { user: "ann".into() });
     for caller in [bob, root, add_user(store, "ann")] {
         let result = store.apply_as(caller, &write);
-        assert!(matches!(result, CommandResult::Barred { why: Barred::UnknownSession, .. }), "{result:?}");
+        assert!(
+            matches!(result, CommandResult::SessionRefusal { why: SessionRefusal::UnknownSession, .. }),
+            "{result:?}"
+        );
     }
 }
 
@@ -258,5 +261,5 @@ fn a_flood_of_sessions_ends_no_session_of_another_user() {
     }
     let mut write = |caller, session| store.apply_as(caller, &Command { session, sequence: 1, ..put("shared", "v") });
     assert!(matches!(write(bob, of_bob), CommandResult::Written { .. }));
-    assert!(matches!(write(ann, of_ann), CommandResult::Barred { why: Barred::UnknownSession, .. }));
+    assert!(matches!(write(ann, of_ann), CommandResult::SessionRefusal { why: SessionRefusal::UnknownSession, .. }));
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_api::protobuf::LoggedCommand;
-use raftkv_api::{Instruction, InstructionResult, KeyRange, LeaseCommand, NewEnd, Routine};
+use raftkv_api::{Expiry, Instruction, InstructionResult, KeyRange, LeaseCommand, Routine};
 use raftkv_base::limits::{ETCD_LEVEL, OLD_VALUE_BYTES_MAX, RUNS_LEVEL, TRANSACTION_KEYS_MAX};
 use raftkv_base::{LeaseId, NodeId, Random};
 
@@ -28,7 +28,7 @@ fn perform(store: &mut Store, root: Instruction) -> Option<InstructionResult> {
 }
 
 fn put_instruction(key: &str, value: impl Into<Bytes>) -> Instruction {
-    Instruction::Put { key: key.to_string().into(), value: value.into(), end: NewEnd::Never }
+    Instruction::Put { key: key.to_string().into(), value: value.into(), end: Expiry::Never }
 }
 
 fn with_keys(count: usize) -> Store {

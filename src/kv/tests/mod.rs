@@ -18,7 +18,7 @@ use raftkv_api::{Action, Command, CommandKind, Operation, Scan, ScanPage, Transa
 use raftkv_base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
 use raftkv_base::{Revision, SessionId};
 
-use super::{AnnexCursor, CommandResult, Digest, Store, StoreBuilder};
+use super::{AuxiliaryCursor, CommandResult, Digest, Store, StoreBuilder};
 
 fn store() -> Store {
     let mut store = Store::new();
@@ -62,10 +62,10 @@ fn pages(store: &Store, scan: &Scan, at: Revision) -> Vec<ScanPage> {
 
 /// The items of the auxiliary state, taken one at a time as if each filled a chunk.
 fn items(store: &Store) -> Vec<Vec<u8>> {
-    let (frozen, mut cursor) = (store.freeze(), AnnexCursor::default());
+    let (frozen, mut cursor) = (store.freeze(), AuxiliaryCursor::default());
     let next = || {
         let mut taken = None;
-        frozen.annex_items(&mut cursor, |item| taken.is_none() && taken.replace(item.to_vec()).is_none());
+        frozen.auxiliary_items(&mut cursor, |item| taken.is_none() && taken.replace(item.to_vec()).is_none());
         taken
     };
     std::iter::from_fn(next).collect()
@@ -80,7 +80,9 @@ fn reloaded(store: &Store) -> Store {
         builder.push(record.parts()).unwrap();
     }
     let mut of_backup = digest;
-    store.freeze_for_backup().annex_items(&mut AnnexCursor::default(), |item| of_backup.add_backup_item(item).is_ok());
+    store
+        .freeze_for_backup()
+        .auxiliary_items(&mut AuxiliaryCursor::default(), |item| of_backup.add_backup_item(item).is_ok());
     assert_eq!(of_backup.at(view.revision()), store.freeze_for_backup().digest());
     for item in items(store) {
         assert!(item.len() + 4 <= SNAPSHOT_CHUNK_BYTES_MAX);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_api::KeyRange;
 use raftkv_api::access::{AccessChange, Caller, NewUser};
-use raftkv_api::past::{Author, DatedRevision, KeyVersion, PastAnswer, PastEnd, PastQuery};
+use raftkv_api::past::{Author, DatedRevision, KeyVersion, PastAnswer, PastExpiry, PastQuery};
 use raftkv_base::Random;
 use raftkv_base::limits::{LABELS_LEVEL, REDIS_LEVEL};
 
@@ -37,7 +37,7 @@ fn versions(store: &Store, key: &str) -> Vec<KeyVersion> {
     let (mut all, mut until) = (Vec::new(), None);
     loop {
         let query = PastQuery::Versions { key: key.to_string().into(), until };
-        let Ok(PastAnswer::Versions(page)) = store.view().recall(&query, 0) else { panic!("no versions") };
+        let Ok(PastAnswer::Versions(page)) = store.view().query_past(&query, 0) else { panic!("no versions") };
         all.extend(page.versions);
         until = page.next;
         if until.is_none() {
@@ -47,7 +47,9 @@ fn versions(store: &Store, key: &str) -> Vec<KeyVersion> {
 }
 
 fn revision_at(store: &Store, date_ms: u64) -> DatedRevision {
-    let Ok(PastAnswer::Revision(found)) = store.view().recall(&PastQuery::RevisionAt { date_ms }, 0) else { panic!() };
+    let Ok(PastAnswer::Revision(found)) = store.view().query_past(&PastQuery::RevisionAt { date_ms }, 0) else {
+        panic!()
+    };
     found
 }
 
@@ -59,7 +61,7 @@ fn differences(store: &Store, from: u64, to: u64) -> Vec<(Bytes, [Option<String>
     while let Some(from_key) = start {
         let range = KeyRange { start: from_key, end: None };
         let query = PastQuery::Differences { range, from: Some(Revision(from)), to: Some(Revision(to)) };
-        let Ok(PastAnswer::Differences(page)) = store.view().recall(&query, 0) else { panic!("no differences") };
+        let Ok(PastAnswer::Differences(page)) = store.view().query_past(&query, 0) else { panic!("no differences") };
         for difference in page.differences {
             let sides = [difference.old, difference.new];
             all.push((difference.key, sides.map(|side| Some(String::from_utf8(side?.value.to_vec()).unwrap()))));
@@ -150,12 +152,12 @@ fn each_change_names_its_user_or_its_expiry() {
 
 #[test]
 fn a_past_version_keeps_its_deadline_only_from_the_level_on() {
-    for (level, end) in [(REDIS_LEVEL, PastEnd::Never), (LABELS_LEVEL, PastEnd::DeadlineMs(501))] {
+    for (level, end) in [(REDIS_LEVEL, PastExpiry::Never), (LABELS_LEVEL, PastExpiry::DeadlineMs(501))] {
         let mut store = Store::new();
         store.on_level(level);
         apply_at(&mut store, 7, vec![doing([put_for("k", 500)]), delete("k")]);
         let query = PastQuery::Differences { range: KeyRange::default(), from: Some(Revision(1)), to: None };
-        let Ok(PastAnswer::Differences(page)) = reloaded(&store).view().recall(&query, 0) else { panic!() };
+        let Ok(PastAnswer::Differences(page)) = reloaded(&store).view().query_past(&query, 0) else { panic!() };
         assert_eq!(page.differences[0].old.as_ref().unwrap().end, end);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftkv_api::access::AccessChange::{RemoveQuota, SetQuota};
 use raftkv_api::access::{AccessQuery, AccessReport, Quota, QuotaInfo};
 use raftkv_api::{
-    Instruction, InstructionResult, KeyRange, LeaseCommand, Lifetime, NewEnd, SimpleExpected, SimpleWrite,
+    Expiry, Instruction, InstructionResult, KeyRange, LeaseCommand, Lifetime, SimpleExpected, SimpleWrite,
 };
 use raftkv_base::{LeaseId, Random};
 
@@ -47,8 +47,8 @@ fn instruction(random: &mut Random) -> Instruction {
         4 => Instruction::Move { from: key, to },
         5 => Instruction::Splice { key, offset: None, bytes: value },
         6 => Instruction::Add { key, amount: 1 },
-        7 => Instruction::Retime { key, end: NewEnd::AfterMs(200) },
-        _ => Instruction::Put { key, value, end: NewEnd::Never },
+        7 => Instruction::Retime { key, end: Expiry::AfterMs(200) },
+        _ => Instruction::Put { key, value, end: Expiry::Never },
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, NewUser};
 use raftkv_api::redis::Resume;
 use raftkv_api::testing::{flag, maybe, one_of, several};
-use raftkv_api::{Comparison, Instruction, InstructionResult, KeyRange, NewEnd, Routine, RoutineCondition};
+use raftkv_api::{Comparison, Expiry, Instruction, InstructionResult, KeyRange, Routine, RoutineCondition};
 use raftkv_base::Random;
 use raftkv_base::limits::{ACCESS_LEVEL, REDIS_LEVEL};
 
@@ -31,7 +31,7 @@ fn perform(store: &mut Store, instruction: Instruction) -> InstructionResult {
     result
 }
 
-fn set(key: &'static str, value: &'static str, end: NewEnd) -> Instruction {
+fn set(key: &'static str, value: &'static str, end: Expiry) -> Instruction {
     Instruction::Put { key: key.into(), value: value.into(), end }
 }
 
@@ -62,7 +62,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
 fn instruction(random: &mut Random) -> Instruction {
     use Instruction::*;
     let (other, key, value) = (key(random), key(random), Bytes::from(one_of(["1", "2", "x"], random)));
-    let end = one_of([NewEnd::Never, NewEnd::Kept, NewEnd::AfterMs(100), NewEnd::AfterMs(200)], random);
+    let end = one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(100), Expiry::AfterMs(200)], random);
     let scan = Box::new(raftkv_api::Scan::keys(range(random)).limit(random.below(3)));
     match random.below(16) {
         0..=2 => Put { key, value, end },
@@ -236,9 +236,9 @@ fn survives(read: &Instruction, write: Instruction) -> bool {
     let (mut store, mut pending, mut draft) =
         (store_at(REDIS_LEVEL), PendingEffects::default(), ScriptDraft::new(NOW_MS, Caller::NODE));
     for key in ["a1", "a2", "a3"] {
-        perform(&mut store, set(key, "1", NewEnd::AfterMs(100)));
+        perform(&mut store, set(key, "1", Expiry::AfterMs(100)));
     }
-    for instruction in [read, &set("effect", "1", NewEnd::Never)] {
+    for instruction in [read, &set("effect", "1", Expiry::Never)] {
         draft.run(store.view(), &pending, instruction).unwrap();
     }
     let Ok(ScriptEffects::Routine(effects)) = draft.finish(store.view(), &mut pending, 1) else { panic!("it writes") };
@@ -251,38 +251,38 @@ fn survives(read: &Instruction, write: Instruction) -> bool {
 #[test]
 fn a_new_value_a_new_lifetime_or_a_delete_voids_a_script_that_has_read_the_key() {
     let read = Instruction::Get("a1".into());
-    assert!(!survives(&read, set("a1", "2", NewEnd::Kept)));
-    assert!(!survives(&read, set("a1", "1", NewEnd::Never)));
-    assert!(!survives(&read, set("a1", "1", NewEnd::AfterMs(101))));
+    assert!(!survives(&read, set("a1", "2", Expiry::Kept)));
+    assert!(!survives(&read, set("a1", "1", Expiry::Never)));
+    assert!(!survives(&read, set("a1", "1", Expiry::AfterMs(101))));
     assert!(!survives(&read, Instruction::Delete("a1".into())));
-    assert!(survives(&read, set("a1", "1", NewEnd::Kept)));
-    assert!(survives(&read, set("a2", "2", NewEnd::Never)));
+    assert!(survives(&read, set("a1", "1", Expiry::Kept)));
+    assert!(survives(&read, set("a2", "2", Expiry::Never)));
 }
 
 #[test]
 fn a_new_key_voids_a_script_that_has_found_it_absent() {
-    assert!(!survives(&Instruction::Get("b".into()), set("b", "", NewEnd::Never)));
-    assert!(survives(&set("b", "1", NewEnd::Never), set("b", "", NewEnd::Never)));
+    assert!(!survives(&Instruction::Get("b".into()), set("b", "", Expiry::Never)));
+    assert!(survives(&set("b", "1", Expiry::Never), set("b", "", Expiry::Never)));
 }
 
 #[test]
 fn other_names_void_a_script_only_within_the_page_that_it_has_listed() {
     let read = Instruction::Scan { scan: Box::new(Scan::keys(KeyRange::prefix("a")).limit(1)), at: None };
-    assert!(!survives(&read, set("a0", "1", NewEnd::Never)));
+    assert!(!survives(&read, set("a0", "1", Expiry::Never)));
     assert!(!survives(&read, Instruction::Move { from: "a1".into(), to: "a0".into() }));
     assert!(!survives(&read, Instruction::Delete("a2".into())), "the next page begins with this key");
     assert!(survives(&read, Instruction::Delete("a3".into())));
-    assert!(survives(&read, set("a1", "2", NewEnd::Never)));
-    assert!(!survives(&Instruction::Clear(KeyRange::prefix("a")), set("a4", "1", NewEnd::Never)));
+    assert!(survives(&read, set("a1", "2", Expiry::Never)));
+    assert!(!survives(&Instruction::Clear(KeyRange::prefix("a")), set("a4", "1", Expiry::Never)));
 }
 
 #[test]
 fn another_number_of_keys_voids_a_script_that_has_counted_them() {
     let read = Instruction::Count(KeyRange::prefix("a"));
-    assert!(!survives(&read, set("a4", "1", NewEnd::Never)));
+    assert!(!survives(&read, set("a4", "1", Expiry::Never)));
     assert!(!survives(&read, Instruction::Delete("a1".into())));
     assert!(survives(&read, Instruction::Move { from: "a1".into(), to: "a4".into() }));
-    assert!(survives(&read, set("b", "1", NewEnd::Never)));
+    assert!(survives(&read, set("b", "1", Expiry::Never)));
 }
 
 #[test]

@@ -5,14 +5,14 @@ use raftkv_base::limits::{
 };
 
 use super::*;
-use crate::Barred;
+use crate::SessionRefusal;
 
 /// Returns the revision of the write.
-fn write(store: &mut Store, session: u64, sequence: u64, confirmed: u64) -> Result<u64, Barred> {
+fn write(store: &mut Store, session: u64, sequence: u64, confirmed: u64) -> Result<u64, SessionRefusal> {
     let before = store.view().digest();
     match store.apply(&Command { session, sequence, confirmed, ..put("k", "v") }) {
         CommandResult::Written { revision, .. } => Ok(revision.0),
-        CommandResult::Barred { why, .. } if store.view().digest() == before => Err(why),
+        CommandResult::SessionRefusal { why, .. } if store.view().digest() == before => Err(why),
         other => panic!("{other:?}"),
     }
 }
@@ -27,7 +27,10 @@ fn numbers_in_any_order_take_effect_once_also_after_a_snapshot() {
         store = reloaded(&store);
     }
     let different = store.apply(&Command { session: one, sequence: 7, ..put("k", "w") });
-    assert!(matches!(different, CommandResult::Barred { why: Barred::NumberTaken, .. }), "{different:?}");
+    assert!(
+        matches!(different, CommandResult::SessionRefusal { why: SessionRefusal::NumberTaken, .. }),
+        "{different:?}"
+    );
 }
 
 #[test]
@@ -35,12 +38,12 @@ fn a_number_whose_result_is_gone_is_refused() {
     let mut store = store();
     let session = open(&mut store);
     assert_eq!([write(&mut store, session, 1, 0), write(&mut store, session, 3, 2)], [Ok(1), Ok(2)]);
-    assert_eq!([1, 2].map(|number| write(&mut store, session, number, 0)), [Err(Barred::Forgotten); 2]);
+    assert_eq!([1, 2].map(|number| write(&mut store, session, number, 0)), [Err(SessionRefusal::Forgotten); 2]);
     for number in 0..SESSION_RESULTS_MAX as u64 {
         assert_eq!(write(&mut store, session, 3, 0), Ok(2));
         write(&mut store, session, 4 + number, 0).unwrap();
     }
-    assert_eq!(write(&mut reloaded(&store), session, 3, 0), Err(Barred::Forgotten));
+    assert_eq!(write(&mut reloaded(&store), session, 3, 0), Err(SessionRefusal::Forgotten));
 }
 
 #[test]
@@ -50,7 +53,10 @@ fn the_least_recently_used_session_expires_and_its_late_retry_is_refused() {
     assert_eq!([write(&mut store, idle, 1, 0), write(&mut store, used, 1, 0)], [Ok(1), Ok(2)]);
     store = reloaded(&store);
     assert!((1..SESSIONS_MAX).all(|_| open(&mut store) > idle), "no id comes again");
-    assert_eq!([write(&mut store, idle, 1, 0), write(&mut store, used, 1, 0)], [Err(Barred::UnknownSession), Ok(2)]);
+    assert_eq!(
+        [write(&mut store, idle, 1, 0), write(&mut store, used, 1, 0)],
+        [Err(SessionRefusal::UnknownSession), Ok(2)]
+    );
 }
 
 #[test]
@@ -74,12 +80,12 @@ fn the_largest_results_fit_a_snapshot_and_take_bounded_memory() {
 
 #[test]
 fn a_routine_in_a_session_runs_once_and_keeps_its_result_or_error_across_a_snapshot() {
-    use raftkv_api::{Instruction, KeyRange, NewEnd, Routine};
+    use raftkv_api::{Expiry, Instruction, KeyRange, Routine};
     use raftkv_base::LeaseId;
 
     let add = |amount| Instruction::Add { key: "n".into(), amount };
     let future = Instruction::Scan { scan: Scan::keys(KeyRange::key(b"n")).into(), at: Some(Revision(99)) };
-    let leased = Instruction::Put { key: "k".into(), value: "v".into(), end: NewEnd::Lease(LeaseId(1)) };
+    let leased = Instruction::Put { key: "k".into(), value: "v".into(), end: Expiry::Lease(LeaseId(1)) };
     let mut store = store();
     let session = open(&mut store);
     let numbered = |sequence, last| {
@@ -94,6 +100,9 @@ fn a_routine_in_a_session_runs_once_and_keeps_its_result_or_error_across_a_snaps
 
     let mut store = reloaded(&store);
     assert_eq!(commands.iter().map(|command| store.apply(command)).collect::<Vec<_>>(), results);
-    assert!(matches!(store.apply(&numbered(1, add(2))), CommandResult::Barred { .. }), "another write has the number");
+    assert!(
+        matches!(store.apply(&numbered(1, add(2))), CommandResult::SessionRefusal { .. }),
+        "another write has the number"
+    );
     assert_eq!(store.view().get(b"n").unwrap().value(), b"1");
 }

@@ -86,10 +86,10 @@ fn overlap((from, to): Interval, (other_from, other_to): Interval) -> Option<Int
 }
 
 /// `now` decides whether the silence of a peer counts already.
-pub fn attribute(sighting: &RequestTiming, evidence: &Evidence, now: Moment) -> Attribution {
-    let mut analysis = Analysis::new(sighting, evidence);
+pub fn attribute(timing: &RequestTiming, evidence: &Evidence, now: Moment) -> Attribution {
+    let mut analysis = Analysis::new(timing, evidence);
     analysis.assign_to_nodes();
-    if now.since(sighting.ended) >= SETTLING_TIME {
+    if now.since(timing.ended) >= SETTLING_TIME {
         analysis.assign_to_links();
     }
     let main = analysis.main_share();
@@ -118,7 +118,7 @@ fn cause_of(candidate: Candidate) -> Cause {
 }
 
 struct Analysis<'a> {
-    sighting: &'a RequestTiming,
+    timing: &'a RequestTiming,
     evidence: &'a Evidence,
     whole: Interval,
     leader: NodeId,
@@ -131,28 +131,28 @@ struct Analysis<'a> {
 }
 
 impl<'a> Analysis<'a> {
-    fn new(sighting: &'a RequestTiming, evidence: &'a Evidence) -> Analysis<'a> {
-        let (whole, leader) = ((sighting.began, sighting.ended), sighting.leader.unwrap_or(evidence.id));
+    fn new(timing: &'a RequestTiming, evidence: &'a Evidence) -> Analysis<'a> {
+        let (whole, leader) = ((timing.began, timing.ended), timing.leader.unwrap_or(evidence.id));
         let overlaps = |(_, incident): &&(NodeId, Incident)| overlap(whole, (incident.from, incident.to)).is_some();
         let incidents: Vec<_> = evidence.incidents.iter().filter(overlaps).copied().collect();
         // A read at the leader waits for no commit. A read at a follower waits for none that is still open.
-        let of_leader = incidents.iter().filter(|(node, _)| *node == leader && sighting.summary.is_write);
+        let of_leader = incidents.iter().filter(|(node, _)| *node == leader && timing.summary.is_write);
         let commit = |(_, incident): &(NodeId, Incident)| {
-            let waited = overlap((sighting.handed_on, sighting.ready), (incident.from, incident.to))?;
+            let waited = overlap((timing.handed_on, timing.ready), (incident.from, incident.to))?;
             Some((incident.majority_by()?, waited))
         };
         let commits = of_leader.filter_map(commit).collect();
-        Analysis { sighting, evidence, whole, leader, incidents, commits, unexplained: vec![whole], shares: Vec::new() }
+        Analysis { timing, evidence, whole, leader, incidents, commits, unexplained: vec![whole], shares: Vec::new() }
     }
 
     fn assign_to_nodes(&mut self) {
         let (id, leader, whole) = (self.evidence.id, self.leader, self.whole);
         let (large, is_large_enough) = self.large_entries();
-        if is_large_enough && !self.sighting.is_unread && !self.has_long_stall() {
+        if is_large_enough && !self.timing.is_unread && !self.has_long_stall() {
             self.assign(large, leader, IncidentKind::LargeEntry, whole);
         }
         self.assign(Candidate::Pause, id, IncidentKind::Pause, whole);
-        if self.sighting.is_unread {
+        if self.timing.is_unread {
             return self.explain(Candidate::Client, id, whole);
         }
         self.assign(Candidate::Election, id, IncidentKind::Election, whole);
@@ -179,7 +179,7 @@ impl<'a> Analysis<'a> {
             let stopped = overlap(self.whole, (incident.from, incident.to));
             matches!(incident.kind, Pause | Election | InstallingSnapshot)
                 && is_awaited(*node)
-                && stopped.is_some_and(|(from, to)| to.since(from) * 2 >= self.sighting.took())
+                && stopped.is_some_and(|(from, to)| to.since(from) * 2 >= self.timing.took())
         })
     }
 
@@ -187,7 +187,7 @@ impl<'a> Analysis<'a> {
     fn large_entries(&self) -> (Candidate, bool) {
         let large: Vec<&Incident> = self.of(self.leader, IncidentKind::LargeEntry).collect();
         let bytes = large.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.figure));
-        let own_bytes = u64::from(self.sighting.summary.bytes);
+        let own_bytes = u64::from(self.timing.summary.bytes);
         let candidate = if own_bytes >= LARGE_BYTES as u64 && large.len() == 1 {
             Candidate::LargeItself { bytes: own_bytes }
         } else {
@@ -210,7 +210,7 @@ impl<'a> Analysis<'a> {
     fn assign_to_links(&mut self) {
         let (id, leader) = (self.evidence.id, self.leader);
         // A node that has just started reports neither the time before its start, nor that it catches up.
-        let is_early = |since: &Moment| *since + SETTLING_TIME <= self.sighting.began;
+        let is_early = |since: &Moment| *since + SETTLING_TIME <= self.timing.began;
         let reports = |node: NodeId| node == id || self.evidence.reporting_peers.get(&node).is_some_and(is_early);
         for (node, waited) in self.commits.clone() {
             if node != leader && reports(node) {
@@ -222,7 +222,7 @@ impl<'a> Analysis<'a> {
         // A leader that hands over holds the forwarded requests, and reports no incident.
         let has_changed_leader = self.of(id, IncidentKind::Election).next().is_some();
         if leader != id && reports(leader) && !has_changed_leader {
-            self.explain(Candidate::Link { from: id }, leader, (self.sighting.handed_on, self.sighting.ready));
+            self.explain(Candidate::Link { from: id }, leader, (self.timing.handed_on, self.timing.ready));
         }
         self.shares.retain(|share| !matches!(share.candidate, Candidate::Link { .. }) || share.time >= LINK_DELAY_MIN);
     }
@@ -266,7 +266,7 @@ impl<'a> Analysis<'a> {
     }
 
     fn main_share(&self) -> Option<ExplainedTime> {
-        let took = self.sighting.took();
+        let took = self.timing.took();
         let largest = self.shares.iter().max_by_key(|share| share.time);
         let Some(&share) = largest.filter(|share| share.time * 2 >= took && !took.is_zero()) else {
             // A quota stops each thread by itself, so the consensus thread may have seen no pause.
@@ -288,10 +288,10 @@ impl<'a> Analysis<'a> {
     }
 
     fn timeline(&self) -> Timeline {
-        let RequestTiming { began, handed_on, ready, ended, is_unread, .. } = *self.sighting;
+        let RequestTiming { began, handed_on, ready, ended, is_unread, .. } = *self.timing;
         let (id, mut timeline) = (self.evidence.id, Timeline::default());
         let span = |node, kind, (from, to): Interval| Span::new(node, kind, None, from.since(began), to.since(from));
-        timeline.took = self.sighting.took();
+        timeline.took = self.timing.took();
         if is_unread {
             timeline.spans.push(span(id, SpanKind::Unread, self.whole));
             return timeline;

@@ -46,7 +46,7 @@ struct Recorded {
     unreported: Vec<Incident>,
     reporting_peers: BTreeMap<NodeId, Moment>,
     unsettled: Vec<Unsettled>,
-    sightings: u64,
+    timings: u64,
     /// The part of consensus in each traced request whose answer is on its way to the net thread.
     timelines: BTreeMap<u32, Timeline>,
 }
@@ -54,7 +54,7 @@ struct Recorded {
 #[derive(Clone, Copy, Debug)]
 pub struct Unsettled {
     pub number: u64,
-    pub sighting: RequestTiming,
+    pub timing: RequestTiming,
     /// The number of slow requests that get this sighting's cause in the counters.
     pub weight: u64,
 }
@@ -137,7 +137,7 @@ impl Recorder {
         (Moment(self.last_fsync[0].load(Relaxed)), Moment(self.last_fsync[1].load(Relaxed)))
     }
 
-    pub fn take_untold(&self) -> Vec<Incident> {
+    pub fn take_unreported(&self) -> Vec<Incident> {
         std::mem::take(&mut self.recorded.lock().unreported)
     }
 
@@ -171,28 +171,28 @@ impl Recorder {
 
     /// A request has got its answer.
     #[inline]
-    pub fn on_ended(&self, sighting: &RequestTiming) {
-        let took_ns = sighting.ended.0.saturating_sub(sighting.began.0);
-        if sighting.summary.is_write && sighting.leader.is_some() {
+    pub fn on_ended(&self, timing: &RequestTiming) {
+        let took_ns = timing.ended.0.saturating_sub(timing.began.0);
+        if timing.summary.is_write && timing.leader.is_some() {
             self.last_write_ns.store(took_ns, Relaxed);
         }
         if took_ns >= self.threshold_ns.load(Relaxed) {
-            self.add_timing(sighting);
+            self.add_timing(timing);
         }
     }
 
     #[cold]
-    fn add_timing(&self, sighting: &RequestTiming) {
+    fn add_timing(&self, timing: &RequestTiming) {
         let mut recorded = self.recorded.lock();
-        recorded.sightings += 1;
-        let new = Unsettled { number: recorded.sightings, sighting: *sighting, weight: sighting.requests.into() };
+        recorded.timings += 1;
+        let new = Unsettled { number: recorded.timings, timing: *timing, weight: timing.requests.into() };
         if recorded.unsettled.len() < UNSETTLED_MAX {
             return recorded.unsettled.push(new);
         }
         let last = recorded.unsettled.last_mut().expect("the list is full");
-        let faster = if new.sighting.took() > last.sighting.took() { std::mem::replace(last, new) } else { new };
+        let faster = if new.timing.took() > last.timing.took() { std::mem::replace(last, new) } else { new };
         // Requests that were in progress together mostly share their cause. The slower one then stands for both.
-        if faster.sighting.began < last.sighting.ended && last.sighting.began < faster.sighting.ended {
+        if faster.timing.began < last.timing.ended && last.timing.began < faster.timing.ended {
             last.weight += faster.weight;
         } else {
             self.count(Cause::Unknown, faster.weight);
@@ -205,7 +205,7 @@ impl Recorder {
 
     /// Removes the sightings that have ended by `until`.
     pub fn take_unsettled(&self, until: Moment) -> Vec<Unsettled> {
-        self.recorded.lock().unsettled.extract_if(.., |open| open.sighting.ended <= until).collect()
+        self.recorded.lock().unsettled.extract_if(.., |open| open.timing.ended <= until).collect()
     }
 
     pub fn count(&self, cause: Cause, requests: u64) {
@@ -219,13 +219,13 @@ impl Recorder {
 
     // ---- traces --------------------------------------------------------------------------------------------
 
-    /// The net thread takes the timeline when the answer to `flight` arrives.
-    pub fn put_timeline(&self, flight: u32, timeline: Timeline) {
-        self.recorded.lock().timelines.insert(flight, timeline);
+    /// The net thread takes the timeline when the answer to `in_flight` arrives.
+    pub fn put_timeline(&self, in_flight: u32, timeline: Timeline) {
+        self.recorded.lock().timelines.insert(in_flight, timeline);
     }
 
-    pub fn take_timeline(&self, flight: u32) -> Option<Timeline> {
-        self.recorded.lock().timelines.remove(&flight)
+    pub fn take_timeline(&self, in_flight: u32) -> Option<Timeline> {
+        self.recorded.lock().timelines.remove(&in_flight)
     }
 }
 

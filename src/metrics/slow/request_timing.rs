@@ -45,7 +45,9 @@ impl RequestSummary {
         let key = match need.right {
             Right::Key(_, key) | Right::Prefix(_, key) => key,
             Right::Range(_, range) => &range.start[..],
-            Right::Login | Right::Lease(..) | Right::Power(_) | Right::BeUser(_) | Right::HoldRole(_) => return Ok(()),
+            Right::Login | Right::Lease(..) | Right::Privilege(_) | Right::BeUser(_) | Right::HoldRole(_) => {
+                return Ok(());
+            }
         };
         let kept = key.len().min(SLOW_KEY_BYTES_MAX);
         self.key[..kept].copy_from_slice(&key[..kept]);

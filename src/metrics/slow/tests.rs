@@ -40,8 +40,8 @@ fn evidence(noted: &[Noted]) -> Evidence {
     }
 }
 
-fn blamed(sighting: &RequestTiming, noted: &[Noted]) -> (Cause, Option<u32>) {
-    let verdict = attribute(sighting, &evidence(noted), SETTLED);
+fn blamed(timing: &RequestTiming, noted: &[Noted]) -> (Cause, Option<u32>) {
+    let verdict = attribute(timing, &evidence(noted), SETTLED);
     (verdict.cause, verdict.node.map(|node| node.get()))
 }
 
@@ -162,7 +162,7 @@ fn the_incidents_of_a_peer_move_to_the_own_clock_and_lasting_ones_merge() {
     }
     let known = recorder.evidence(node(1), Moment::ZERO);
     assert_eq!(known.incidents, evidence(&[(2, InstallingSnapshot, 7500, 7520, 0)]).incidents);
-    assert!(recorder.take_untold().is_empty(), "a node tells only its own incidents");
+    assert!(recorder.take_unreported().is_empty(), "a node tells only its own incidents");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_flood_of_slow_requests_is_counted_and_keeps_the_slowest() {
     let kept = recorder.take_unsettled(SETTLED);
     assert!(kept.len() < 1000);
     assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>(), 1002);
-    assert_eq!(kept.iter().map(|open| open.sighting.took()).max(), Some(Duration::from_millis(5100)));
+    assert_eq!(kept.iter().map(|open| open.timing.took()).max(), Some(Duration::from_millis(5100)));
 }
 
 #[test]

@@ -66,7 +66,7 @@ impl Clients {
         if reason == CloseReason::TooSlow
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
         {
-            if client.conversation.hesitates() {
+            if client.conversation.awaits_detection() {
                 client.conversation.decide();
                 self.advance(table, consensus, id);
                 return table.touch(id);
@@ -116,10 +116,10 @@ impl Clients {
         if let Some(OpenConnection { role: ConnectionRole::Ordered(client), transport, .. }) = table.get_mut(id)
             && let Some(output) = client.conversation.cut_watch(transport.held_bytes())
         {
-            self.linger(table, id, output, CloseReason::Jam);
+            self.linger(table, id, output, CloseReason::BufferBudgetFull);
             return self.account(table, id);
         }
-        self.close(table, id, CloseReason::Jam);
+        self.close(table, id, CloseReason::BufferBudgetFull);
     }
 
     /// The buffers of the HTTP port exceed their budget.
@@ -128,7 +128,7 @@ impl Clients {
         let (_, id) = table.client_buffers().max().expect("a connection holds the bytes");
         let remote = table.get(id).expect("the table has just listed it").remote;
         self.tls.report(remote, &io::Error::other("the buffers of the HTTP port are full, and it has the largest"));
-        self.close(table, id, CloseReason::Jam);
+        self.close(table, id, CloseReason::BufferBudgetFull);
     }
 
     // ---- a node that can't serve ---------------------------------------------------------------------------
@@ -159,7 +159,7 @@ impl Clients {
     /// A subscriber in RESP3 can write too. Without a leader no message comes, so the close can wait for the open answers.
     pub(super) fn end_subscriber(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::MessagesLost
-            && self.dispatcher.served().leaderless_since().is_some()
+            && self.dispatcher.shared().status.leaderless_since().is_some()
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
             && !client.conversation.requests().is_drained()
         {

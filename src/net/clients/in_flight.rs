@@ -16,7 +16,7 @@ use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
 use raftkv_metrics::slow::{RequestSummary, RequestTiming};
-use raftkv_shared::events::{FlightId, LoopId, Origin, reply_cost_bytes};
+use raftkv_shared::events::{InFlightId, LoopId, Origin, reply_cost_bytes};
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
@@ -83,11 +83,11 @@ impl InFlightRequests {
     }
 
     #[inline]
-    pub fn add(&mut self, handoff: &Handoff<'_>) -> FlightId {
+    pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
         let &Handoff { request, origin, client, began, handed_on, is_traced } = handoff;
         let summary = RequestSummary::of(request);
         if self.stages.is_none() || (summary.is_none() && !is_traced) {
-            return FlightId::NONE;
+            return InFlightId::NONE;
         }
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
@@ -98,18 +98,18 @@ impl InFlightRequests {
         };
         if let Some(place) = self.free.pop() {
             self.table[place as usize % REQUESTS_MAX] = entry;
-            return FlightId::new(place, is_traced);
+            return InFlightId::new(place, is_traced);
         }
         if self.table.len() == REQUESTS_MAX {
-            return FlightId::NONE;
+            return InFlightId::NONE;
         }
         self.table.push(entry);
-        FlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
+        InFlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
     }
 
     /// The answer has arrived. Returns the read, if its answer is large.
     #[inline]
-    pub fn on_reply(&mut self, id: FlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
+    pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let place = id.place()?;
         let InFlightRequest { timing, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
         timing.ready = ready.max(timing.handed_on);
@@ -166,7 +166,7 @@ impl InFlightRequests {
 
     /// The timeline of a traced request whose answer has just arrived. `node`: this node.
     #[cold]
-    pub fn timeline(&self, id: FlightId, node: NodeId) -> Option<Timeline> {
+    pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
         let (stages, place) = (self.stages.as_ref()?, id.place()?);
         let RequestTiming { began, handed_on, ready, .. } = self.table[place as usize % REQUESTS_MAX].timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));

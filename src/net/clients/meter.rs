@@ -8,8 +8,8 @@ use std::time::Instant;
 use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::NetMeter;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{LoopId, Origin};
-use raftkv_shared::reads::Served;
 
 use crate::clients::in_flight::{Handoff, InFlightRequests, add_timeline};
 use crate::connections::ConnectionTable;
@@ -20,7 +20,7 @@ use crate::{Dispatcher, SharedRoster};
 pub struct RequestMeter {
     node: NodeId,
     roster: SharedRoster,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     stages: NetMeter,
     in_flight: InFlightRequests,
 }
@@ -30,7 +30,7 @@ impl RequestMeter {
         RequestMeter {
             node: port.node,
             roster: port.roster.clone(),
-            served: Arc::clone(&port.served),
+            shared: Arc::clone(&port.shared),
             stages: NetMeter::new(port.stages.clone()),
             in_flight: InFlightRequests::new(loop_id, port.stages.clone()),
         }
@@ -56,7 +56,7 @@ impl RequestMeter {
         connection: Option<&mut OpenConnection>,
     ) -> Option<Reply> {
         let is_own = matches!(request, Request::Latency | Request::Trace(_)) && origin.address.connection().is_some();
-        if !is_own || !self.served.allows(origin.requester.caller, request) {
+        if !is_own || !self.shared.served.allows(origin.requester.caller, request) {
             return None;
         }
         let Request::Trace(command) = request else {
@@ -81,7 +81,7 @@ impl RequestMeter {
         if let Some(connection) = connection {
             let is_traced = connection.ordered().is_some_and(|client| client.trace.is_some());
             let began = self.stages.began();
-            origin.flight = self.in_flight.add(&Handoff {
+            origin.in_flight = self.in_flight.add(&Handoff {
                 request,
                 origin,
                 client: connection.remote,
@@ -102,13 +102,13 @@ impl RequestMeter {
         reply: &Reply,
         ready: Moment,
     ) {
-        if let Some(unread) = self.in_flight.on_reply(origin.flight, reply, ready)
+        if let Some(unread) = self.in_flight.on_reply(origin.in_flight, reply, ready)
             && let Some(connection) = dispatcher.client_of(origin.address).and_then(|id| table.get_mut(id))
         {
             connection.unread.get_or_insert(unread);
         }
-        if origin.flight.is_traced()
-            && let Some(timeline) = self.in_flight.timeline(origin.flight, self.node)
+        if origin.in_flight.is_traced()
+            && let Some(timeline) = self.in_flight.timeline(origin.in_flight, self.node)
             && let Some(trace) = origin.address.connection().and_then(|id| table.get_mut(id)?.ordered()?.trace.as_mut())
         {
             add_timeline(trace, timeline);

@@ -108,18 +108,18 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(loop_id: LoopId, handles: &PortHandles, port: ClientPort, counters: Arc<NetCounters>) -> Clients {
-        let PortHandles { limits, served, .. } = handles;
+        let PortHandles { limits, shared, .. } = handles;
         Clients {
             node: handles.node,
             limits: Arc::clone(limits),
             tls: handles.tls.clone(),
             port,
             phase: LoopPhase::Running,
-            dispatcher: Dispatcher::new(loop_id, Arc::clone(served), counters, limits.requests_max),
+            dispatcher: Dispatcher::new(loop_id, Arc::clone(shared), counters, limits.requests_max),
             meter: RequestMeter::new(loop_id, handles),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
             notices: Notices::default(),
-            watches: LoopWatches::new(loop_id, Arc::clone(served), Instant::now()),
+            watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
             postponed: PostponedPages::default(),
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
@@ -452,7 +452,7 @@ impl Clients {
             && let Some(notice) = self.notices.take()
         {
             let lost =
-                deliver_notice(table, self.dispatcher.loop_id(), self.dispatcher.served(), &notice, &mut self.budget);
+                deliver_notice(table, self.dispatcher.loop_id(), self.dispatcher.shared(), &notice, &mut self.budget);
             lost.into_iter().for_each(|(id, reason)| self.end_subscriber(table, id, reason));
         }
         self.note_memory(table);

@@ -10,8 +10,8 @@ use raftkv_api::CloseReason;
 use raftkv_api::access::Need;
 use raftkv_base::limits::{SMALL_CLIENT_BYTES, TURN_READ_COST_BYTES};
 use raftkv_redis::{Delivery, Notice};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, LoopId};
-use raftkv_shared::reads::Served;
 
 use crate::clients::budget::TurnBudget;
 use crate::connections::ConnectionTable;
@@ -74,18 +74,18 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
 pub fn deliver_notice(
     table: &mut ConnectionTable,
     loop_id: LoopId,
-    served: &Served,
+    shared: &SharedState,
     notice: &Notice,
     budget: &mut TurnBudget,
 ) -> Vec<(ConnectionId, CloseReason)> {
-    let (channels, mut lost) = (served.redis.channels(), Vec::new());
+    let (channels, mut lost) = (shared.redis.channels(), Vec::new());
     if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notice {
         budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
     }
     channels.deliver(notice, &mut |number, delivery| {
         if let Some(id) = connection_of(number, loop_id) {
             budget.spend(TURN_READ_COST_BYTES + delivery.message.len());
-            lost.extend(push(table, served, id, notice, delivery).err().map(|reason| (id, reason)));
+            lost.extend(push(table, shared, id, notice, delivery).err().map(|reason| (id, reason)));
         } else {
             budget.spend(SKIPPED_SUBSCRIBER_COST_BYTES);
         }
@@ -98,7 +98,7 @@ pub fn deliver_notice(
 /// After an error, the connection must end.
 fn push(
     table: &mut ConnectionTable,
-    served: &Served,
+    shared: &SharedState,
     id: ConnectionId,
     notice: &Notice,
     delivery: &Delivery<'_>,
@@ -108,10 +108,10 @@ fn push(
         return Ok(());
     };
     if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notice
-        && served.access_changes() > 0
-        && served.enforce(conversation.caller(), &Need::get(key)).is_err()
+        && shared.served.access_changes() > 0
+        && shared.served.enforce(conversation.caller(), &Need::get(key)).is_err()
     {
-        let is_kept = delivery.is_filtered() && !served.access().is_stranger(conversation.caller());
+        let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(conversation.caller());
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }
 

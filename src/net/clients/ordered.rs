@@ -10,7 +10,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId};
 use raftkv_redis::RespHost;
 use raftkv_shared::events::ConnectionId;
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
@@ -66,7 +66,7 @@ impl OrderedPort {
         let number = subscriber_number(dispatcher.loop_id(), id);
         let mut conversation =
             Conversation::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
-        if dispatcher.served().conditions.has(NodeCondition::Removed) {
+        if dispatcher.shared().status.conditions.has(NodeCondition::Removed) {
             conversation.admit_only_operators();
         }
         OrderedClient::new(dispatcher.loop_id(), id, remote, conversation)

@@ -16,14 +16,14 @@ use raftkv_base::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 
 use crate::clients::bounded_cache::BoundedCache;
 
 /// The parts of its node that a [`RespHost`] uses.
 #[derive(Debug, Default)]
 pub struct HostParts {
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     pub counters: Arc<NetCounters>,
     pub cluster_name: String,
     pub seed: u64,
@@ -74,7 +74,7 @@ impl PlanHost for NetHost {
     }
 
     fn level(&self) -> u32 {
-        self.parts.served.level_at_most()
+        self.parts.shared.served.level_at_most()
     }
 
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {
@@ -90,11 +90,11 @@ impl PlanHost for NetHost {
     }
 
     fn receivers(&self, channel: &[u8]) -> usize {
-        self.parts.served.redis.receivers(channel, self.unix_ms())
+        self.parts.shared.redis.receivers(channel, self.unix_ms())
     }
 
     fn warn_of_flush(&self) {
-        self.parts.served.redis.warn_of_flush(self.unix_ms());
+        self.parts.shared.redis.warn_of_flush(self.unix_ms());
     }
 }
 
@@ -115,7 +115,7 @@ impl RespHost for NetHost {
     }
 
     fn level_at_least(&self) -> u32 {
-        self.parts.served.level()
+        self.parts.shared.served.level()
     }
 
     fn script(&self, name: &[u8]) -> Option<Bytes> {
@@ -131,15 +131,15 @@ impl RespHost for NetHost {
     }
 
     fn with_channels(&self, work: &mut dyn FnMut(&mut Channels)) {
-        self.parts.served.redis.change_channels(work);
+        self.parts.shared.redis.change_channels(work);
     }
 
     fn figures(&self, caller: Caller) -> Option<NodeFigures> {
-        let HostParts { served, counters, .. } = &self.parts;
-        if !served.allows(caller, &Request::Storage) {
+        let HostParts { shared, counters, .. } = &self.parts;
+        if !shared.served.allows(caller, &Request::Storage) {
             return None;
         }
-        let (store, state) = (served.store(), self.state.lock());
+        let (store, state) = (shared.served.store(), self.state.lock());
         Some(NodeFigures {
             data_bytes: store.view().bytes(),
             history_bytes: store.view().history().map_or(0, |history| history.bytes()),
@@ -152,7 +152,7 @@ impl RespHost for NetHost {
     fn count(&self, range: &KeyRange) -> (usize, usize) {
         let count = |view: View<'_>| (view.count(range), view.count_expiring(range));
         let needs = Need { operation: "count", right: Right::Login };
-        self.parts.served.read_sound(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
+        self.parts.shared.served.read_sound(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
     }
 }
 

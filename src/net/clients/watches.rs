@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::Reply;
 use raftkv_base::Moment;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{Deliver, LoopId, Origin};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::EngineId;
 use raftkv_watch::{WatchBudget, WatchEngine};
 
@@ -28,8 +28,8 @@ pub struct LoopWatches {
 }
 
 impl LoopWatches {
-    pub fn new(loop_id: LoopId, served: Arc<Served>, now: Instant) -> LoopWatches {
-        LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), served), began: now, answers: Vec::new() }
+    pub fn new(loop_id: LoopId, shared: Arc<SharedState>, now: Instant) -> LoopWatches {
+        LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), shared), began: now, answers: Vec::new() }
     }
 
     /// See [`Outgoing::pass_on`].

@@ -80,7 +80,7 @@ pub struct PeerInput {
     /// The cluster id from the peer's handshake.
     pub cluster: Option<ClusterId>,
     pub process: ProcessIdentity,
-    pub attempt: Option<raftkv_wire::Attempt>,
+    pub attempt: Option<raftkv_wire::HelloId>,
     pub heard_at: Instant,
     pub input: BytesMut,
     /// The answer to the peer's handshake.
@@ -299,7 +299,7 @@ impl OpenConnection {
     pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
         let unit_time = match &self.role {
             ConnectionRole::Ordered(client) if client.conversation.may_be_hello() => limits.hello_deadline,
-            ConnectionRole::Ordered(client) if client.conversation.hesitates() => DETECTION_WAIT,
+            ConnectionRole::Ordered(client) if client.conversation.awaits_detection() => DETECTION_WAIT,
             _ => limits.frame_deadline,
         };
         let lingering = match &self.role {

@@ -220,7 +220,7 @@ impl ConnectionTable {
         let limits = &self.limits;
         let wait = match reason {
             _ if is_in_reserve => limits.reserve_hello_deadline,
-            CloseReason::Jam => limits.write_deadline,
+            CloseReason::BufferBudgetFull => limits.write_deadline,
             _ => limits.linger_deadline,
         };
         let until = self.now + wait;

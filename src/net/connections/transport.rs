@@ -122,7 +122,7 @@ impl Transport {
 
     /// The caller closes the connection at this time.
     pub fn deadline(&self) -> Option<Instant> {
-        self.security.as_ref()?.until.filter(|_| holds(Guard::StrangerDeadline))
+        self.security.as_ref()?.until.filter(|_| holds(Guard::UnauthenticatedDeadline))
     }
 
     /// See [`TlsSession::may_have_input`].

@@ -6,7 +6,7 @@
 use bytes::{Buf, Bytes};
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
 use raftkv_wire::Hello;
-use raftkv_wire::protocol::{Length, Next};
+use raftkv_wire::protocol::{AnswerLength, Next};
 
 use crate::{Admission, Conversation};
 
@@ -35,7 +35,7 @@ impl Conversation {
                 }
                 Next::Speak(protocol) => {
                     (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
-                    self.protocol.on_standing(self.requests.user.state());
+                    self.protocol.on_user_state(self.requests.user.state());
                     if !self.admits_redis && self.closes_at_stop() {
                         self.refuse_as_removed();
                     }
@@ -56,7 +56,7 @@ impl Conversation {
         &mut self,
         request: Request,
         if_not_leading: IfNotLeading,
-        length: Length,
+        length: AnswerLength,
         admission: &mut Admission,
     ) {
         match self
@@ -98,10 +98,10 @@ impl Conversation {
                 Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_room() => {
                     self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
                 }
-                Err(refusal) => self.requests.push_refusal(refusal, Length::Whole),
+                Err(refusal) => self.requests.push_refusal(refusal, AnswerLength::Whole),
                 Ok(action) => {
                     self.requests.fit_last_run();
-                    self.requests.push_request(action.to_request(), if_not_leading, Length::Whole, admission);
+                    self.requests.push_request(action.to_request(), if_not_leading, AnswerLength::Whole, admission);
                 }
             }
         }

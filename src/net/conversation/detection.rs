@@ -19,7 +19,7 @@ use raftkv_api::{CloseReason, Reply};
 use raftkv_base::NodeId;
 use raftkv_redis::{Resp, RespHost, is_pipe};
 use raftkv_wire::BYTE_ORDER_MARK;
-use raftkv_wire::protocol::{Frames, Lines, Next, Protocol, Rest, frames, lines};
+use raftkv_wire::protocol::{AnswerRemainder, Frames, Lines, Next, Protocol, frames, lines};
 
 #[derive(Debug)]
 pub struct Detection {
@@ -90,7 +90,7 @@ impl Protocol for Detection {
         }
     }
 
-    fn answer(&mut self, _: &Reply, _: &mut BytesMut) -> Rest {
+    fn answer(&mut self, _: &Reply, _: &mut BytesMut) -> AnswerRemainder {
         unreachable!("no request comes before the protocol is known")
     }
 
@@ -98,7 +98,7 @@ impl Protocol for Detection {
         frames::announced_bytes(input)
     }
 
-    fn hesitates(&self) -> bool {
+    fn awaits_detection(&self) -> bool {
         self.wait == PipeWait::Running
     }
 

@@ -28,7 +28,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, ErrorCode, Reply};
 use raftkv_base::NodeId;
 use raftkv_redis::{Delivery, RespHost};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 use raftkv_wire::protocol::{Pacing, Protocol};
 use raftkv_wire::{Hello, input};
 
@@ -119,14 +119,14 @@ impl Conversation {
     #[inline]
     pub fn follow_access(
         &mut self,
-        served: &Served,
+        shared: &SharedState,
         certificate_name: impl FnOnce() -> Option<String>,
     ) -> Option<Caller> {
-        if !self.requests.user.is_behind(served) {
+        if !self.requests.user.is_behind(shared) {
             return None;
         }
         let (before, has_requests) = (self.caller(), !self.requests.is_idle());
-        self.requests.user.follow(served, certificate_name().as_deref(), has_requests);
+        self.requests.user.follow(shared, certificate_name().as_deref(), has_requests);
         self.update_protocol_user();
         Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
     }
@@ -134,7 +134,7 @@ impl Conversation {
     #[inline]
     fn update_protocol_user(&mut self) {
         if let Some(state) = self.requests.user.take_change() {
-            self.protocol.on_standing(state);
+            self.protocol.on_user_state(state);
         }
     }
 
@@ -165,9 +165,9 @@ impl Conversation {
         self.requests.push_written(written.freeze());
     }
 
-    /// See [`Protocol::hesitates`].
-    pub fn hesitates(&self) -> bool {
-        self.protocol.hesitates()
+    /// See [`Protocol::awaits_detection`].
+    pub fn awaits_detection(&self) -> bool {
+        self.protocol.awaits_detection()
     }
 
     pub fn decide(&mut self) {
@@ -240,7 +240,7 @@ impl Conversation {
     pub fn unit_begun(&self) -> Option<u64> {
         (self.wants_input() && self.may_decode() && !self.input.is_empty()).then(|| {
             // Each further byte begins the wait for the detection of the protocol anew.
-            self.units + if self.hesitates() { self.input.len() as u64 } else { 0 }
+            self.units + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
         })
     }
 

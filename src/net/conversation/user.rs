@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use raftkv_api::access::{AccessMode, Caller, Home, Identity};
 use raftkv_api::{Answer, Error, Outcome, Reply, Request};
-use raftkv_shared::reads::Served;
-use raftkv_wire::protocol::UserStanding;
+use raftkv_shared::SharedState;
+use raftkv_wire::protocol::UserState;
 
 /// Whether `request` carries a password or a token. An empty login only ends the connection's login.
 #[inline]
@@ -29,11 +29,11 @@ pub fn has_secret(request: &Request) -> bool {
 
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
-    state: UserStanding,
+    state: UserState,
     /// The protocol does not know `state` yet.
     has_changed: bool,
     certified: Arc<Identity>,
-    /// The value of [`Served::access_changes`] for which `certified` holds.
+    /// The value of `Served::access_changes` for which `certified` holds.
     certified_at: u64,
     has_login: bool,
 }
@@ -49,13 +49,13 @@ impl ConnectionUser {
         &self.state.identity.home
     }
 
-    pub fn state(&self) -> &UserStanding {
+    pub fn state(&self) -> &UserState {
         &self.state
     }
 
     /// The state, if it has changed since the last call.
     #[inline]
-    pub fn take_change(&mut self) -> Option<&UserStanding> {
+    pub fn take_change(&mut self) -> Option<&UserState> {
         std::mem::take(&mut self.has_changed).then_some(&self.state)
     }
 
@@ -73,20 +73,20 @@ impl ConnectionUser {
     }
 
     #[inline]
-    pub fn is_behind(&self, served: &Served) -> bool {
-        self.certified_at != served.access_changes()
+    pub fn is_behind(&self, shared: &SharedState) -> bool {
+        self.certified_at != shared.served.access_changes()
     }
 
     /// Follows a change of the cluster's users. A new user waits for a later call while the connection `has_requests`.
-    pub fn follow(&mut self, served: &Served, certificate_name: Option<&str>, has_requests: bool) {
-        let changes = served.access_changes();
+    pub fn follow(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
+        let changes = shared.served.access_changes();
         self.state.has_users = changes > 0;
-        self.state.is_enforced = served.access_mode() == AccessMode::On;
-        self.state.redis_prefix = served.access().redis_prefix().clone();
+        self.state.is_enforced = shared.served.access_mode() == AccessMode::On;
+        self.state.redis_prefix = shared.served.access().redis_prefix().clone();
         self.state.has_certificate = certificate_name.is_some();
         self.has_changed = true;
         let certified =
-            certificate_name.and_then(|name| served.access().identify_certificate(name)).unwrap_or_default();
+            certificate_name.and_then(|name| shared.served.access().identify_certificate(name)).unwrap_or_default();
         if certified != *self.certified {
             if has_requests && !self.has_login {
                 return;

@@ -1,7 +1,7 @@
 //! The budgets that all connections share: requests in progress, and memory for buffers. Pure; the net thread uses it.
 
 use raftkv_api::{CapacityLimit, Request};
-use raftkv_shared::reads::RefusalCounts;
+use raftkv_shared::counters::RefusalCounts;
 
 use crate::{BudgetShare, Memory};
 

@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use raftkv_api::access::Caller;
-use raftkv_api::access::Identity;
+use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Request};
 use raftkv_base::Moment;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Requester};
-use raftkv_shared::reads::{Served, UnmatchedCertificate};
+use raftkv_shared::users::UnmatchedCertificate;
 
 use crate::clients::in_flight::is_large;
 use crate::{CallTag, Dispatcher, UnreadAnswer};
@@ -66,21 +66,21 @@ impl<'a> RequestContext<'a> {
     }
 
     #[inline]
-    pub fn served(&self) -> &Served {
-        self.dispatcher.served()
+    pub fn shared(&self) -> &SharedState {
+        self.dispatcher.shared()
     }
 
     /// The user of the connection's certificate, if it has one.
     pub fn certified_user(&mut self) -> Option<Identity> {
         let name = (self.remote.certificate_name)()?;
-        let identity = self.served().access().identify_certificate(&name)?;
+        let identity = self.shared().served.access().identify_certificate(&name)?;
         self.dispatcher.on_certified(self.connection, Requester::new(identity.caller, self.remote.address));
         Some(identity)
     }
 
     /// The connection's certificate, for a request without a user.
     pub fn unmatched_certificate(&self) -> Option<UnmatchedCertificate> {
-        Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.served))
+        Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.shared))
     }
 
     /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise

@@ -1,6 +1,6 @@
 //! Answers short reads from the applied state, under a lease or after a confirmation. Pure: the caller samples the clock.
 //!
-//! A read by lease has three steps, which [`Served`] justifies:
+//! A read by lease has three steps, which [`SharedState`] justifies:
 //!
 //! 1. Take the lock once, and read. No answer leaves yet.
 //! 2. Sample the clock, once.
@@ -18,8 +18,9 @@ use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
 use raftkv_base::Moment;
 use raftkv_base::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::reply_cost_bytes;
-use raftkv_shared::reads::{CallerView, Served, Unconfirmed};
+use raftkv_shared::reads::{CallerView, Unconfirmed};
 
 use crate::conversation::simple_gets::AnsweredGets;
 use crate::dispatcher::read_rounds::Confirmation;
@@ -49,21 +50,23 @@ pub struct ConfirmedReads {
 
 /// Step 1 for the simple gets at the front of the input.
 #[inline]
-pub(super) fn read_gets(served: &Served, conversation: &mut Conversation) -> Option<Unconfirmed<ReadBatch>> {
+pub(super) fn read_gets(shared: &SharedState, conversation: &mut Conversation) -> Option<Unconfirmed<ReadBatch>> {
     let caller = conversation.caller();
     let gets = conversation.simple_gets()?;
-    served.read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &served.read_samples)?, replies: Vec::new() }))
+    shared
+        .served
+        .read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &shared.read_samples)?, replies: Vec::new() }))
 }
 
 /// Step 1 for the short reads at the front of `pending`.
 pub(super) fn read_pending(
-    served: &Served,
+    shared: &SharedState,
     caller: Caller,
     pending: &[PendingRequest],
 ) -> Option<Unconfirmed<ReadBatch>> {
     let may_read = |read: &&PendingRequest| read.may_read_locally && read.request.describe().is_short_read();
     pending.first().filter(may_read)?;
-    served.read(caller, |view| {
+    shared.served.read(caller, |view| {
         let mut replies = Vec::new();
         read_some(view, view.leader, pending.iter().take_while(may_read).map(|read| &read.request), &mut replies)?;
         Some(ReadBatch { gets: AnsweredGets::default(), replies })
@@ -72,16 +75,16 @@ pub(super) fn read_pending(
 
 /// Step 3.
 #[inline]
-pub(super) fn confirm<T>(served: &Served, read: Unconfirmed<T>, now: Moment) -> Option<T> {
+pub(super) fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment) -> Option<T> {
     #[cfg(feature = "mutants")]
     let now = crate::mutants::confirmation_time(now);
-    served.confirm(read, now)
+    shared.served.confirm(read, now)
 }
 
 /// All steps for one request.
 #[inline]
 pub(super) fn read_one(
-    served: &Served,
+    shared: &SharedState,
     caller: Caller,
     request: &Request,
     clock: &dyn Fn() -> Moment,
@@ -89,13 +92,13 @@ pub(super) fn read_one(
     if !request.describe().is_short_read() {
         return None;
     }
-    let reply = served.read(caller, |view| view.answer(request, None))?;
-    confirm(served, reply, clock())
+    let reply = shared.served.read(caller, |view| view.answer(request, None))?;
+    confirm(shared, reply, clock())
 }
 
 /// Fills the empty `replies` with the answers to the first `reads` of a round. It stays empty if consensus must answer the first one.
 pub(super) fn read_confirmed<'a>(
-    served: &Served,
+    shared: &SharedState,
     caller: Caller,
     confirmation: &Confirmation,
     leader: Option<&Leader>,
@@ -104,7 +107,7 @@ pub(super) fn read_confirmed<'a>(
 ) {
     match confirmation {
         Confirmation::Given { revision, .. } => {
-            served.read_confirmed(caller, *revision, |view| read_some(view, leader, reads, replies));
+            shared.served.read_confirmed(caller, *revision, |view| read_some(view, leader, reads, replies));
         }
         Confirmation::Failed(refusal) => replies.extend(reads.into_iter().map(|_| refusal.clone())),
         Confirmation::Declined => {}

@@ -45,8 +45,10 @@ use raftkv_api::{Answer, CloseReason, Error, ErrorCode, Reply, Request, Subject}
 use raftkv_base::Moment;
 use raftkv_base::limits::TURN_READ_COST_BYTES;
 use raftkv_metrics::NetCounters;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
-use raftkv_shared::reads::{Served, Unconfirmed, UnmatchedCertificate};
+use raftkv_shared::reads::Unconfirmed;
+use raftkv_shared::users::UnmatchedCertificate;
 
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::outgoing::OutgoingQueue;
@@ -91,7 +93,7 @@ enum HeldReads {
 }
 
 pub struct Dispatcher {
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     counters: Arc<NetCounters>,
     loop_id: LoopId,
     admission: Admission,
@@ -105,10 +107,15 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub fn new(loop_id: LoopId, served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Dispatcher {
+    pub fn new(
+        loop_id: LoopId,
+        shared: Arc<SharedState>,
+        counters: Arc<NetCounters>,
+        requests_max: usize,
+    ) -> Dispatcher {
         Dispatcher {
-            admission: Admission::new(requests_max, served.refusals.clone()),
-            served,
+            admission: Admission::new(requests_max, shared.refusals.clone()),
+            shared,
             counters,
             loop_id,
             rounds: None,
@@ -130,8 +137,8 @@ impl Dispatcher {
     }
 
     #[inline]
-    pub fn served(&self) -> &Served {
-        &self.served
+    pub fn shared(&self) -> &SharedState {
+        &self.shared
     }
 
     pub fn admission(&self) -> &Admission {
@@ -147,7 +154,7 @@ impl Dispatcher {
     #[inline]
     fn count_request(&self, request: &Request) {
         self.counters.count_request(request);
-        self.served.read_samples.on_request(request);
+        self.shared.read_samples.on_request(request);
     }
 
     /// `reply` ends this many `requests` of clients, for which the admission has counted `admitted`.
@@ -162,7 +169,7 @@ impl Dispatcher {
     /// See [`Conversation::follow_access`](crate::Conversation::follow_access). Call it before the connection's next requests.
     #[inline]
     pub fn follow_access(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        if client.conversation.follow_access(&self.served, certificate_name).is_some() {
+        if client.conversation.follow_access(&self.shared, certificate_name).is_some() {
             self.outgoing.push(FromNet::Certified(client.requester()));
         }
     }
@@ -174,7 +181,7 @@ impl Dispatcher {
         client: &mut OrderedClient,
         pending: &mut Vec<PendingRequest>,
     ) -> Result<OtherSide, CloseReason> {
-        client.conversation.on_level(self.served.level());
+        client.conversation.on_level(self.shared.served.level());
         client.conversation.advance(&mut self.admission, pending)
     }
 
@@ -182,9 +189,9 @@ impl Dispatcher {
     /// [`Dispatcher::confirm_batch`] before [`Dispatcher::advance`].
     pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
         if !pending.is_empty() {
-            local_reads::read_pending(&self.served, client.conversation.caller(), pending)
+            local_reads::read_pending(&self.shared, client.conversation.caller(), pending)
         } else if self.admission.has_room() && self.admission.memory() == Memory::Free {
-            local_reads::read_gets(&self.served, &mut client.conversation)
+            local_reads::read_gets(&self.shared, &mut client.conversation)
         } else {
             None
         }
@@ -200,7 +207,7 @@ impl Dispatcher {
         now: Moment,
         mut on_read: impl FnMut(&Request),
     ) -> Option<ConfirmedReads> {
-        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.served, batch, now) else {
+        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, now) else {
             client.conversation.withdraw_gets();
             return None;
         };
@@ -231,7 +238,7 @@ impl Dispatcher {
     pub fn submit(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
         if let Some(first) = pending.first() {
             if let Some(rounds) = &mut self.rounds
-                && client.try_hold(first, &self.served)
+                && client.try_hold(first, &self.shared)
             {
                 rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
             } else {
@@ -272,7 +279,7 @@ impl Dispatcher {
         if self.has_stopped {
             return None;
         }
-        let reply = local_reads::read_one(&self.served, caller, request, clock)?;
+        let reply = local_reads::read_one(&self.shared, caller, request, clock)?;
         self.count_request(request);
         self.counters.count_reply(&reply, 1);
         Some(reply)
@@ -295,15 +302,18 @@ impl Dispatcher {
         }
         self.count_request(&request);
         // While the cluster has no users, all clients count as one. So they all share their tickets.
-        let requester =
-            if self.served.access_changes() == 0 { Requester::local(caller) } else { Requester::new(caller, remote) };
+        let requester = if self.shared.served.access_changes() == 0 {
+            Requester::local(caller)
+        } else {
+            Requester::new(caller, remote)
+        };
         self.tickets.set_requester(requester, &mut self.outgoing);
         let description = request.describe();
         if description.is_write() {
-            self.tickets.add_write(request, call, self.served.level(), &mut self.outgoing);
+            self.tickets.add_write(request, call, self.shared.served.level(), &mut self.outgoing);
         } else if let Some(rounds) = &mut self.rounds
             && description.is_short_read()
-            && self.served.may_read_unseen(caller, &request)
+            && self.shared.served.may_read_unseen(caller, &request)
         {
             rounds.add(HeldReads::Multiplexed(call, requester, request));
         } else if let Subject::Value(_) = description.subject {
@@ -382,12 +392,12 @@ impl Dispatcher {
         if let Err(error) = &mut reply.result
             && let Some(client) = recipients.ordered(id)
         {
-            client.on_error(error.code, &self.served);
+            client.on_error(error.code, &self.shared);
             if error.code == ErrorCode::LoginRequired
                 && origin.requester.caller.is_anonymous()
                 && let Some(name) = recipients.certificate_name(id)
             {
-                UnmatchedCertificate::new(name, &self.served).revise(error);
+                UnmatchedCertificate::new(name, &self.shared).revise(error);
             }
         }
         if let Some(client) = recipients.ordered(id) {
@@ -419,7 +429,7 @@ impl Dispatcher {
                 HeldReads::Ordered(id, batch) => self.end_held_batch(id, batch, confirmation, &mut replies, recipients),
                 HeldReads::Multiplexed((id, tag), requester, read) => {
                     local_reads::read_confirmed(
-                        &self.served,
+                        &self.shared,
                         requester.caller,
                         confirmation,
                         None,
@@ -449,7 +459,7 @@ impl Dispatcher {
     ) {
         let Some(client) = recipients.ordered(id) else { return self.discard(&mut batch) };
         if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
-            client.on_error(error.code, &self.served);
+            client.on_error(error.code, &self.shared);
         }
         let caller = client.conversation.caller();
         let answerable = client.answerable(&batch);
@@ -458,7 +468,7 @@ impl Dispatcher {
         while answered < answerable {
             let reads = &batch[answered..answerable];
             let requests = reads.iter().map(|read| &read.request);
-            local_reads::read_confirmed(&self.served, caller, confirmation, confirmation.leader(), requests, replies);
+            local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
             if replies.is_empty() {
                 break;
             }

@@ -6,8 +6,9 @@
 use std::net::IpAddr;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Subject, Timeline};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester};
-use raftkv_shared::reads::{NodeCondition, Served};
+use raftkv_shared::status::NodeCondition;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::{Admission, Conversation, PendingRequest};
@@ -90,12 +91,12 @@ impl OrderedClient {
 
     /// A request has failed with `code`. A node that can't serve lets its clients go, after all their answers.
     #[cold]
-    pub(super) fn on_error(&mut self, code: ErrorCode, served: &Served) {
-        if served.is_stopping() {
+    pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
+        if shared.status.is_stopping() {
             self.conversation.on_node_stopping();
         }
-        let must_leave = served.conditions.has(NodeCondition::Removed)
-            || (served.conditions.has(NodeCondition::Isolated) && self.conversation.closes_at_stop());
+        let must_leave = shared.status.conditions.has(NodeCondition::Removed)
+            || (shared.status.conditions.has(NodeCondition::Isolated) && self.conversation.closes_at_stop());
         if must_leave && code == ErrorCode::NoLeader {
             self.conversation.dismiss();
         }
@@ -124,12 +125,12 @@ impl OrderedClient {
     }
 
     /// Whether the batch that begins with `first` waits in a read round. A traced request needs its way through consensus.
-    pub(super) fn try_hold(&mut self, first: &PendingRequest, served: &Served) -> bool {
+    pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
         if self.held_batches == 0 {
             let may_begin = self.trace.is_none()
                 && first.may_read_locally
                 && may_be_held(first)
-                && served.may_read_unseen(self.conversation.caller(), &first.request);
+                && shared.served.may_read_unseen(self.conversation.caller(), &first.request);
             if !may_begin {
                 return false;
             }

@@ -7,8 +7,8 @@ use bytes::BytesMut;
 use raftkv_api::{Answer, ErrorCode, IfNotLeading, KeyRange, Operation, Outcome, Reply, Request, WatchPoll};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 use raftkv_base::{Moment, NodeId, Revision};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
-use raftkv_shared::reads::Served;
 
 use crate::clients::resp_host::resp_host;
 use crate::{
@@ -16,10 +16,10 @@ use crate::{
     RequestContext,
 };
 
-fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<Served>) {
-    let served = Arc::<Served>::default();
-    served.publish_level(level);
-    (Dispatcher::new(LoopId::FIRST, Arc::clone(&served), Arc::default(), requests_max), served)
+fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
+    let shared = Arc::<SharedState>::default();
+    shared.served.publish_level(level);
+    (Dispatcher::new(LoopId::FIRST, Arc::clone(&shared), Arc::default(), requests_max), shared)
 }
 
 fn connection(slot: u32) -> ConnectionId {
@@ -112,10 +112,10 @@ fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
 
 #[test]
 fn a_get_is_answered_at_once_only_before_the_end_of_the_lease() {
-    let (mut dispatcher, served) = dispatcher(ETCD_LEVEL, 10);
-    served.publish(Some(Moment(101)));
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10);
+    shared.served.publish(Some(Moment(101)));
     assert_eq!(ask(&mut dispatcher, 1, 1, get()), Some(Ok(value_at(0))));
-    served.publish(Some(Moment(100)));
+    shared.served.publish(Some(Moment(100)));
     assert_eq!(ask(&mut dispatcher, 1, 2, get()), None);
 }
 
@@ -172,8 +172,8 @@ fn at_the_stop_an_open_write_is_unknown_and_a_later_one_is_refused() {
 
 #[test]
 fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
-    let (mut dispatcher, served) = dispatcher(ETCD_LEVEL, 2);
-    served.publish_soundness(true);
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 2);
+    shared.served.publish_soundness(true);
     dispatcher.join_group(BudgetShare::new(2, 1));
     let mut frame = BytesMut::new();
     raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);

@@ -63,14 +63,14 @@ impl Net {
                     match self.port.tls.admit(stream, remote, self.port.kind, self.port.limits.connections_max) {
                         Ok(transport) => self.on_accepted(transport, remote),
                         Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
-                            self.port.served.refusals.count(CapacityLimit::Address)
+                            self.port.shared.refusals.count(CapacityLimit::Address)
                         }
                         Err(error) => log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
                     }
                 }
                 Accepted::Nothing => return,
                 Accepted::OutOfDescriptors => {
-                    self.port.served.refusals.count(CapacityLimit::OpenFiles);
+                    self.port.shared.refusals.count(CapacityLimit::OpenFiles);
                     self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
                     return;
                 }

@@ -19,7 +19,8 @@ use std::time::Instant;
 
 use raftkv_base::Moment;
 use raftkv_metrics::NetCounters;
-use raftkv_shared::reads::{Served, ShardKey};
+use raftkv_shared::SharedState;
+use raftkv_shared::reads::ShardKey;
 use raftkv_wire::Hello;
 
 use crate::connections::connection::OpenConnection;
@@ -65,8 +66,8 @@ pub enum GroupMessage {
 }
 
 impl LoopGroup {
-    pub fn new(members: Arc<[GroupMember]>, own_place: usize, served: &Served) -> LoopGroup {
-        let shard = (members[own_place].role == LoopRole::Clients).then(|| served.add_reader());
+    pub fn new(members: Arc<[GroupMember]>, own_place: usize, shared: &SharedState) -> LoopGroup {
+        let shard = (members[own_place].role == LoopRole::Clients).then(|| shared.served.add_reader());
         LoopGroup { members, own_place, shard, next_search: Instant::now() }
     }
 

@@ -324,7 +324,7 @@ impl Net {
         let consensus = &mut **consensus;
         match event {
             ToNet::Reply { origin, mut reply, ready } => {
-                port.tls.add_certificate_facts(&mut reply, &port.roster, &port.served);
+                port.tls.add_certificate_facts(&mut reply, &port.roster, &port.shared);
                 clients.on_reply(table, origin, reply, ready);
             }
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
@@ -420,7 +420,7 @@ impl Net {
         for id in self.certificate_checks.due_for_check(tls, self.table.now(), || self.table.ids()) {
             let Some(connection) = self.table.get(id) else { continue };
             let is_peer = matches!(connection.role, ConnectionRole::Peer(_));
-            let unproved = why_unproved(&self.port.served, connection).filter(|_| is_peer).map(io::Error::other);
+            let unproved = why_unproved(&self.port.shared, connection).filter(|_| is_peer).map(io::Error::other);
             let Some(error) = connection.transport.recheck().err().or(unproved) else { continue };
             self.port.tls.report(connection.remote, &error);
             match connection.role {

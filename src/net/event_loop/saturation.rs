@@ -60,12 +60,12 @@ impl Saturation {
     #[cold]
     pub fn sample(&mut self, now: Instant, turns: u64) {
         let (thread_time, process_time) = (raftkv_clock::thread_time(), raftkv_clock::process_time());
-        if let Some(hint) = self.judge(Usage { at: now, turns, counts: self.counts, thread_time, process_time }) {
+        if let Some(hint) = self.assess(Usage { at: now, turns, counts: self.counts, thread_time, process_time }) {
             log::warn!(target: LOG_TARGET, "net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
         }
     }
 
-    fn judge(&mut self, now: Usage) -> Option<String> {
+    fn assess(&mut self, now: Usage) -> Option<String> {
         self.sample_at = now.at + WINDOW;
         let before = self.before.replace(now)?;
         let seconds = (now.at - before.at).as_secs_f64();
@@ -98,9 +98,9 @@ mod tests {
         let mut saturation = Saturation { cores, ..Saturation::new(at) };
         let zero = Duration::ZERO;
         let first = Usage { at, turns: 0, counts: BacklogCounts::default(), thread_time: zero, process_time: zero };
-        assert_eq!(saturation.judge(first), None);
+        assert_eq!(saturation.assess(first), None);
         let (thread_time, process_time) = (WINDOW.mul_f64(thread), WINDOW.mul_f64(process));
-        let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, counts, thread_time, process_time });
+        let hint = saturation.assess(Usage { at: at + WINDOW, turns: 1000, counts, thread_time, process_time });
         assert_eq!(saturation.is_due(at + 2 * WINDOW), hint.is_none(), "a long pause follows a hint");
         hint
     }

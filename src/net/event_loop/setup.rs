@@ -44,9 +44,9 @@ impl Net {
     /// The first loop of the node's own port. It calls `consensus`, which must not block.
     pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
         let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
-        let NetConfig { me, optional_addresses, listener, spin, seed, served, .. } = config;
+        let NetConfig { me, optional_addresses, listener, spin, seed, shared, .. } = config;
         let counters = Arc::<NetCounters>::default();
-        let parts = HostParts { served, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
+        let parts = HostParts { shared, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
         let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
         let settings = LoopSettings { id: LoopId::FIRST, me, listener, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;
@@ -125,7 +125,7 @@ impl Net {
         let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
         let buffers = BudgetShare::new(self.port.limits.buffered_bytes_max, members.len());
         for (own_place, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
-            net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_place, &net.port.served)));
+            net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_place, &net.port.shared)));
             net.table.join_group(buffers.clone(), client_loops);
             net.clients.join_group(requests.clone());
         }

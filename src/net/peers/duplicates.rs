@@ -89,7 +89,7 @@ pub struct DuplicateDetector {
 
 impl DuplicateDetector {
     /// `newcomer` asks for the link that `holder` has. `reached`: the process that answers at the node's address.
-    pub fn judge(
+    pub fn choose_owner(
         &mut self,
         now: Instant,
         holder: &Holder,
@@ -187,7 +187,7 @@ mod tests {
         fn ask(&mut self, pause_ms: u64, newcomer: &ProcessIdentity, silence: Duration) -> LinkOwner {
             self.now += Duration::from_millis(pause_ms);
             let holder = Holder { process: self.holder.clone(), silence };
-            let owner = self.detector.judge(self.now, &holder, newcomer, self.reached.as_ref());
+            let owner = self.detector.choose_owner(self.now, &holder, newcomer, self.reached.as_ref());
             if owner == LinkOwner::Newcomer {
                 self.holder = newcomer.clone();
             }

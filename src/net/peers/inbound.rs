@@ -39,7 +39,7 @@ impl Peers {
     ) {
         let now = table.now();
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
-        let unproved = table.get(id).and_then(|connection| why_unproved(&self.served, connection));
+        let unproved = table.get(id).and_then(|connection| why_unproved(&self.shared, connection));
         let Some(connection) = table.get_mut(id) else { return };
         let (remote, certified) =
             (connection.remote, unproved.map_or(Ok(()), Err).and(connection.transport.certify(hello.from.id)));
@@ -79,7 +79,7 @@ impl Peers {
         let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, now);
         table.make_peer(id, PeerInput { from, cluster, process, attempt, heard_at, input, output });
         self.inbound.insert(from, id);
-        self.served.redis.change_channels(|channels| channels.peers_mut().forget(from));
+        self.shared.redis.change_channels(|channels| channels.peers_mut().forget(from));
         consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
         // follow a newer one.
@@ -135,7 +135,7 @@ impl Peers {
             return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
         }
         let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
-        let owner = self.judge(table, consensus, from, &holder, process);
+        let owner = self.choose_owner(table, consensus, from, &holder, process);
         // The delayed hello of a process that has ended looks like a second process, but only once.
         let has_duplicate =
             holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
@@ -147,7 +147,7 @@ impl Peers {
     }
 
     /// Decides whether `newcomer` gets the link of `peer` that `holder` has.
-    fn judge(
+    fn choose_owner(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
@@ -159,7 +159,7 @@ impl Peers {
         let reached = self.links.get(&peer).and_then(Link::reached);
         let detector = self.duplicates.entry(peer).or_default();
         let was_known = detector.has_duplicate();
-        let owner = detector.judge(now, holder, newcomer, reached);
+        let owner = detector.choose_owner(now, holder, newcomer, reached);
         let is_discovered = detector.has_duplicate() && !was_known;
         if detector.has_duplicate() {
             let text = duplicates::describe(peer, &holder.process, newcomer);
@@ -167,7 +167,7 @@ impl Peers {
                 let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
                 log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
             }
-            consensus.deliver(FromNet::Rivals { node: peer, text });
+            consensus.deliver(FromNet::DuplicateId { node: peer, text });
         }
         if is_discovered {
             self.on_duplicate(table, consensus, peer);
@@ -245,7 +245,7 @@ impl Peers {
             PeerFrame::Note(note) => FromNet::Told { from, note },
             PeerFrame::Reached(peers) => return self.on_reached(peers),
             PeerFrame::Subscribers(report) => {
-                return self.served.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
+                return self.shared.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
             }
         };
         self.credit.take(event.credit_bytes());

@@ -27,9 +27,9 @@ use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, Member, NodeId, Random, Term};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Deliver, KnownMembers, PeerCredit};
-use raftkv_shared::reads::Served;
-use raftkv_wire::Attempt;
+use raftkv_wire::HelloId;
 
 use crate::connections::connection::ConnectionRole;
 use crate::connections::{ConnectionTable, earliest};
@@ -55,7 +55,7 @@ pub struct ForwardedRequest {
 pub struct Peers {
     me: Me,
     limits: Arc<NetLimits>,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     roster: SharedRoster,
     tls: TlsPolicy,
     /// The threads that look up names send their answers here.
@@ -65,7 +65,7 @@ pub struct Peers {
     chunk: Vec<u8>,
     links: BTreeMap<NodeId, Link>,
     /// Identifies the last hello that this node has sent.
-    attempt: Attempt,
+    attempt: HelloId,
     /// The newest accepted connection of each peer.
     inbound: BTreeMap<NodeId, ConnectionId>,
     /// The reasons for refused handshakes that the log has already.
@@ -84,13 +84,13 @@ impl Peers {
             links: me.peers().map(|peer| (peer.id, Link::new(peer.clone(), &port.limits, now))).collect(),
             me,
             limits: Arc::clone(&port.limits),
-            served: Arc::clone(&port.served),
+            shared: Arc::clone(&port.shared),
             roster: port.roster.clone(),
             tls: port.tls.clone(),
             mailbox,
             credit: InboundCredit::new(credit, port.limits.peer_credit_bytes_max),
             chunk: vec![0; port.limits.read_chunk_bytes],
-            attempt: Attempt { process: NonZeroU64::MIN | RandomState::new().hash_one(seed), number: 0 },
+            attempt: HelloId { process: NonZeroU64::MIN | RandomState::new().hash_one(seed), number: 0 },
             inbound: BTreeMap::new(),
             refusals: BTreeSet::new(),
             duplicates: BTreeMap::new(),

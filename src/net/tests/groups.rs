@@ -13,12 +13,12 @@ use super::*;
 struct Group {
     first: Node,
     further: Vec<(Mailbox, JoinHandle<std::io::Result<()>>)>,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
 }
 
 impl Group {
     fn start(config: NetConfig) -> Group {
-        let (id, served) = (config.me.id.get(), Arc::clone(&config.served));
+        let (id, shared) = (config.me.id.get(), Arc::clone(&config.shared));
         let address = config.listener.as_ref().unwrap().local_addr().unwrap();
         let (to_test, from_net) = unbounded();
         let deliver = || -> Box<dyn Deliver> {
@@ -30,7 +30,7 @@ impl Group {
         let further = net.add_loops(2, deliver).unwrap();
         let further = further.into_iter().map(|(net, mailbox)| (mailbox, thread::spawn(move || net.run()))).collect();
         let (counters, thread) = (net.counters(), Some(thread::spawn(move || net.run())));
-        let group = Group { first: Node { id, address, mailbox, counters, credit, from_net, thread }, further, served };
+        let group = Group { first: Node { id, address, mailbox, counters, credit, from_net, thread }, further, shared };
         group.put("old");
         group
     }
@@ -41,8 +41,8 @@ impl Group {
 
     fn put(&self, value: &'static str) {
         let operations = smallvec![Operation::Put { key: "k".into(), value: value.into() }];
-        self.served.write().store.apply(&Command { operations, ..Command::default() });
-        self.served.publish_soundness(true);
+        self.shared.served.write().store.apply(&Command { operations, ..Command::default() });
+        self.shared.served.publish_soundness(true);
     }
 
     fn reply(&self, origin: Origin, result: Result<Outcome, Error>) {
@@ -148,7 +148,7 @@ fn a_read_goes_to_consensus_if_the_state_has_lost_the_confirmed_revision_or_is_w
     let group = Group::alone(NetLimits::default());
     let mut client = group.connect();
     for (revision, is_sound) in [(2, true), (1, false)] {
-        group.served.publish_soundness(is_sound);
+        group.shared.served.publish_soundness(is_sound);
         client.write("ANY GET k\n");
         group.confirm(group.confirmation(), revision);
         group.answer_get("k");

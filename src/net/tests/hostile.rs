@@ -279,7 +279,7 @@ fn those_who_hold_the_memory_make_way_for_the_others() {
     let node = Node::with_store(limits);
     let mut honest = node.connect();
     let hoarders: Vec<_> = (0..8).map(|_| hoarder(&node)).collect();
-    node.await_count(&mut honest, "a close for memory", |counters| counters.closed(CloseReason::Jam) > 0);
+    node.await_count(&mut honest, "a close for memory", |counters| counters.closed(CloseReason::BufferBudgetFull) > 0);
     assert_eq!(honest.ask("GET absent"), "(nil)");
     drop(hoarders);
 }

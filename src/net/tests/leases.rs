@@ -10,31 +10,31 @@ use smallvec::smallvec;
 use super::*;
 
 /// A node with the state `k = old`. It holds a lease while `clock` shows less than 100.
-fn with_lease(clock: fn() -> Moment) -> (Node, Arc<Served>) {
-    let served = Arc::new(Served::default());
+fn with_lease(clock: fn() -> Moment) -> (Node, Arc<SharedState>) {
+    let shared = Arc::new(SharedState::default());
     let operations = smallvec![Operation::Put { key: "k".into(), value: "old".into() }];
-    served.write().store.apply(&Command { operations, ..Command::default() });
-    served.publish(Some(Moment(100)));
+    shared.served.write().store.apply(&Command { operations, ..Command::default() });
+    shared.served.publish(Some(Moment(100)));
     let config = config(1, listener(), &[], NetLimits::default());
-    (Node::start(NetConfig { served: Arc::clone(&served), clock, ..config }), served)
+    (Node::start(NetConfig { shared: Arc::clone(&shared), clock, ..config }), shared)
 }
 
 #[test]
 fn while_a_lease_is_held_reads_are_answered_without_consensus() {
-    let (node, served) = with_lease(|| Moment(99));
+    let (node, shared) = with_lease(|| Moment(99));
     let mut client = node.connect();
     client.write("GET k\nLIST LIMIT 5\nGET none\nGET k\n");
     let answers: Vec<String> = (0..5).map(|_| client.line()).collect();
     assert_eq!(answers, ["old", "k", "END", "(nil)", "old"]);
     assert!(node.from_net.is_empty(), "consensus was asked");
-    served.publish(None);
+    shared.served.publish(None);
     client.write("GET k\n");
     assert!(matches!(node.request(), (_, Request::Get { .. })));
 }
 
 #[test]
 fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
-    let (node, served) = with_lease(|| Moment(99));
+    let (node, shared) = with_lease(|| Moment(99));
     let mut client = node.connect();
     client.write("GET k\nPUT k new\nGET k\n");
     assert_eq!(client.line(), "old");
@@ -43,8 +43,8 @@ fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
     node.assert_alive();
     assert!(node.from_net.is_empty(), "the read overtakes the write");
     let operations = smallvec![Operation::Put { key: "k".into(), value: "new".into() }];
-    served.write().store.apply(&Command { operations, ..Command::default() });
-    let revision = served.store().view().revision();
+    shared.served.write().store.apply(&Command { operations, ..Command::default() });
+    let revision = shared.served.store().view().revision();
     node.send(ToNet::Reply {
         origin,
         ready: Moment::ZERO,
@@ -56,12 +56,12 @@ fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
 /// Consensus may answer the first read later, from a newer state. Then the second read must not show an older state.
 #[test]
 fn no_read_is_answered_at_once_while_an_earlier_one_is_with_consensus() {
-    let (node, served) = with_lease(|| Moment(99));
-    served.publish(None);
+    let (node, shared) = with_lease(|| Moment(99));
+    shared.served.publish(None);
     let mut client = node.connect();
     client.write("GET k\n");
     let (origin, _) = node.request();
-    served.publish(Some(Moment(100)));
+    shared.served.publish(Some(Moment(100)));
     client.write("GET k\n");
     let (second, request) = node.request();
     assert!(matches!(request, Request::Get { .. }) && second.sequence == origin.sequence + 1);

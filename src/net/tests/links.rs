@@ -366,7 +366,7 @@ fn a_peer_that_is_called_by_another_name_keeps_its_link_and_one_that_moves_does_
 fn a_delayed_hello_leaves_the_later_connection_of_its_process_alone() {
     let node = alone_with_peers(quick());
     let hello = |process: u64, number| {
-        let attempt = Some(raftkv_wire::Attempt { process: process.try_into().unwrap(), number });
+        let attempt = Some(raftkv_wire::HelloId { process: process.try_into().unwrap(), number });
         Hello { attempt, ..node.hello_from(2) }
     };
     let (mut latest, _) = node.greet(&hello(1, 9));

@@ -153,7 +153,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
         // With this setting, the tests also cover polling.
         spin: Spin::new(Duration::from_micros(100)),
         seed: u64::from(id),
-        served: Arc::default(),
+        shared: Arc::default(),
         clock: || Moment::ZERO,
         stages: None,
     }

@@ -17,7 +17,7 @@ const CLIENTS: usize = 20;
 /// A `Net` whose turns the test runs itself. The test also plays its peer, node 2.
 struct Stepped {
     net: Net,
-    served: Arc<raftkv_shared::reads::Served>,
+    shared: Arc<raftkv_shared::SharedState>,
     mailbox: Mailbox,
     from_net: Receiver<FromNet>,
     address: SocketAddr,
@@ -36,7 +36,7 @@ impl Stepped {
         let (own, peers) = (listener(), listener());
         let address = own.local_addr().unwrap();
         let config = config(1, own, &[(2, peers.local_addr().unwrap())], limits);
-        let served = Arc::clone(&config.served);
+        let shared = Arc::clone(&config.shared);
         let mut welcome = BytesMut::new();
         raftkv_wire::encode_hello_reply(
             &HelloReply { from: identity(2), refusal: None, removed_at: raftkv_base::LogIndex::ZERO },
@@ -65,7 +65,7 @@ impl Stepped {
         while !from_net.try_iter().any(|event| matches!(event, FromNet::LinkUp { .. })) {
             net.turn().unwrap();
         }
-        Stepped { net, served, mailbox, from_net, address, to_peer: peer.join().unwrap() }
+        Stepped { net, shared, mailbox, from_net, address, to_peer: peer.join().unwrap() }
     }
 
     /// Connects clients that each send one request.
@@ -128,13 +128,13 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
     let few_bytes = NetLimits { turn_client_bytes_max: 1, ..NetLimits::default() };
     for (limits, pushes) in [(few_connections, 3), (few_bytes, 1)] {
         let mut node = Stepped::start(limits);
-        put(&node.served, "k");
+        put(&node.shared, "k");
         let mut watchers: Vec<Client> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
         watchers.iter_mut().for_each(|client| client.poll(1, POLL_WAIT_MAX));
         while node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed) < CLIENTS {
             node.net.turn().unwrap();
         }
-        node.mailbox.send_all(&mut put(&node.served, "k"));
+        node.mailbox.send_all(&mut put(&node.shared, "k"));
         node.net.turn().unwrap();
         assert_eq!(node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed), CLIENTS - pushes);
     }

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::redis::DATABASES;
-use raftkv_api::{Error, ErrorCode, Instruction, KeyRange, NewEnd, Order, RoutineCondition};
+use raftkv_api::{Error, ErrorCode, Expiry, Instruction, KeyRange, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
 use super::plan::{AnswerShape, CommandPlan, KeyPrefix, PlanResult};
@@ -121,7 +121,7 @@ pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruc
 pub fn claim(if_taken: Instruction) -> Instruction {
     let put = Instruction::If {
         conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
-        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), end: NewEnd::Never }],
+        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), end: Expiry::Never }],
         otherwise: vec![if_taken],
     };
     if_marked(Vec::new(), vec![put])

@@ -3,7 +3,7 @@
 //! The store knows no dates. So the node that gets a command turns a date into a duration, by its own clock.
 
 use bytes::Bytes;
-use raftkv_api::{Comparison, Instruction, NewEnd, RoutineCondition};
+use raftkv_api::{Comparison, Expiry, Instruction, RoutineCondition};
 
 use super::plan::{AnswerShape, PlanResult};
 use crate::host::PlanHost;
@@ -69,7 +69,7 @@ fn invalid_time(call: RespCall) -> RespValue {
 }
 
 pub fn end_after(key: Bytes, ms: i64) -> Instruction {
-    if ms > 0 { Instruction::Retime { key, end: NewEnd::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
+    if ms > 0 { Instruction::Retime { key, end: Expiry::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
 }
 
 pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
@@ -100,7 +100,7 @@ pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
 pub fn persist(call: RespCall) -> PlanResult {
     let expires = RoutineCondition::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
     AnswerShape::Count
-        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: NewEnd::Never }]))
+        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: Expiry::Never }]))
 }
 
 pub fn time_left(call: RespCall, form: TimeForm) -> PlanResult {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_api::decimal::Decimal;
-use raftkv_api::{Instruction, NewEnd, RoutineCondition};
+use raftkv_api::{Expiry, Instruction, RoutineCondition};
 
 use super::expiry::{self, TimeForm};
 use super::plan::{AnswerShape, PlanResult};
@@ -59,7 +59,7 @@ impl<'a> StringOptions<'a> {
     }
 }
 
-fn put(pair: &[Bytes], end: NewEnd) -> Instruction {
+fn put(pair: &[Bytes], end: Expiry) -> Instruction {
     Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), end }
 }
 
@@ -71,8 +71,8 @@ pub fn set(call: RespCall) -> PlanResult {
     let options = StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl"])?;
     let write = match options.life_ms(call)? {
         Some(..=0) => Instruction::Delete(call.key()),
-        Some(ms) => put(call.arguments, NewEnd::AfterMs(ms.unsigned_abs())),
-        None => put(call.arguments, if options.lifetime.is_some() { NewEnd::Kept } else { NewEnd::Never }),
+        Some(ms) => put(call.arguments, Expiry::AfterMs(ms.unsigned_abs())),
+        None => put(call.arguments, if options.lifetime.is_some() { Expiry::Kept } else { Expiry::Never }),
     };
     let condition = options.condition.map(|option| {
         if option == "nx" { RoutineCondition::Absent(call.key()) } else { RoutineCondition::Exists(call.key()) }
@@ -85,12 +85,12 @@ pub fn set(call: RespCall) -> PlanResult {
 }
 
 pub fn setex(call: RespCall, form: TimeForm) -> PlanResult {
-    let end = NewEnd::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
+    let end = Expiry::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
     AnswerShape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), end })
 }
 
 pub fn getset(call: RespCall) -> PlanResult {
-    after_get(call, put(call.arguments, NewEnd::Never))
+    after_get(call, put(call.arguments, Expiry::Never))
 }
 
 pub fn getdel(call: RespCall) -> PlanResult {
@@ -110,7 +110,7 @@ pub fn getex(call: RespCall) -> PlanResult {
 
 fn puts(call: RespCall) -> Result<Vec<Instruction>, RespValue> {
     match call.arguments.len() % 2 {
-        0 => Ok(call.arguments.chunks(2).map(|pair| put(pair, NewEnd::Never)).collect()),
+        0 => Ok(call.arguments.chunks(2).map(|pair| put(pair, Expiry::Never)).collect()),
         _ => Err(RespValue::wrong_arity(call.name)),
     }
 }

@@ -29,10 +29,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::access::Home;
 use raftkv_api::{
-    CloseReason, ErrorCode, Instruction, NewEnd, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
+    CloseReason, ErrorCode, Expiry, Instruction, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
 };
 use raftkv_base::limits::RESP_REPORT_WORDS_MAX;
-use raftkv_wire::protocol::{Length, Next, Pacing, PendingAnswers, Protocol, Rest, UserStanding};
+use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Next, Pacing, PendingAnswers, Protocol, UserState};
 use raftkv_wire::subscribers::TopicKind;
 use smallvec::SmallVec;
 
@@ -103,7 +103,7 @@ impl Resp {
         Resp {
             id: host.add_client(),
             connection,
-            host: UserHost { node: host, user: UserStanding::default() },
+            host: UserHost { node: host, user: UserState::default() },
             scope: Scope::default(),
             subscribed: Subscribed::default(),
             is_plain: true,
@@ -175,7 +175,7 @@ impl Resp {
                 login::refuse_unauthenticated(self, RespValue::no_login())
             }
             (_, AnswerShape::Fixed(answer)) => Ok(self.answer_now(&answer)),
-            (Instruction::Put { key, value, end: NewEnd::Never }, AnswerShape::Plain) => {
+            (Instruction::Put { key, value, end: Expiry::Never }, AnswerShape::Plain) => {
                 self.ask(Request::Write(Operation::Put { key, value }), PendingCommand::Shaped(AnswerShape::Plain))
             }
             (Instruction::Get(key), shape) => {
@@ -203,7 +203,7 @@ impl Resp {
         request.check().map_err(|error| RespValue::from(&error))?;
         self.shapes_bytes += awaited.held_bytes();
         self.open.push((awaited, self.version));
-        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: Length::Whole })
+        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: AnswerLength::Whole })
     }
 
     /// A write with an unknown outcome keeps its error, because a repetition could apply it twice.
@@ -243,7 +243,7 @@ impl Resp {
 
     /// Answers a command that has paused the connection, or a login.
     #[inline(never)]
-    fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> Rest {
+    fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
             PendingCommand::Shaped(_) => unreachable!("it pauses nothing"),
@@ -273,7 +273,7 @@ impl Resp {
             },
             // Some clients go on in their old database after an error. They connect again after a closed connection.
             PendingCommand::Selection(_) if reply.result.as_ref().is_err_and(|error| is_transient(error.code)) => {
-                return Rest::Close;
+                return AnswerRemainder::Close;
             }
             PendingCommand::Selection(_)
                 if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied) =>
@@ -300,7 +300,7 @@ impl Resp {
         if let Ok(Some(answer)) | Err(answer) = answer {
             answer.write(self.version, out);
         }
-        Rest::Nothing
+        AnswerRemainder::Nothing
     }
 }
 
@@ -360,9 +360,9 @@ impl Protocol for Resp {
         }
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
         if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
-            return Rest::Close;
+            return AnswerRemainder::Close;
         }
         let (awaited, version) = self.open.take_oldest();
         self.shapes_bytes -= awaited.held_bytes();
@@ -372,14 +372,14 @@ impl Protocol for Resp {
             .as_ref()
             .map_or_else(RespValue::from, |outcome| shape.of_outcome(outcome, &self.host))
             .write(version, out);
-        Rest::Nothing
+        AnswerRemainder::Nothing
     }
 
     fn write_delivery(&self, pattern: Option<&Bytes>, channel: &[u8], message: &[u8], out: &mut BytesMut) {
         subscriptions::write_delivery(pattern, channel, message, self.version, out);
     }
 
-    fn on_standing(&mut self, user: &UserStanding) {
+    fn on_user_state(&mut self, user: &UserState) {
         let was_confined = self.scope.is_confined();
         self.scope.has_home = !user.identity.home.is_none();
         self.scope.base = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };

@@ -206,7 +206,7 @@ impl Auditor {
 }
 
 fn user_of(state: &StateMachine, caller: Caller) -> Option<String> {
-    state.served().access().rights_of(caller).map(|rights| audited_name(caller, &rights.user).into_owned())
+    state.shared().served.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user).into_owned())
 }
 
 fn of_client(event: &'static str, origin: Option<Origin>, user: Option<&str>) -> AuditEvent {
@@ -247,7 +247,7 @@ fn revision_after_success(result: &CommandResult) -> Option<Revision> {
         | CommandResult::Session { .. }
         | CommandResult::Refused(_)
         | CommandResult::Denied(_)
-        | CommandResult::Barred { .. } => None,
+        | CommandResult::SessionRefusal { .. } => None,
     }
 }
 

@@ -84,7 +84,7 @@ impl LockoutCheck {
     }
 
     fn locks_out(&self, state: &StateMachine, caller: Caller, changes: &[&AccessChange]) -> bool {
-        let access = state.served().access();
+        let access = state.shared().served.access();
         if !access.has_root() || access.keeps_root_login(caller, changes) {
             return false;
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Credentials, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Outcome, Reply};
-use raftkv_auth::logins::{Attempt, JobResult, Logins, Verdict};
+use raftkv_auth::logins::{JobResult, LoginAttempt, Logins, PasswordVerdict};
 use raftkv_auth::{Access, ROOT, secrets};
 use raftkv_base::Moment;
 
@@ -136,7 +136,7 @@ impl Authenticator {
             let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(state, login.recipient.caller()))));
             return Some(cluster.reply(result));
         }
-        let access = state.served().access();
+        let access = state.shared().served.access();
         login.user = (access.has_user(user) || user == ROOT).then(|| user.clone());
         if user.is_empty() || secrets::token_digest(secret.expose()).is_some() {
             let fits = |identity: &Identity| ["", DEFAULT_USER, &identity.user].contains(&user.as_str());
@@ -146,7 +146,7 @@ impl Authenticator {
         }
         let address = login.recipient.origin().expect("a login is never forwarded").requester.address();
         let attempt =
-            Attempt { address, user: user.clone(), password: secret.clone(), stored: access.password_of(user) };
+            LoginAttempt { address, user: user.clone(), password: secret.clone(), stored: access.password_of(user) };
         drop(access);
         self.logins.add(now, attempt, login, now + self.request_timeout);
         None
@@ -188,17 +188,17 @@ impl Authenticator {
         }
         for (login, verdict) in self.logins.take_answers() {
             let result = match verdict {
-                Verdict::Right(caller) => state.served().access().identity_of(caller).ok_or_else(|| {
+                PasswordVerdict::Right(caller) => state.shared().served.access().identity_of(caller).ok_or_else(|| {
                     Error::new(ErrorCode::Busy, "the user has changed during the check of its password; try again")
                 }),
-                Verdict::Wrong => Err(wrong()),
-                Verdict::Busy => {
-                    state.served().refusals.count(CapacityLimit::Logins);
+                PasswordVerdict::Wrong => Err(wrong()),
+                PasswordVerdict::Busy => {
+                    state.shared().refusals.count(CapacityLimit::Logins);
                     let message =
                         "too many passwords wait for their check, so this one was not checked; try again in a moment";
                     Err(Error::new(ErrorCode::Busy, message))
                 }
-                Verdict::Hashed(hash) => {
+                PasswordVerdict::Hashed(hash) => {
                     let reply = cluster.reply(Ok(Outcome::Hashed(hash)));
                     effects.reply(login.recipient, reply);
                     continue;
@@ -223,14 +223,14 @@ impl Authenticator {
 
 /// The result of a login without effect. It has no caller, but names the user that the connection has by its certificate.
 fn identity_without_login(state: &StateMachine, caller: Caller) -> Identity {
-    let access = state.served().access();
+    let access = state.shared().served.access();
     let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
     let user = certified.filter(|identity| identity.caller == caller).map(|identity| identity.user);
     Identity { user: user.unwrap_or_default(), ..Identity::default() }
 }
 
 fn knows_user_of(state: &StateMachine, Credentials { user, secret, .. }: &Credentials) -> bool {
-    let access = state.served().access();
+    let access = state.shared().served.access();
     access.has_user(user) || access.identify_token(secret.expose()).is_some()
 }
 
@@ -242,7 +242,7 @@ fn finish_login(
     result: Result<Identity, Error>,
 ) -> Reply {
     if result.is_ok() {
-        state.served().access_counters.count_login();
+        state.shared().access_counters.count_login();
     }
     let result = match result {
         Err(error) if error.code == ErrorCode::LoginFailed && login.rules == RulesFreshness::Unconfirmed => {

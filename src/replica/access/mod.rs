@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Power, Secret};
+use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Privilege, Secret};
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::{
     Answer, CapacityLimit, CommandKind, Error, ErrorCode, Handling, Instruction, KeyRange, Outcome, Request, Routine,
@@ -27,7 +27,7 @@ use raftkv_base::address::is_loopback;
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_shared::audit::AuditScope;
 use raftkv_shared::events::{LoopId, Origin};
-use raftkv_shared::reads::may_lack_users;
+use raftkv_shared::users::may_lack_users;
 
 use crate::access::auditing::{Auditor, audited_name};
 use crate::access::lockout::LockoutCheck;
@@ -128,7 +128,7 @@ impl AccessControl {
         let old_mode = std::mem::replace(&mut self.mode, access.mode());
         self.changes = access.changes();
         self.authenticator.on_rules_changed(access);
-        state.served().publish_access(access);
+        state.shared().served.publish_access(access);
         let old_prefix = std::mem::replace(&mut self.redis_prefix, access.redis_prefix().clone());
         if old_mode != access.mode() {
             log::info!(target: LOG_TARGET, "authentication is {}", access.mode().as_str());
@@ -140,7 +140,7 @@ impl AccessControl {
 
     /// Checks the rights for `request` by the rules that this node has applied.
     pub fn enforce(&self, state: &StateMachine, recipient: Recipient, request: &impl Needs) -> Result<(), Error> {
-        if self.is_in_use() { state.store().view().judge(recipient.caller()).enforce(request) } else { Ok(()) }
+        if self.is_in_use() { state.store().view().authorizer(recipient.caller()).enforce(request) } else { Ok(()) }
     }
 
     /// Applies the rate limit, and checks the rights that no later step checks. Anonymous requests are checked at once.
@@ -153,35 +153,35 @@ impl AccessControl {
         request: &Request,
     ) -> Result<(), Error> {
         let store = state.store();
-        let (judge, description) = (store.view().judge(origin.requester.caller), request.describe());
-        if auditor.is_on() && judge.rights().is_some() && is_probe(origin, request) {
+        let (authorizer, description) = (store.view().authorizer(origin.requester.caller), request.describe());
+        if auditor.is_on() && authorizer.rights().is_some() && is_probe(origin, request) {
             auditor.ignore_refusal_of(origin);
         }
         if description.handling == Handling::AboutNode || origin.requester.caller.is_anonymous() {
-            judge.enforce(request)?;
+            authorizer.enforce(request)?;
         }
         // An image and the log have whole keys, so a user with a home prefix never gets them, in any mode.
-        if Route::of(request).exports_data() && judge.rights().is_some_and(|rights| !rights.home.is_none()) {
-            judge.decide(request)?;
+        if Route::of(request).exports_data() && authorizer.rights().is_some_and(|rights| !rights.home.is_none()) {
+            authorizer.decide(request)?;
         }
         // A watch polls as often as its keys change.
         let is_counted =
             description.wait().is_none() && !matches!(Route::of(request), Route::Read(ReadRoute::Login(_)));
-        if let Some(rights) = judge.rights().filter(|_| is_counted) {
+        if let Some(rights) = authorizer.rights().filter(|_| is_counted) {
             let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
             let admitted = if is_later_part(request) {
                 self.rates.admit_later_part(now, rights)
             } else {
                 self.rates.admit(now, rights, requests)
             };
-            admitted.inspect_err(|_| state.served().refusals.count(CapacityLimit::UserRate))?;
+            admitted.inspect_err(|_| state.shared().refusals.count(CapacityLimit::UserRate))?;
         }
         if self.mode == AccessMode::Trial
-            && !judge.is_enforcing()
-            && let Err(refusal) = judge.decide(request)
-            && !(judge.rights().is_some() && is_probe(origin, request))
+            && !authorizer.is_enforcing()
+            && let Err(refusal) = authorizer.decide(request)
+            && !(authorizer.rights().is_some() && is_probe(origin, request))
         {
-            let user = judge.rights().map(|rights| audited_name(origin.requester.caller, &rights.user));
+            let user = authorizer.rights().map(|rights| audited_name(origin.requester.caller, &rights.user));
             self.note_trial_refusal(state, auditor, now, origin, user.as_deref(), refusal);
         }
         Ok(())
@@ -200,12 +200,12 @@ impl AccessControl {
         if refusal.code != ErrorCode::LoginRequired {
             return ArrivalRefusal::Final(refusal);
         }
-        if !state.served().access().is_stranger(caller) {
+        if !state.shared().served.access().is_unauthenticated(caller) {
             return ArrivalRefusal::Final(may_lack_users());
         }
         state.publish_users_state(cluster);
         let may_have_certificate = caller.is_anonymous() && self.certifies_peers;
-        if !may_have_certificate || now < state.served().until() || !can_confirm_login(cluster) {
+        if !may_have_certificate || now < state.shared().served.until() || !can_confirm_login(cluster) {
             return ArrivalRefusal::Final(refusal);
         }
         ArrivalRefusal::Unconfirmed(refusal)
@@ -220,7 +220,7 @@ impl AccessControl {
         user: Option<&str>,
         refusal: Error,
     ) {
-        let count = state.served().access_counters.count_trial_refusal();
+        let count = state.shared().access_counters.count_trial_refusal();
         if now >= self.trial_line_at {
             self.trial_line_at = now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();
@@ -254,9 +254,9 @@ impl AccessControl {
     fn allows_a_part(&self, state: &StateMachine, recipient: Recipient, write: &Request) -> bool {
         let Request::Run(run) = write else { return false };
         let store = state.store();
-        let judge = store.view().judge(recipient.caller());
+        let authorizer = store.view().authorizer(recipient.caller());
         let stop_if_allowed =
-            |command: &LoggedCommand<'_>| if judge.enforce(command).is_ok() { Err(()) } else { Ok(()) };
+            |command: &LoggedCommand<'_>| if authorizer.enforce(command).is_ok() { Err(()) } else { Ok(()) };
         run.admission == RunAdmission::EachWrite && run.try_each_command(stop_if_allowed).is_err()
     }
 
@@ -318,7 +318,7 @@ impl AccessControl {
         let store = state.store();
         let Some(rights) = store.view().access().rights_of(caller) else { return status };
         let keys = if rights.home.is_none() { 0 } else { store.view().count(&KeyRange::prefix(&rights.home.0)) as u64 };
-        let may_monitor = rights.has(Power::Monitor) || self.mode != AccessMode::On;
+        let may_monitor = rights.has(Privilege::Monitor) || self.mode != AccessMode::On;
         match (may_monitor, rights.home.is_none()) {
             (true, true) => status,
             (true, false) => Status { keys, ..status },
@@ -343,7 +343,7 @@ impl AccessControl {
         self.authenticator.tick(now);
         self.rates.forget_paid(now);
         let is_proposed = self.key_proposed > (cluster.raft().term_and_leader().0, state.applied());
-        if is_proposed || !state.has_applied_own_entry(cluster) || !state.served().access().lacks_signing_key() {
+        if is_proposed || !state.has_applied_own_entry(cluster) || !state.shared().served.access().lacks_signing_key() {
             return;
         }
         let key = Secret::new(secrets::keyed_hash(&self.secret, &[b"signing key"]));

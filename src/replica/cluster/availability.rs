@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::Reply;
 use raftkv_base::limits::{ELECTION_TAKES_MAX, LEADER_AWAITED_MAX};
-use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Shortage, Space, counted};
+use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
 use crate::cluster::ClusterState;
@@ -64,7 +64,7 @@ pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
 /// Why the first entry of this leader's term is not committed and reads have to wait, if the reason is a lack of
 /// space.
 pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<String> {
-    if !cluster.raft().is_unopened() || cluster.raft().room(now) < Space::Exhausted {
+    if !cluster.raft().awaits_first_commit() || cluster.raft().room(now) < Space::Exhausted {
         return None;
     }
     let full = cluster.raft().short_of_room().filter(|(_, space)| *space == Space::Exhausted);
@@ -83,7 +83,7 @@ fn why_no_campaign(cluster: &ClusterState) -> Option<String> {
     cluster.raft().short_of_room().find(is_own)?;
     let id = cluster.id();
     Some(match cluster.shortage() {
-        Some(Shortage { is_full: false, what }) => {
+        Some(SpaceShortage { is_full: false, what }) => {
             format!("node {id} can't campaign, because it can't create the next part of its log ({what}); fix that")
         }
         shortage => {

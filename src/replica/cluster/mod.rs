@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::{Answer, Leader, Reply};
 use raftkv_base::limits::SILENCE_REPORT_AFTER;
-use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, Role, Shortage, Term};
+use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, Role, SpaceShortage, Term};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
 use crate::cluster::levels::Levels;
@@ -50,7 +50,7 @@ pub struct ClusterState {
     /// Why this node serves no data, and what the operator can do: see [`wrong_cluster`].
     wrong_cluster: Option<String>,
     /// Why this node's disk can't take the next log entries.
-    shortage: Option<Shortage>,
+    shortage: Option<SpaceShortage>,
     stopping: Stopping,
 }
 
@@ -121,11 +121,11 @@ impl ClusterState {
         self.levels.applied()
     }
 
-    pub fn shortage(&self) -> Option<&Shortage> {
+    pub fn shortage(&self) -> Option<&SpaceShortage> {
         self.shortage.as_ref()
     }
 
-    pub fn on_shortage(&mut self, shortage: Option<Shortage>) {
+    pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
         self.shortage = shortage;
     }
 

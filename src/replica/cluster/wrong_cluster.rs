@@ -119,7 +119,7 @@ mod tests {
     /// A node that starts alone on an empty directory.
     fn alone() -> Rig {
         let mut rig = Rig::start(0);
-        let mut config = config(0, Arc::clone(&rig.served));
+        let mut config = config(0, Arc::clone(&rig.shared));
         config.raft.bootstrap = Members::of(members().cluster, members().voters[..1].to_vec());
         rig.replica = Replica::new(config, Recovered::default(), rig.now).awaiting_peers(rig.now + PEERS_AWAITED);
         rig

@@ -127,7 +127,7 @@ impl Forwarder {
         if self.held.has_room(&request) {
             self.held.add_forward(HeldForward { recipient, term, request });
         } else {
-            state.served().refusals.count(CapacityLimit::Queues);
+            state.shared().refusals.count(CapacityLimit::Queues);
             let reply = reply::busy("too many requests wait for the next leader", None);
             effects.reply(recipient, reply);
         }

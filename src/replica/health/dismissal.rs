@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftkv_base::Moment;
 use raftkv_shared::events::Dismissal;
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::why_no_member;
@@ -24,7 +24,7 @@ pub fn update_dismissal(cluster: &ClusterState, state: &StateMachine, now: Momen
     // After a snapshot, the log no longer shows that the node has been a member.
     let is_unlisted = is_isolated && cluster.wrong_cluster().is_none() && why_no_member(cluster).is_some();
     let is_removed = cluster.is_removed() || is_unlisted;
-    let conditions = &state.served().conditions;
+    let conditions = &state.shared().status.conditions;
     let was_removed = conditions.has(NodeCondition::Removed);
     conditions.publish(NodeCondition::Removed, is_removed);
     conditions.publish(NodeCondition::Isolated, is_isolated);

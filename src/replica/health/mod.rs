@@ -78,7 +78,7 @@ impl NodeHealth {
     }
 
     pub fn warn_of_refusals(&mut self, state: &StateMachine, now: Moment) {
-        self.refusal_report.warn(now, &state.served().refusals);
+        self.refusal_report.warn(now, &state.shared().refusals);
     }
 
     pub fn maybe_dismiss_clients(
@@ -174,7 +174,7 @@ impl NodeHealth {
         mut problems: Vec<String>,
     ) -> Status {
         problems.extend(cluster.silent_peers(now).map(|(peer, address)| describe_silence(peer, address)));
-        problems.extend(self.refusal_report.problems(now, &state.served().refusals));
+        problems.extend(self.refusal_report.problems(now, &state.shared().refusals));
         let view = cluster.raft().view();
         let progress = cluster.raft().progress();
         let peers = cluster.peers().iter().map(|(id, peer)| {
@@ -207,7 +207,7 @@ impl NodeHealth {
             scrub: self.scrub,
             version: raftkv_base::VERSION.to_string(),
             uptime: cluster.uptime(now),
-            holds_lease: now < state.served().until(),
+            holds_lease: now < state.shared().served.until(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Describes the problems that the Raft state shows: damaged logs, full disks and silent peers.
 
-use raftkv_base::{EntryId, NodeId, Shortage, Space, counted};
+use raftkv_base::{EntryId, NodeId, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
 use crate::cluster::ClusterState;
@@ -48,7 +48,7 @@ pub fn disk_space_problem(cluster: &ClusterState, node: NodeId, space: Space) ->
         _ => ("full", "it accepts no new log entries, and can't campaign"),
     };
     match cluster.shortage() {
-        Some(Shortage { is_full: false, what: why }) => {
+        Some(SpaceShortage { is_full: false, what: why }) => {
             format!("it can't create the next part of its log ({why}): {what}; fix that, and it continues by itself")
         }
         shortage => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_api::CapacityLimit;
 use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_base::{Moment, counted};
-use raftkv_shared::reads::RefusalCounts;
+use raftkv_shared::counters::RefusalCounts;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::replica::refusal_report";

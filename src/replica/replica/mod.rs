@@ -17,7 +17,7 @@ use raftkv_api::{OperationProgress, Outcome, StoredData};
 use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Role, Space, Term};
 use raftkv_kv::{LoadedState, Store};
 use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 
 use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
@@ -62,7 +62,7 @@ pub struct ReplicaConfig {
     /// The state of a snapshot, up to [`raftkv_raft::Recovered::applied`].
     pub state: Option<LoadedState>,
     /// The replica publishes the applied state here, for readers on other threads.
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
 }
 
 /// The place at which a request waits.
@@ -114,9 +114,9 @@ impl Replica {
         let membership = MembershipManager::new(&config, &recovered);
         let forwarder = Forwarder::new(config.raft.seed, request_timeout);
         let cluster = ClusterState::new(config.raft, recovered, config.level, now);
-        config.served.write().me = Some(cluster.me());
+        config.shared.served.write().me = Some(cluster.me());
         let mut replica = Replica {
-            state: StateMachine::new(config.served, StartupReplay::new(&cluster, last_at_start)),
+            state: StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start)),
             cluster,
             time: ClusterTime::at_start(),
             proposer: Proposer::default(),
@@ -411,7 +411,7 @@ impl Replica {
         stored.progress.install =
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
-        stored.continuous_backup = self.state.served().continuous_backup(now);
+        stored.continuous_backup = self.state.shared().status.continuous_backup(now);
         stored
     }
 }

@@ -350,7 +350,9 @@ impl Replica {
 
     /// Without a lease, another node may lead already, and may have granted the right. The refusal then waits like a read.
     fn refuse_write(&mut self, now: Moment, recipient: Recipient, refusal: Answer, effects: &mut Effects) {
-        if now < self.state.served().until() || self.state.served().access().is_stranger(recipient.caller()) {
+        if now < self.state.shared().served.until()
+            || self.state.shared().served.access().is_unauthenticated(recipient.caller())
+        {
             effects.reply(recipient, self.cluster.reply(refusal));
         } else {
             self.reads.add_answer(recipient, refusal);

@@ -7,7 +7,7 @@ use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
-use raftkv_base::{Entry, EntryId, Moment, NodeId, Shortage, Space};
+use raftkv_base::{Entry, EntryId, Moment, NodeId, Space, SpaceShortage};
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
@@ -74,7 +74,7 @@ impl Replica {
                 on_protected_cluster(&mut self.cluster, &self.state, now, &address, effects)
             }
             FromNet::OtherCluster(other) => on_other_cluster(&mut self.cluster, &self.state, now, &other, effects),
-            FromNet::Rivals { node, text } => self.health.on_duplicate_id(now, node, text),
+            FromNet::DuplicateId { node, text } => self.health.on_duplicate_id(now, node, text),
             FromNet::InboundUp { peer } => self.cluster.peers_mut().set_connects_back(peer, true),
             FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
         }
@@ -84,7 +84,7 @@ impl Replica {
         self.cluster.raft_mut().step(now, Input::Disk(event), &mut effects.raft);
     }
 
-    pub fn on_shortage(&mut self, shortage: Option<Shortage>) {
+    pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
         self.cluster.on_shortage(shortage)
     }
 
@@ -174,11 +174,11 @@ impl Replica {
         self.time.restore(now, about.cluster_time_ms);
         self.membership.learn_cluster_id(about.last.index, &about.members.1);
         self.cluster.levels_mut().restore(about.level);
-        let mut locked = self.state.served().write();
+        let mut locked = self.state.shared().served.write();
         self.state.report_gap(locked.store.view().revision());
         locked.store = store;
         self.access.on_rules_changed(&self.state, locked.store.view().access());
-        self.state.served().watch_index.lock().end_all_waits();
+        self.state.shared().watch_index.lock().end_all_waits();
     }
 
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
@@ -199,7 +199,7 @@ impl Replica {
         self.health.maybe_dismiss_clients(&self.cluster, &self.state, now, effects);
         self.forwarder.tick(&self.cluster, now, effects);
         signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
-        self.state.served().read_samples.tick(now);
+        self.state.shared().read_samples.tick(now);
         self.health.warn_of_refusals(&self.state, now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
         for recipient in self.transfers.tick(&self.cluster, now, effects) {
@@ -250,7 +250,7 @@ impl Replica {
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
         self.membership.maybe_record_cluster_id(&self.cluster, effects);
         self.state.publish_lease(&self.cluster, effects);
-        if self.state.served().watch_index.has_sets() {
+        if self.state.shared().watch_index.has_sets() {
             signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         }
         if self.scripts.is_busy() {
@@ -306,8 +306,8 @@ impl Replica {
             self.state.publish_soundness(&self.cluster);
         }
         let mut committed = std::mem::take(&mut effects.raft.committed);
-        let served = Arc::clone(self.state.served());
-        let mut locked = served.write();
+        let shared = Arc::clone(self.state.shared());
+        let mut locked = shared.served.write();
         let (mut bytes, work_max) = (0, locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX);
         // Consensus hands out no entry again after it has adopted a snapshot.
         let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
@@ -361,7 +361,7 @@ impl Replica {
         mut applied: AppliedEntry,
         effects: &mut Effects,
     ) {
-        if self.state.served().redis.has_subscribers() {
+        if self.state.shared().redis.has_subscribers() {
             notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
         }
         self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
@@ -378,7 +378,7 @@ impl Replica {
             effects.snapshot_wanted =
                 effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
             // Each watch must pass the new rules.
-            self.state.served().watch_index.lock().end_all_waits();
+            self.state.shared().watch_index.lock().end_all_waits();
         }
         if let Some(members) = applied.members {
             self.auditor.on_members_applied(&self.state, id.index, &members, &mut effects.audit);
@@ -408,8 +408,8 @@ impl Replica {
 
     /// Answers all waiting requests, because the node stops.
     pub fn give_up(&mut self, now: Moment, effects: &mut Effects) {
-        self.state.served().publish(None);
-        self.state.served().publish_stopping();
+        self.state.shared().served.publish(None);
+        self.state.shared().status.publish_stopping();
         self.expire_requests(now, Moment(u64::MAX), &format!("node {} is stopping", self.cluster.id()), effects);
         self.forwarder.give_up_held(&self.cluster, effects);
         self.transfers.give_up(effects);

@@ -14,7 +14,11 @@ use crate::state_machine::StateMachine;
 /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
 /// state is known to be wrong.
 pub fn freeze_for_snapshot(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
-    freeze_with(cluster, state, if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
+    freeze_with(
+        cluster,
+        state,
+        if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup },
+    )
 }
 
 /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,

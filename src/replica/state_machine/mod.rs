@@ -1,4 +1,4 @@
-//! The key-value state, and how far this node has applied the log. Other threads read the state through [`Served`].
+//! The key-value state, and how far this node has applied the log. Other threads read the state through [`SharedState`].
 //!
 //! | file | content |
 //! |---|---|
@@ -14,7 +14,8 @@ use raftkv_base::{EntryId, LogIndex, Revision, Role};
 use raftkv_kv::apply::AppliedEntry;
 use raftkv_kv::{Frozen, SnapshotAbout, Store, View};
 use raftkv_raft::StateDigest;
-use raftkv_shared::reads::{Served, UsersState};
+use raftkv_shared::SharedState;
+use raftkv_shared::users::UsersState;
 use raftkv_shared::watch_index::{WatchMode, WatchStatus};
 
 use crate::cluster::ClusterState;
@@ -44,7 +45,7 @@ impl StateSummary {
 }
 
 pub struct StateMachine {
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     applied: LogIndex,
     /// The latest time stamp in the applied entries.
     applied_time_ms: u64,
@@ -55,10 +56,10 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    pub fn new(served: Arc<Served>, replay: StartupReplay) -> StateMachine {
-        served.watch_index.lock().publish(WatchStatus { mode: WatchMode::CatchingUp, ..WatchStatus::default() });
+    pub fn new(shared: Arc<SharedState>, replay: StartupReplay) -> StateMachine {
+        shared.watch_index.lock().publish(WatchStatus { mode: WatchMode::CatchingUp, ..WatchStatus::default() });
         StateMachine {
-            served,
+            shared,
             applied: LogIndex::ZERO,
             applied_time_ms: 0,
             unsettled: None,
@@ -67,13 +68,13 @@ impl StateMachine {
         }
     }
 
-    pub fn served(&self) -> &Arc<Served> {
-        &self.served
+    pub fn shared(&self) -> &Arc<SharedState> {
+        &self.shared
     }
 
     /// Takes the read lock, so the caller must not hold the write lock.
     pub fn store(&self) -> impl Deref<Target = Store> {
-        self.served.store()
+        self.shared.served.store()
     }
 
     #[inline]
@@ -95,11 +96,11 @@ impl StateMachine {
     }
 
     pub fn data_bytes(&self) -> u64 {
-        self.served.store().view().bytes()
+        self.shared.served.store().view().bytes()
     }
 
     pub fn has_had_users(&self) -> bool {
-        self.served.access_changes() > 0
+        self.shared.served.access_changes() > 0
     }
 
     /// False while a long entry is partly applied.
@@ -133,7 +134,7 @@ impl StateMachine {
     /// Completes the partly applied entry and drops its results, because the node stops.
     pub fn settle_all(&mut self) {
         if self.unsettled.take().is_some() {
-            let mut locked = self.served.write();
+            let mut locked = self.shared.served.write();
             locked.store.settle();
             self.report_gap(self.revision());
         }
@@ -157,13 +158,13 @@ impl StateMachine {
     /// Tells the watches that any key may change after the revision `before`. The caller holds the write lock during that change.
     pub fn report_gap(&self, before: Revision) {
         if holds(Guard::PollsWokenByInstall) {
-            self.served.watch_index.lock().on_gap(before);
+            self.shared.watch_index.lock().on_gap(before);
         }
     }
 
     /// Removes the data, because another node's snapshot replaces them.
     pub fn take_data(&mut self) -> Frozen {
-        let mut locked = self.served.write();
+        let mut locked = self.shared.served.write();
         self.report_gap(locked.store.view().revision());
         let old = locked.store.take_data();
         drop(locked);
@@ -187,8 +188,8 @@ impl StateMachine {
     #[inline]
     pub fn maybe_end_replay(&mut self, cluster: &ClusterState) {
         if self.replay.take_if(|replay| replay.has_ended(cluster.raft(), self.applied)).is_some() {
-            self.served.publish_level(cluster.level());
-            self.served.publish_catching_up();
+            self.shared.served.publish_level(cluster.level());
+            self.shared.served.publish_catching_up();
             self.publish_users_state(cluster);
         }
     }
@@ -200,20 +201,21 @@ impl StateMachine {
         let goes_on = !cluster.is_draining() && effects.fatal.is_none();
         let until = cluster.raft().lease_until(self.applied).filter(|_| goes_on);
         if cluster.is_draining() {
-            self.served.publish_stopping();
+            self.shared.status.publish_stopping();
         }
-        self.served.publish_term(cluster.raft().term_and_leader().0);
-        self.served.publish_level(cluster.level());
+        self.shared.status.publish_term(cluster.raft().term_and_leader().0);
+        self.shared.served.publish_level(cluster.level());
         self.publish_soundness(cluster);
-        self.served
+        self.shared
+            .status
             .publish_leaderless(cluster.leaderless_since().filter(|_| cluster.raft().term_and_leader().1.is_none()));
         if until.is_some() || holds(Guard::LeaseGivenUp) {
-            self.served.publish(until);
+            self.shared.served.publish(until);
         }
     }
 
     pub fn publish_soundness(&self, cluster: &ClusterState) {
-        self.served.publish_soundness(
+        self.shared.served.publish_soundness(
             cluster.raft().diverged().is_none() && !cluster.raft().lacks_state() && !self.is_replaying(),
         );
     }
@@ -226,6 +228,6 @@ impl StateMachine {
         } else {
             UsersState::Unconfirmable
         };
-        self.served.users_state.set(state);
+        self.shared.status.users_state.set(state);
     }
 }

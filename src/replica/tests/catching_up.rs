@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::Operation;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{EntryKind, LogIndex, Shortage};
+use raftkv_base::{EntryKind, LogIndex, SpaceShortage};
 
 use super::snapshot_requests::following;
 use crate::LogGrowth;
@@ -59,7 +59,7 @@ fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_room() {
     assert!(freezes_after(&mut rig, 1000));
 
     assert!(!freezes_for_overdue_log(&mut rig));
-    rig.replica.on_shortage(Some(Shortage { is_full: true, what: "no space is left".into() }));
+    rig.replica.on_shortage(Some(SpaceShortage { is_full: true, what: "no space is left".into() }));
     assert!(freezes_after(&mut rig, 10));
 }
 
@@ -99,7 +99,7 @@ fn a_restarted_node_does_not_take_its_own_log_for_the_whole_backlog() {
     let mut rig = Rig::start(0);
     rig.replica = rig.replica.limited(Some(2000));
     // The snapshot of the node has this value.
-    rig.served.write().store.apply(&Operation::Put { key: "k".into(), value: vec![0; 1000].into() }.into());
+    rig.shared.served.write().store.apply(&Operation::Put { key: "k".into(), value: vec![0; 1000].into() }.into());
     assert!(!freezes_for_overdue_log(&mut rig));
     let level = Bytes::copy_from_slice(&SNAPSHOTS_LEVEL.to_be_bytes());
     rig.append(2, 2, (1, 1), vec![entry(2, 2, EntryKind::Level, level)], 3);

@@ -464,16 +464,16 @@ fn leader_with_lease() -> Rig {
 #[test]
 fn a_leader_publishes_its_lease_and_withdraws_it_in_the_turn_in_which_it_steps_down() {
     let mut rig = leader_with_lease();
-    assert_eq!(rig.served.until(), rig.now + Duration::from_millis(90));
+    assert_eq!(rig.shared.served.until(), rig.now + Duration::from_millis(90));
     rig.receive(4, 3, Body::AppendAccepted { matched: LogIndex(2), round: 0 });
-    assert_eq!(rig.served.until(), Moment::ZERO);
+    assert_eq!(rig.shared.served.until(), Moment::ZERO);
 }
 
 #[test]
 fn a_node_that_is_about_to_stop_has_no_lease() {
     let mut rig = leader_with_lease();
     rig.turn(|replica, now, effects| replica.stop(now, effects));
-    assert_eq!(rig.served.until(), Moment::ZERO);
+    assert_eq!(rig.shared.served.until(), Moment::ZERO);
 }
 
 #[test]
@@ -488,10 +488,14 @@ fn a_leader_that_has_not_applied_all_that_is_committed_has_no_lease() {
         rig.receive(from, 2, Body::AppendAccepted { matched: last, round: 1 });
     }
     assert!(rig.replica.applied() < last, "a turn applies no more than some megabytes");
-    assert_eq!((rig.replica.view().commit, rig.served.until()), (last, Moment::ZERO), "a follower may know of it");
+    assert_eq!(
+        (rig.replica.view().commit, rig.shared.served.until()),
+        (last, Moment::ZERO),
+        "a follower may know of it"
+    );
     rig.tick();
     assert_eq!(rig.replica.applied(), last);
-    assert_eq!(rig.served.until(), rig.now + Duration::from_millis(90));
+    assert_eq!(rig.shared.served.until(), rig.now + Duration::from_millis(90));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Reply, Request};
-use raftkv_base::{ClusterId, EntryKind, HardState, LogIndex, Shortage, Space, Term};
+use raftkv_base::{ClusterId, EntryKind, HardState, LogIndex, Space, SpaceShortage, Term};
 use raftkv_raft::{Absence, Body, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered};
 use raftkv_shared::events::{FromNet, ToNet};
 
@@ -48,7 +48,7 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
     assert!(rig.replica.is_sound() && rig.replica.problems(rig.now).is_empty());
 
     // The answer contains the missing space, or another problem of the disk.
-    let shortage = |is_full, what: &str| Some(Shortage { is_full, what: what.to_string() });
+    let shortage = |is_full, what: &str| Some(SpaceShortage { is_full, what: what.to_string() });
     rig.on_disk(DiskEvent::Space(Space::Low));
     rig.replica.on_shortage(shortage(true, "3 MiB free, and 48 MiB are needed"));
     let why = refusal(&rig.ask(put())).unwrap();
@@ -113,7 +113,7 @@ fn without_a_leader_a_full_disk_is_named_and_waiting_is_not_advised() {
     let mut rig = Rig::start(0);
     (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
     let what = "data directory d1: 3 MiB free, and 48 MiB are needed".to_string();
-    rig.replica.on_shortage(Some(Shortage { is_full: true, what }));
+    rig.replica.on_shortage(Some(SpaceShortage { is_full: true, what }));
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     let cause = "node 1 can't campaign, because its disk is full (data directory d1: 3 MiB free, and 48 MiB are \
                  needed); make room in the file system of its data directory";
@@ -123,7 +123,7 @@ fn without_a_leader_a_full_disk_is_named_and_waiting_is_not_advised() {
     assert!(rig.replica.why_no_leader().ends_with(cause), "the log says it too");
 
     let what = "permission denied".to_string();
-    rig.replica.on_shortage(Some(Shortage { is_full: false, what }));
+    rig.replica.on_shortage(Some(SpaceShortage { is_full: false, what }));
     let why = no_leader(&mut rig);
     assert!(why.contains("next part of its log (permission denied); fix that") && !why.contains("make room"), "{why}");
 }

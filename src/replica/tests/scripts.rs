@@ -43,7 +43,7 @@ impl Scripting {
     fn new() -> Scripting {
         let mut rig = leader_at(REDIS_LEVEL);
         rig.replica = rig.replica.running_scripts(true);
-        let work = ScriptWork::new(Arc::clone(&rig.served), Box::new(NoLua));
+        let work = ScriptWork::new(Arc::clone(&rig.shared), Box::new(NoLua));
         Scripting { rig, work, job: None, answers: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
     }
 

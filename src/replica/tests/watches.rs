@@ -40,12 +40,12 @@ fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
 #[test]
 fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
     let mut rig = leader_at(EXPIRY_LEVEL);
-    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && rig.served.watch_index.has_sets());
+    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && rig.shared.watch_index.has_sets());
     rig.engine.close(Origin::single(CLIENT, 0).address);
     assert_eq!(pages(&rig.tick()).len(), 1);
     rig.now = rig.engine.deadline().unwrap();
     rig.tick();
-    assert!(!rig.served.watch_index.has_sets());
+    assert!(!rig.shared.watch_index.has_sets());
 }
 
 #[test]
@@ -134,12 +134,12 @@ fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept
 fn a_replaced_set_gives_its_share_of_the_budget_back() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     add_to_set(&mut rig, 0, Watch::key("a"));
-    let of_one_key = rig.served.watch_index.lock().sets_bytes();
+    let of_one_key = rig.shared.watch_index.lock().sets_bytes();
     add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
-    assert!(rig.served.watch_index.lock().sets_bytes() > 2 * of_one_key, "such a range needs more than a key");
+    assert!(rig.shared.watch_index.lock().sets_bytes() > 2 * of_one_key, "such a range needs more than a key");
     add_to_set(&mut rig, 0, Watch::key("b"));
     rig.tick();
-    assert_eq!(rig.served.watch_index.lock().sets_bytes(), of_one_key);
+    assert_eq!(rig.shared.watch_index.lock().sets_bytes(), of_one_key);
 }
 
 #[test]

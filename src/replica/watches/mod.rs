@@ -28,7 +28,7 @@ pub fn signal_watch_engines(
     effects: &mut Effects,
 ) {
     let expects_changes =
-        !state.served().is_stopping() && why_no_member(cluster).is_none() && !is_leaderless(cluster, now);
+        !state.shared().status.is_stopping() && why_no_member(cluster).is_none() && !is_leaderless(cluster, now);
     let mode = if cluster.raft().diverged().is_some() || (state.is_replaying() && !expects_changes) {
         WatchMode::Unreadable
     } else if state.is_replaying() {
@@ -38,7 +38,7 @@ pub fn signal_watch_engines(
     } else {
         WatchMode::Closed
     };
-    let mut index = state.served().watch_index.lock();
+    let mut index = state.shared().watch_index.lock();
     index.publish(WatchStatus { mode, leader: cluster.leader(), sets_bytes_max: budget.watch_sets_bytes_max() });
     effects.net.extend(index.take_signaled().map(ToNet::WatchSignal));
 }

@@ -45,7 +45,7 @@ impl WatchedEntries {
     /// Reports the changes after the revision `before` to the index. The caller holds the write lock of the state.
     #[inline]
     pub fn on_applied(&mut self, state: &StateMachine, now: Moment, before: Revision, view: View<'_>) {
-        let index = &state.served().watch_index;
+        let index = &state.shared().watch_index;
         if index.has_sets() && index.lock().on_applied(before, view) {
             self.all_watched_until = now + NEXT_POLL_WITHIN;
         }
@@ -64,11 +64,11 @@ impl WatchedEntries {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let has_subscribers = state.served().redis.has_subscribers();
-        let are_all = now < self.all_watched_until || (has_subscribers && state.served().redis.wants_keys());
-        let are_messages = has_subscribers && state.served().redis.wants_messages();
+        let has_subscribers = state.shared().redis.has_subscribers();
+        let are_all = now < self.all_watched_until || (has_subscribers && state.shared().redis.wants_keys());
+        let are_messages = has_subscribers && state.shared().redis.wants_messages();
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
-        let has_watches = state.served().watch_index.has_sets();
+        let has_watches = state.shared().watch_index.has_sets();
         if !has_watches
             && !are_all
             && !are_messages
@@ -99,7 +99,7 @@ impl WatchedEntries {
     }
 
     fn is_watched(state: &StateMachine, entry: &Entry) -> bool {
-        let is_key_watched = |key: &[u8]| state.served().watch_index.lock().is_watched(key);
+        let is_key_watched = |key: &[u8]| state.shared().watch_index.lock().is_watched(key);
         let is_watched = |command: &Command| match &command.kind {
             CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
             CommandKind::Transaction(transaction) => {

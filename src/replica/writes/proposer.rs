@@ -228,7 +228,7 @@ fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, refu
         ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
         ProposeRefused::NoSpace => no_space_reply(cluster, now),
         ProposeRefused::Busy => {
-            state.served().refusals.count(CapacityLimit::Queues);
+            state.shared().refusals.count(CapacityLimit::Queues);
             reply::busy("too many bytes wait to be committed", cluster.leader())
         }
     }

@@ -16,8 +16,8 @@ use raftkv_metrics::Stages;
 use raftkv_net::Outbox;
 use raftkv_raft::Recovered;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{KnownMembers, PeerCredit};
-use raftkv_shared::reads::Served;
 use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 use raftkv_tls::TlsMode;
 
@@ -28,7 +28,7 @@ use super::background::slow_log::SlowLog;
 use super::background::snapshotting::Snapshotter;
 use super::background::{Background, BackgroundEvent, BackgroundLoop};
 use super::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
-use super::end::{End, Ender, spawn};
+use super::end::{End, ShutdownHandle, spawn};
 use super::exits::Channels;
 use super::host::machine::Fact;
 use super::host::memory::MemoryWatch;
@@ -64,7 +64,7 @@ impl CoreParts {
         &self,
         recovered: Recovered,
         state: Option<LoadedState>,
-        served: Arc<Served>,
+        shared: Arc<SharedState>,
         peer_credit: PeerCredit,
         now: Moment,
     ) -> Consensus {
@@ -77,7 +77,7 @@ impl CoreParts {
             request_timeout: tuning.request_timeout,
             level: PEER_PROTOCOL_LEVEL,
             state,
-            served,
+            shared,
         };
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
         let replica = replica.running_scripts(more.interpreter.is_some());
@@ -97,11 +97,11 @@ impl CoreParts {
 pub struct OpenedCore {
     parts: CoreParts,
     log: OpenedLog,
-    pub wakes: wake_cost::Choice,
+    pub wakes: wake_cost::SpinDecision,
     pub inbox: InboxSender<ConsensusEvent>,
     receiver: Inbox<ConsensusEvent>,
     /// The applied state, for readers on other threads.
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     /// `None`: the node does not measure the stages of requests.
     pub stages: Option<Arc<Stages>>,
 }
@@ -114,7 +114,7 @@ impl OpenedCore {
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
         let log = data_dir.open_log(tuning.wal_settings(), progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
-        Ok(OpenedCore { parts, log, wakes, inbox, receiver, served: Arc::default(), stages })
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared: Arc::default(), stages })
     }
 
     pub fn report(&self) -> &RecoveryReport {
@@ -139,14 +139,14 @@ impl OpenedCore {
 
     /// Starts the threads.
     pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
-        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, served, stages } = self;
+        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, shared, stages } = self;
         let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
         let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
-        let consensus = parts.consensus(recovered, state, Arc::clone(&served), peer_credit, now);
+        let consensus = parts.consensus(recovered, state, Arc::clone(&shared), peer_credit, now);
         let CoreParts { tuning, more, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
-        let (ender, ended) = Ender::new();
+        let (shutdown, ended) = ShutdownHandle::new();
         let scrubber = Scrubber::new(tuning.scrub_interval, now).after(report.damaged.len());
         if !report.damaged.is_empty() {
             to_consensus.send(ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
@@ -156,10 +156,10 @@ impl OpenedCore {
             to_wal: to_wal.clone(),
             to_background: to_background.clone(),
             to_net: to_net.clone(),
-            passwords: PasswordWorker::new(format!("passwords-{id}"), ender.clone()),
+            passwords: PasswordWorker::new(format!("passwords-{id}"), shutdown.clone()),
             scripts: more
                 .interpreter
-                .map(|new| ScriptWorker::new(format!("scripts-{id}"), ender.clone(), served.clone(), new)),
+                .map(|new| ScriptWorker::new(format!("scripts-{id}"), shutdown.clone(), shared.clone(), new)),
             audit: more.audit_sink.clone(),
             on_role_change,
         };
@@ -167,34 +167,34 @@ impl OpenedCore {
             consensus: consensus.measured(stages.clone()),
             inbox: receiver,
             exits: exits(on_role_change),
-            ender: ender.clone(),
+            shutdown: shutdown.clone(),
         };
         let reporter = Reporter::new(&data_dir, network, &tuning, &more, now);
         let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
         let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
         let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);
-        let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, served.clone(), more.slow_threshold));
+        let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, shared.clone(), more.slow_threshold));
         let background = background.explaining(slow_log);
         let background = BackgroundLoop {
             background: background.watching(MemoryWatch::new(more.memory_bytes_max)).answering(images, reporter),
             inbox: background_inbox,
             exits: exits(Box::new(|| {})),
-            ender: ender.clone(),
+            shutdown: shutdown.clone(),
         };
         let mut threads = vec![
-            spawn(format!("background-{id}"), ender.clone(), move || background.run())?,
-            spawn(format!("consensus-{id}"), ender.clone(), move || consensus.run())?,
+            spawn(format!("background-{id}"), shutdown.clone(), move || background.run())?,
+            spawn(format!("consensus-{id}"), shutdown.clone(), move || consensus.run())?,
         ];
         if !is_volatile {
             let wal = WalLoop {
                 work: WalWork::new(wal).measured(stages.clone()),
                 inbox: wal_inbox,
                 exits: exits(Box::new(|| {})),
-                ender: ender.clone(),
+                shutdown: shutdown.clone(),
             };
-            threads.push(spawn(format!("wal-{id}"), ender.clone(), move || wal.run())?);
+            threads.push(spawn(format!("wal-{id}"), shutdown.clone(), move || wal.run())?);
         }
-        Ok(Core { inbox: to_consensus, to_wal, to_background, ender, ended, threads, stages })
+        Ok(Core { inbox: to_consensus, to_wal, to_background, shutdown, ended, threads, stages })
     }
 }
 
@@ -204,7 +204,7 @@ pub struct Core {
     to_wal: InboxSender<WalEvent>,
     to_background: InboxSender<BackgroundEvent>,
     /// For other threads that may have to end the node.
-    pub ender: Ender,
+    pub shutdown: ShutdownHandle,
     pub ended: Receiver<End>,
     threads: Vec<JoinHandle<()>>,
     pub stages: Option<Arc<Stages>>,
@@ -241,8 +241,8 @@ mod tests {
 
     #[test]
     fn a_thread_that_panics_ends_the_node() {
-        let (ender, ended) = Ender::new();
-        let thread = spawn("wal-7".to_string(), ender, || panic!("as a test")).unwrap();
+        let (shutdown, ended) = ShutdownHandle::new();
+        let thread = spawn("wal-7".to_string(), shutdown, || panic!("as a test")).unwrap();
         assert!(thread.join().is_err());
         assert_eq!(ended.try_recv(), Ok(End::Io("the thread wal-7 has panicked".to_string())));
     }

@@ -18,12 +18,12 @@ pub enum End {
 
 /// Keeps the first reason why the node ends. Every thread has a copy.
 #[derive(Clone, Debug)]
-pub struct Ender(Sender<End>);
+pub struct ShutdownHandle(Sender<End>);
 
-impl Ender {
-    pub fn new() -> (Ender, Receiver<End>) {
+impl ShutdownHandle {
+    pub fn new() -> (ShutdownHandle, Receiver<End>) {
         let (sender, receiver) = bounded(1);
-        (Ender(sender), receiver)
+        (ShutdownHandle(sender), receiver)
     }
 
     /// Ignores all reasons after the first.
@@ -36,13 +36,13 @@ impl Ender {
 /// continue after a panic.
 struct EndOnPanic {
     thread: String,
-    ender: Ender,
+    shutdown: ShutdownHandle,
 }
 
 impl Drop for EndOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.ender.end(End::Io(format!("the thread {} has panicked", self.thread)));
+            self.shutdown.end(End::Io(format!("the thread {} has panicked", self.thread)));
         }
     }
 }
@@ -50,20 +50,20 @@ impl Drop for EndOnPanic {
 /// Starts a thread of a node. If the thread panics, the node ends.
 pub fn spawn<T: Send + 'static>(
     name: String,
-    ender: Ender,
+    shutdown: ShutdownHandle,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<JoinHandle<T>> {
-    spawn_with(Builder::new(), name, ender, run)
+    spawn_with(Builder::new(), name, shutdown, run)
 }
 
 /// Like `spawn`, for a thread that needs other settings.
 pub fn spawn_with<T: Send + 'static>(
     settings: Builder,
     name: String,
-    ender: Ender,
+    shutdown: ShutdownHandle,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<JoinHandle<T>> {
-    let guard = EndOnPanic { thread: name.clone(), ender };
+    let guard = EndOnPanic { thread: name.clone(), shutdown };
     settings.name(name).spawn(move || {
         let _guard = guard;
         run()

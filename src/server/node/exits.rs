@@ -2,7 +2,7 @@
 //!
 //! The struct of a thread ([`super::consensus::Consensus`], [`super::wal::WalWork`], [`super::background::Background`])
 //! knows no channel, thread or clock. Its caller passes in the events and the time, and the struct sends its results
-//! through `Exits`. In a node, the exits are channels. In the simulator, they are queues with random delays, so that it
+//! through `EventSink`. In a node, the exits are channels. In the simulator, they are queues with random delays, so that it
 //! runs the same code in many orders of events.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::scripts::ScriptWorker;
 use super::wal::WalEvent;
 
 /// Each thread has its own exits. Events for the same receiver arrive in order, and no call blocks.
-pub trait Exits {
+pub trait EventSink {
     fn to_consensus(&mut self, event: ConsensusEvent);
     fn to_wal(&mut self, event: WalEvent);
     fn to_background(&mut self, event: BackgroundEvent);
@@ -51,7 +51,7 @@ pub struct Channels {
     pub on_role_change: Box<dyn Fn() + Send>,
 }
 
-impl Exits for Channels {
+impl EventSink for Channels {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         match event {
             // Consensus knows whether it waits for the disk: see `Consensus::woken_by`.
@@ -93,10 +93,10 @@ impl Exits for Channels {
 
 /// Nobody gets the events of the thread under test.
 #[cfg(test)]
-pub struct DiscardingExits;
+pub struct DiscardingSink;
 
 #[cfg(test)]
-impl Exits for DiscardingExits {
+impl EventSink for DiscardingSink {
     fn to_consensus(&mut self, _: ConsensusEvent) {}
     fn to_wal(&mut self, _: WalEvent) {}
     fn to_background(&mut self, _: BackgroundEvent) {}

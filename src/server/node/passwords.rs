@@ -9,7 +9,7 @@ use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_threads::{InboxSender, yield_to_others};
 
 use super::consensus::ConsensusEvent;
-use super::end::{End, Ender, spawn};
+use super::end::{End, ShutdownHandle, spawn};
 
 /// The time of a hash depends on the load, so an older measurement is repeated.
 const HASH_TIME_KEPT: Duration = Duration::from_secs(30);
@@ -23,13 +23,13 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 /// The thread ends after this is dropped, and after its last job.
 pub struct PasswordWorker {
     name: String,
-    ender: Ender,
+    shutdown: ShutdownHandle,
     jobs: Option<Sender<PasswordJob>>,
 }
 
 impl PasswordWorker {
-    pub fn new(name: String, ender: Ender) -> PasswordWorker {
-        PasswordWorker { name, ender, jobs: None }
+    pub fn new(name: String, shutdown: ShutdownHandle) -> PasswordWorker {
+        PasswordWorker { name, shutdown, jobs: None }
     }
 
     pub fn send(&mut self, job: PasswordJob, to_consensus: &InboxSender<ConsensusEvent>) {
@@ -42,8 +42,8 @@ impl PasswordWorker {
                     to_consensus.send(ConsensusEvent::PasswordResult(work_on(&job, &mut last_hash)));
                 }
             };
-            if let Err(error) = spawn(self.name.clone(), self.ender.clone(), run) {
-                self.ender.end(End::Io(format!("the thread for passwords can't be started: {error}")));
+            if let Err(error) = spawn(self.name.clone(), self.shutdown.clone(), run) {
+                self.shutdown.end(End::Io(format!("the thread for passwords can't be started: {error}")));
             }
             sender
         });

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant, SystemTime};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raftkv_redis::Interpreter;
 use raftkv_replica::script_work::{ScriptJob, ScriptWork};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 use raftkv_threads::InboxSender;
 
 use super::consensus::ConsensusEvent;
-use super::end::{End, Ender, spawn_with};
+use super::end::{End, ShutdownHandle, spawn_with};
 
 /// After this time, a job reports its results, and leaves its other scripts to the next job.
 const JOB_TIME: Duration = Duration::from_millis(2);
@@ -25,28 +25,33 @@ pub type NewInterpreter = fn() -> Box<dyn Interpreter>;
 /// The thread ends after this is dropped, and after its last job.
 pub struct ScriptWorker {
     name: String,
-    ender: Ender,
-    served: Arc<Served>,
+    shutdown: ShutdownHandle,
+    shared: Arc<SharedState>,
     new_interpreter: NewInterpreter,
     jobs: Option<Sender<ScriptJob>>,
 }
 
 impl ScriptWorker {
-    pub fn new(name: String, ender: Ender, served: Arc<Served>, new_interpreter: NewInterpreter) -> ScriptWorker {
-        ScriptWorker { name, ender, served, new_interpreter, jobs: None }
+    pub fn new(
+        name: String,
+        shutdown: ShutdownHandle,
+        shared: Arc<SharedState>,
+        new_interpreter: NewInterpreter,
+    ) -> ScriptWorker {
+        ScriptWorker { name, shutdown, shared, new_interpreter, jobs: None }
     }
 
     pub fn send(&mut self, job: ScriptJob, to_consensus: &InboxSender<ConsensusEvent>) {
         let jobs = self.jobs.get_or_insert_with(|| {
             let ((sender, jobs), to_consensus) = (unbounded(), to_consensus.clone());
-            let (served, new_interpreter) = (Arc::clone(&self.served), self.new_interpreter);
+            let (shared, new_interpreter) = (Arc::clone(&self.shared), self.new_interpreter);
             let run = move || {
-                let work = ScriptWork::new(served, new_interpreter()).with_clock(raftkv_clock::now);
+                let work = ScriptWork::new(shared, new_interpreter()).with_clock(raftkv_clock::now);
                 work_on(&jobs, work, &to_consensus)
             };
             let settings = Builder::new().stack_size(STACK_BYTES);
-            if let Err(error) = spawn_with(settings, self.name.clone(), self.ender.clone(), run) {
-                self.ender.end(End::Io(format!("the thread for scripts can't be started: {error}")));
+            if let Err(error) = spawn_with(settings, self.name.clone(), self.shutdown.clone(), run) {
+                self.shutdown.end(End::Io(format!("the thread for scripts can't be started: {error}")));
             }
             sender
         });

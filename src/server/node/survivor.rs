@@ -23,7 +23,7 @@ pub enum LostEntries {
 }
 
 /// The last state of a stopped node.
-pub struct Survivor {
+pub struct RecoveredState {
     /// Describes the state. Also names the last entry, and the members that the log knows.
     pub about: SnapshotAbout,
     pub records: Frozen,
@@ -36,14 +36,14 @@ pub struct Survivor {
     pub written_ms: Option<u64>,
 }
 
-impl Survivor {
+impl RecoveredState {
     /// `disk` holds the directory of a node of `cluster`. Calls `report` while it reads.
     pub fn load(
         disk: &Arc<dyn Disk>,
         cluster: ClusterId,
         lost: LostEntries,
         report: &mut dyn FnMut(ReadSoFar),
-    ) -> Result<Survivor, OpenError> {
+    ) -> Result<RecoveredState, OpenError> {
         let mut stored = StoredLog::read(disk, cluster, report)?;
         let given_up = stored.missing.map(|missing| (missing, stored.last.index));
         if let Some((missing, last)) = given_up.filter(|_| lost == LostEntries::Refuse) {
@@ -55,7 +55,7 @@ impl Survivor {
         let end = given_up.map_or(stored.last.index, |(missing, _)| missing.prev());
         let (about, records) = apply_until(end, stored.state.take(), &stored)?;
         let StoredLog { is_damaged, end_uncertain, written_at, .. } = stored;
-        Ok(Survivor { about, records, given_up, is_damaged, end_uncertain, written_ms: written_at.map(unix_ms) })
+        Ok(RecoveredState { about, records, given_up, is_damaged, end_uncertain, written_ms: written_at.map(unix_ms) })
     }
 }
 
@@ -110,8 +110,8 @@ mod tests {
         }
     }
 
-    fn load(memory: &MemoryDisk, lost: LostEntries) -> Result<Survivor, OpenError> {
-        Survivor::load(&memory.attach(), members().cluster, lost, &mut |_| {})
+    fn load(memory: &MemoryDisk, lost: LostEntries) -> Result<RecoveredState, OpenError> {
+        RecoveredState::load(&memory.attach(), members().cluster, lost, &mut |_| {})
     }
 
     #[test]

@@ -21,8 +21,8 @@ use raftkv_threads::Inbox;
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
-use super::end::{End, Ender};
-use super::exits::{Channels, Exits};
+use super::end::{End, ShutdownHandle};
+use super::exits::{Channels, EventSink};
 
 /// The inbox of the wal thread.
 pub enum WalEvent {
@@ -86,7 +86,7 @@ impl WalWork {
     }
 
     /// Call this before the thread sleeps. It reports the free space, and asks for a new segment if none is ready.
-    pub fn before_sleep(&mut self, exits: &mut impl Exits) {
+    pub fn before_sleep(&mut self, exits: &mut impl EventSink) {
         self.report_space(exits);
         if let Some(job) = self.wal.wants_segment() {
             exits.to_background(BackgroundEvent::PrepareSegment(job));
@@ -128,7 +128,7 @@ impl WalWork {
         self.stopping
     }
 
-    fn report_space(&mut self, exits: &mut impl Exits) {
+    fn report_space(&mut self, exits: &mut impl EventSink) {
         let space = self.wal.space();
         if space != self.space {
             self.space = space;
@@ -144,7 +144,7 @@ impl WalWork {
 
     /// Makes the queued persists durable as far as there is space. Then it sends their messages and informs consensus.
     /// A refused write comes first.
-    pub fn persist(&mut self, exits: &mut impl Exits) -> Result<(), WalError> {
+    pub fn persist(&mut self, exits: &mut impl EventSink) -> Result<(), WalError> {
         if let Some(Interrupted { persists, .. }) = self.interrupted.take_if(|interrupted| interrupted.is_due) {
             let written = self.wal.resume();
             if self.has_written(written, persists, exits)? {
@@ -180,7 +180,7 @@ impl WalWork {
         &mut self,
         written: Result<(), WalError>,
         persists: usize,
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> Result<bool, WalError> {
         let Err(WalError::NoRoom(error)) = written else { return written.map(|()| true) };
         self.interrupted = Some(Interrupted { persists, is_due: false });
@@ -190,7 +190,7 @@ impl WalWork {
     }
 
     /// Sends the messages of the first `count` persists, which are durable, and informs consensus.
-    fn release(&mut self, count: usize, exits: &mut impl Exits) {
+    fn release(&mut self, count: usize, exits: &mut impl EventSink) {
         let durable = &self.persists[..count];
         let Some(last) = durable.last() else { return };
         let seq: PersistSeq = last.seq;
@@ -220,7 +220,7 @@ pub struct WalLoop {
     pub work: WalWork,
     pub inbox: Inbox<WalEvent>,
     pub exits: Channels,
-    pub ender: Ender,
+    pub shutdown: ShutdownHandle,
 }
 
 impl WalLoop {
@@ -234,7 +234,7 @@ impl WalLoop {
                 }
             }
             if let Err(error) = self.work.persist(&mut self.exits) {
-                return self.ender.end(End::Io(format!("the log can't be written: {error}")));
+                return self.shutdown.end(End::Io(format!("the log can't be written: {error}")));
             }
         }
         if self.work.is_interrupted() {
@@ -256,7 +256,7 @@ mod tests {
     #[derive(Default)]
     struct Told(Vec<String>);
 
-    impl Exits for Told {
+    impl EventSink for Told {
         fn to_consensus(&mut self, event: ConsensusEvent) {
             match event {
                 ConsensusEvent::Persisted { seq, .. } => self.0.push(format!("persisted {}", seq.0)),

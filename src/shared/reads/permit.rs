@@ -2,7 +2,7 @@
 
 use raftkv_api::access::{Caller, Need, Needs, UserId};
 use raftkv_api::{Error, Leader, Record, Reply, Request};
-use raftkv_auth::Judge;
+use raftkv_auth::Authorizer;
 use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_kv::View;
@@ -20,11 +20,11 @@ impl<'a, R: Needs + ?Sized> Permit<'a, R> {
         if !view.access().is_in_use() {
             return Ok(Permit { view, read, listed_owner: None });
         }
-        let judge = view.judge(caller);
+        let authorizer = view.authorizer(caller);
         if holds(Guard::JudgedAtRead) {
-            judge.enforce(read)?;
+            authorizer.enforce(read)?;
         }
-        Ok(Permit { view, read, listed_owner: judge.listed_owner() })
+        Ok(Permit { view, read, listed_owner: authorizer.listed_owner() })
     }
 
     pub fn view(&self) -> View<'a> {
@@ -35,18 +35,18 @@ impl<'a, R: Needs + ?Sized> Permit<'a, R> {
         self.read
     }
 
-    /// See [`Judge::listed_owner`].
+    /// See [`Authorizer::listed_owner`].
     pub fn listed_owner(&self) -> Option<UserId> {
         self.listed_owner
     }
 }
 
 /// The state, as a client loop sees it for one caller. It answers only the reads that consensus need not see: see
-/// [`Judge::passes_unseen`].
+/// [`Authorizer::may_bypass_consensus`].
 pub struct CallerView<'a> {
     view: View<'a>,
     /// `None`: each read passes.
-    judge: Option<Judge<'a>>,
+    authorizer: Option<Authorizer<'a>>,
     /// This node. Answers name it as the leader, because only a leader holds a lease.
     pub leader: Option<&'a Leader>,
 }
@@ -54,14 +54,14 @@ pub struct CallerView<'a> {
 impl<'a> CallerView<'a> {
     #[inline]
     pub(super) fn new(view: View<'a>, caller: Caller, leader: Option<&'a Leader>) -> CallerView<'a> {
-        let judge = view.access().is_in_use().then(|| view.judge(caller));
-        CallerView { view, judge: judge.filter(|judge| !judge.passes_all_unseen()), leader }
+        let authorizer = view.access().is_in_use().then(|| view.authorizer(caller));
+        CallerView { view, authorizer: authorizer.filter(|authorizer| !authorizer.always_bypasses_consensus()), leader }
     }
 
     /// The whole state, if each read of the caller passes.
     #[inline]
     pub fn unguarded(&self) -> Option<View<'a>> {
-        self.judge.is_none().then_some(self.view)
+        self.authorizer.is_none().then_some(self.view)
     }
 
     #[inline]
@@ -71,7 +71,7 @@ impl<'a> CallerView<'a> {
 
     #[inline(always)]
     fn passes(&self, read: &impl Needs) -> bool {
-        self.judge.as_ref().is_none_or(|judge| judge.passes_unseen(read))
+        self.authorizer.as_ref().is_none_or(|authorizer| authorizer.may_bypass_consensus(read))
     }
 
     /// The record of `key`. The outer `None`: consensus must answer.
@@ -82,7 +82,7 @@ impl<'a> CallerView<'a> {
 
     /// `request` is a short read. `None`: consensus must answer.
     pub fn answer(&self, request: &Request, leader: Option<&Leader>) -> Option<Reply> {
-        let listed_owner = self.judge.as_ref().and_then(Judge::listed_owner);
+        let listed_owner = self.authorizer.as_ref().and_then(Authorizer::listed_owner);
         let permit = self.passes(request).then_some(Permit { view: self.view, read: request, listed_owner })?;
         Some(super::answer(&permit, leader.cloned()))
     }

@@ -34,69 +34,34 @@
 //! value.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
 
-use parking_lot::{MappedRwLockReadGuard, Mutex};
+use parking_lot::MappedRwLockReadGuard;
 use raftkv_api::access::{AccessMode, Caller, Needs};
-use raftkv_api::{ContinuousBackup, Error, Leader, Record, Reply, Request};
+use raftkv_api::{Error, Leader, Record, Reply, Request};
 use raftkv_auth::Access;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{Moment, Revision, Term};
+use raftkv_base::{Moment, Revision};
 use raftkv_kv::{Store, View};
-use raftkv_redis::SharedRedis;
 
 use super::sharded_lock::{ShardKey, ShardedLock, WriteGuard};
 use super::{CallerView, Permit};
 
-/// The state and the published end of the lease. Consensus and all readers share it.
+/// The applied state, with the conditions under which another thread may read it. The atomics repeat parts of the state for
+/// readers that take no lock.
 #[derive(Debug, Default)]
 pub struct Served {
     state: ShardedLock<AppliedState>,
     /// The end of the lease in nanoseconds, or 0 if only consensus may answer reads.
     until: AtomicU64,
-    /// The node's current term. Each answer of etcd's gateway names it.
-    term: AtomicU64,
     /// The applied feature level.
     level: AtomicU32,
-    /// The node refuses new requests, because it is about to stop.
-    is_stopping: AtomicBool,
     /// The state is complete, and not known to be wrong. It may lag.
     is_sound: AtomicBool,
-    /// The time in nanoseconds since which this node knows no leader, or 0.
-    leaderless_since: AtomicU64,
-    /// The time of the last poll of a continuous backup, and its lag then.
-    backup_lag: Mutex<Option<(Moment, Duration)>>,
     /// See [`Access::changes`] and [`Access::mode`].
     access_changes: AtomicU64,
     access_mode: AtomicU32,
-    pub access_counters: AccessCounters,
-    pub users_state: super::users::PublishedUsersState,
     /// The node has applied the log as far as it was at the start.
     has_caught_up: AtomicBool,
-    pub redis: SharedRedis,
-    pub read_samples: super::ReadSamples,
-    pub watch_index: crate::watch_index::WatchIndex,
-    pub conditions: super::NodeConditions,
-    pub refusals: super::RefusalCounts,
-}
-
-/// Only consensus writes them.
-#[derive(Debug, Default)]
-pub struct AccessCounters {
-    pub logins: AtomicU64,
-    /// The requests that a trial has let pass, although they lack a right.
-    pub trial_refusals: AtomicU64,
-}
-
-impl AccessCounters {
-    pub fn count_login(&self) {
-        self.logins.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns the new count.
-    pub fn count_trial_refusal(&self) -> u64 {
-        self.trial_refusals.fetch_add(1, Ordering::Relaxed) + 1
-    }
 }
 
 #[derive(Debug, Default)]
@@ -116,16 +81,6 @@ pub struct Unconfirmed<T> {
 }
 
 impl Served {
-    pub fn publish_backup_lag(&self, now: Moment, lag: Duration) {
-        *self.backup_lag.lock() = Some((now, lag));
-    }
-
-    /// `None`: no continuous backup has polled this node since its start.
-    pub fn continuous_backup(&self, now: Moment) -> Option<ContinuousBackup> {
-        let (polled, lag) = (*self.backup_lag.lock())?;
-        Some(ContinuousBackup::new(now.since(polled), lag.saturating_add(now.since(polled))))
-    }
-
     // ---- consensus -------------------------------------------------------------------------------------------
 
     /// Locks the state for changes. Only consensus may call this. Readers wait until it drops the guard or calls
@@ -139,12 +94,6 @@ impl Served {
         let until = until.unwrap_or(Moment::ZERO).0;
         if self.until.load(Ordering::Relaxed) != until {
             self.until.store(until, Ordering::Release);
-        }
-    }
-
-    pub fn publish_term(&self, term: Term) {
-        if self.term() != term {
-            self.term.store(term.0, Ordering::Relaxed);
         }
     }
 
@@ -169,30 +118,11 @@ impl Served {
         self.has_caught_up.store(true, Ordering::Release);
     }
 
-    pub fn publish_leaderless(&self, since: Option<Moment>) {
-        if self.leaderless_since() != since {
-            self.leaderless_since.store(since.unwrap_or(Moment::ZERO).0, Ordering::Relaxed);
-        }
-    }
-
-    /// The inbox of a reader orders this store before the answers of the turn.
-    pub fn publish_stopping(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
-    }
-
     // ---- readers ---------------------------------------------------------------------------------------------
 
     /// A lock of its own for one more thread that reads much.
     pub fn add_reader(&self) -> ShardKey {
         self.state.add_shard()
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-    }
-
-    pub fn leaderless_since(&self) -> Option<Moment> {
-        Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
     }
 
     /// `None`: the state is incomplete, wrong or unsettled.
@@ -219,17 +149,17 @@ impl Served {
 
     /// By the rules that this node has applied.
     pub fn enforce(&self, caller: Caller, needs: &impl Needs) -> Result<(), Error> {
-        self.store().view().judge(caller).enforce(needs)
+        self.store().view().authorizer(caller).enforce(needs)
     }
 
-    /// See [`raftkv_auth::Judge::passes_unseen`].
-    pub fn passes_unseen(&self, caller: Caller, needs: &impl Needs) -> bool {
-        self.store().view().judge(caller).passes_unseen(needs)
+    /// See [`raftkv_auth::Authorizer::may_bypass_consensus`].
+    pub fn may_bypass_consensus(&self, caller: Caller, needs: &impl Needs) -> bool {
+        self.store().view().authorizer(caller).may_bypass_consensus(needs)
     }
 
-    /// Like [`Served::passes_unseen`]. It takes no lock while the cluster has never had a user.
+    /// Like [`Served::may_bypass_consensus`]. It takes no lock while the cluster has never had a user.
     pub fn may_read_unseen(&self, caller: Caller, request: &Request) -> bool {
-        self.access_changes() == 0 || self.passes_unseen(caller, request)
+        self.access_changes() == 0 || self.may_bypass_consensus(caller, request)
     }
 
     /// The revision of the state in [`Served::read_sound`].
@@ -250,10 +180,6 @@ impl Served {
 
     pub fn access_mode(&self) -> AccessMode {
         AccessMode::ALL[self.access_mode.load(Ordering::Relaxed) as usize]
-    }
-
-    pub fn term(&self) -> Term {
-        Term(self.term.load(Ordering::Relaxed))
     }
 
     /// All members can read this feature level.

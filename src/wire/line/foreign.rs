@@ -2,16 +2,16 @@
 
 /// The replacement for a command that raftkv does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instead {
+pub enum Alternative {
     /// A command of the line protocol that does the same.
     Use(&'static str),
     /// There is no such command. The text gives the reason or advice.
     Nothing(&'static str),
 }
 
-use Instead::{Nothing, Use};
+use Alternative::{Nothing, Use};
 
-const FOREIGN: [(&[&str], Instead); 28] = [
+const FOREIGN: [(&[&str], Alternative); 28] = [
     (&["SET", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "GETSET"], Use("PUT key value")),
     (&["READ", "FETCH", "MGET", "SHOW", "CAT"], Use("GET key")),
     (&["EXISTS", "HAS"], Use("GET key, which answers (nil) if there is none")),
@@ -42,7 +42,7 @@ const FOREIGN: [(&[&str], Instead); 28] = [
     (&["SUBSCRIBE", "PSUBSCRIBE", "MONITOR"], Use("WATCH prefix")),
 ];
 
-pub fn instead_of(command: &[u8]) -> Option<Instead> {
+pub fn instead_of(command: &[u8]) -> Option<Alternative> {
     let is = |name: &&str| name.as_bytes().eq_ignore_ascii_case(command);
     FOREIGN.iter().find(|(names, _)| names.iter().any(is)).map(|(_, instead)| *instead)
 }

@@ -6,7 +6,7 @@ use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, Si
 use raftkv_base::NodeId;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 
-use super::{Length, Next, PendingAnswers, Protocol, Rest, lines};
+use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol, lines};
 use crate::{ClientRequest, FirstFrame, Style, input};
 
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Frames {
             (Err(error), Style::Typed) => return Next::Answer(refusal(self.answering, id, error)),
         };
         self.open.push(PendingFrame { id, form });
-        Next::Request { request, if_not_leading, length: Length::Whole }
+        Next::Request { request, if_not_leading, length: AnswerLength::Whole }
     }
 }
 
@@ -92,7 +92,7 @@ impl Protocol for Frames {
         crate::encode_simple_read(id, read, self.answering, out);
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
         let PendingFrame { id, form } = self.open.oldest();
         match form {
             FrameForm::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
@@ -103,7 +103,7 @@ impl Protocol for Frames {
             }
         }
         self.open.close_oldest();
-        Rest::Nothing
+        AnswerRemainder::Nothing
     }
 
     fn announced_bytes(&self, input: &[u8]) -> usize {

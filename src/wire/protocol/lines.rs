@@ -10,7 +10,7 @@ use raftkv_base::limits::LINE_BYTES_MAX;
 
 use super::listing::{ListingCursor, PagedAnswer};
 use super::watching::WatchAnswer;
-use super::{Length, Next, PendingAnswers, Protocol, Rest};
+use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
 use crate::{LineCommand, LineForm, LineReader};
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Lines {
             Ok(LineCommand::Request { request, read_by, form }) => {
                 self.open.push(OpenAnswer::Whole(form));
                 let if_not_leading = read_by.if_not_leading(&request);
-                Next::Request { request, if_not_leading, length: Length::Whole }
+                Next::Request { request, if_not_leading, length: AnswerLength::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
                 self.begin(PagedAnswer { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
@@ -103,7 +103,7 @@ impl Lines {
                 let request = watch.next_poll();
                 self.open_answers_bytes += watch.cursor.held_bytes();
                 self.open.push(OpenAnswer::Watch(watch));
-                Next::Request { request, if_not_leading: IfNotLeading::Read, length: Length::Parts }
+                Next::Request { request, if_not_leading: IfNotLeading::Read, length: AnswerLength::Parts }
             }
             Ok(LineCommand::Aborted) => Next::Answer(Bytes::from_static(b"aborted\n")),
             Ok(LineCommand::Ping) => Next::Answer(Bytes::from_static(b"PONG\n")),
@@ -126,7 +126,11 @@ impl Lines {
 
     fn ask_for_trace(&mut self, command: TraceCommand, answer: OpenAnswer) -> Next {
         self.open.push(answer);
-        Next::Request { request: Request::Trace(command), if_not_leading: IfNotLeading::Forward, length: Length::Whole }
+        Next::Request {
+            request: Request::Trace(command),
+            if_not_leading: IfNotLeading::Forward,
+            length: AnswerLength::Whole,
+        }
     }
 
     fn end_watch(&mut self) {
@@ -139,7 +143,7 @@ impl Lines {
         let (request, if_not_leading) = listing.next_page(self.page_keys);
         self.open_answers_bytes += listing.held_bytes();
         self.open.push(OpenAnswer::Paged(Box::new(listing)));
-        Next::Request { request, if_not_leading, length: Length::Parts }
+        Next::Request { request, if_not_leading, length: AnswerLength::Parts }
     }
 
     fn finish(&mut self) -> Next {
@@ -208,8 +212,8 @@ impl Protocol for Lines {
         crate::write_found(read.record.map(Record::value), out);
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
-        let mut rest = Rest::Nothing;
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
+        let mut rest = AnswerRemainder::Nothing;
         match self.open.oldest() {
             OpenAnswer::Whole(form) => crate::write_reply_as(*form, reply, out),
             OpenAnswer::Silent => {}
@@ -217,7 +221,7 @@ impl Protocol for Lines {
                 self.open_answers_bytes -= watch.cursor.held_bytes();
                 if watch.write_page(reply, out) {
                     self.open_answers_bytes += watch.cursor.held_bytes();
-                    rest = Rest::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
+                    rest = AnswerRemainder::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
                 }
             }
             OpenAnswer::Paged(listing) => {
@@ -225,11 +229,11 @@ impl Protocol for Lines {
                 if listing.write_page(reply, out) {
                     self.open_answers_bytes += listing.held_bytes();
                     let (request, if_not_leading) = listing.next_page(self.page_keys);
-                    rest = Rest::Part { request, if_not_leading };
+                    rest = AnswerRemainder::Part { request, if_not_leading };
                 }
             }
         }
-        if rest == Rest::Nothing {
+        if rest == AnswerRemainder::Nothing {
             self.open.close_oldest();
         }
         rest

@@ -47,7 +47,7 @@ use super::{Hello, input};
 /// One protocol on one connection.
 ///
 /// The connection calls [`Protocol::answer`] once for each [`Next::Request`], in the same order, and again after each
-/// [`Rest::Part`]. A request that the connection refuses gets an answer in the same way. So an implementation keeps the
+/// [`AnswerRemainder::Part`]. A request that the connection refuses gets an answer in the same way. So an implementation keeps the
 /// data for its open answers in a queue.
 ///
 /// The connection limits the number of open requests and the size of the output. The implementation has these duties:
@@ -81,10 +81,10 @@ pub trait Protocol: fmt::Debug + Send {
     }
 
     /// Writes the answer, or the next part of it, to the oldest open request.
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest;
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder;
 
     /// The user of the connection has changed, or the cluster's rules have.
-    fn on_standing(&mut self, _standing: &UserStanding) {}
+    fn on_user_state(&mut self, _standing: &UserState) {}
 
     /// The node has begun to stop, so the stop may be the cause of later errors.
     fn on_node_stopping(&mut self) {}
@@ -122,7 +122,7 @@ pub trait Protocol: fmt::Debug + Send {
 
     /// Whether the input is a complete request in one protocol, but further bytes may show another protocol. The connection calls
     /// [`Protocol::decide`] after a short wait.
-    fn hesitates(&self) -> bool {
+    fn awaits_detection(&self) -> bool {
         false
     }
 
@@ -161,7 +161,7 @@ pub trait Protocol: fmt::Debug + Send {
 
 /// The connection's user, and the cluster's rules for logins. The node checks all requests, so only the protocol's own answers need this.
 #[derive(Clone, Debug, Default)]
-pub struct UserStanding {
+pub struct UserState {
     pub identity: Arc<Identity>,
     /// Whether the cluster has ever had a user.
     pub has_users: bool,
@@ -179,7 +179,7 @@ pub enum Next {
     /// The next request is not complete. All its bytes stay in `input`.
     Incomplete,
     /// A request for the node. It satisfies `Request::check`.
-    Request { request: Request, if_not_leading: IfNotLeading, length: Length },
+    Request { request: Request, if_not_leading: IfNotLeading, length: AnswerLength },
     /// The protocol answers this request itself. Empty: the request needs no answer.
     Answer(Bytes),
     /// The connection speaks another protocol from here on.
@@ -204,7 +204,7 @@ pub enum Pacing {
 
 /// How long an answer can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Length {
+pub enum AnswerLength {
     /// The answer fits into one reply.
     Whole,
     /// The answer may come in parts. Only reads have such answers. Later writes of the connection wait for the last part.
@@ -213,10 +213,10 @@ pub enum Length {
 
 /// What follows after [`Protocol::answer`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum AnswerRemainder {
     /// The answer is complete.
     Nothing,
-    /// The answer goes on with the reply to this request, which must be a read. Only an answer with [`Length::Parts`]
+    /// The answer goes on with the reply to this request, which must be a read. Only an answer with [`AnswerLength::Parts`]
     /// can go on.
     Part { request: Request, if_not_leading: IfNotLeading },
     /// Neither this request nor a later one gets an answer. The connection closes after the earlier answers. See

@@ -12,7 +12,8 @@ use raftkv::base::{Command, Moment, Operation};
 use raftkv::events::{ConnectionId, FromNet, Origin, ReplyAddress};
 use raftkv::http::{Site, open_connection};
 use raftkv::net::{ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState};
-use raftkv::reads::{Served, answer};
+use raftkv::reads::answer;
+use raftkv::shared::SharedState;
 use raftkv::wire;
 use raftkv_api::Answer;
 use raftkv_net::{CallTag, Outgoing, Recipients, RequestContext};
@@ -38,7 +39,7 @@ pub struct PurePort {
     /// The number of requests that have reached consensus.
     pub requests: usize,
     site: Arc<Site>,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     dispatcher: Dispatcher,
     waiting_polls: BTreeMap<ReplyAddress, (Origin, Request)>,
 }
@@ -65,20 +66,20 @@ pub fn check_frame(request: &Request) {
 impl PurePort {
     /// The keys `a`, `b` and `c` have this value.
     pub fn new(value: Bytes) -> PurePort {
-        let served = Arc::<Served>::default();
-        served.write().store.on_level(ETCD_LEVEL);
+        let shared = Arc::<SharedState>::default();
+        shared.served.write().store.on_level(ETCD_LEVEL);
         for key in ["a", "b", "c", "a"] {
             let operations = [Operation::Put { key: key.into(), value: value.clone() }].into_iter().collect();
-            served.write().store.apply(&Command { operations, ..Command::default() });
+            shared.served.write().store.apply(&Command { operations, ..Command::default() });
         }
-        served.publish_soundness(true);
+        shared.served.publish_soundness(true);
         PurePort {
             connections: Vec::new(),
             state: PortState::default(),
             requests: 0,
             site: Arc::new(Site { node_timeout: Duration::from_secs(10), ..Site::default() }),
-            dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, Arc::clone(&served), Arc::default(), 1 << 16),
-            served,
+            dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, Arc::clone(&shared), Arc::default(), 1 << 16),
+            shared,
             waiting_polls: BTreeMap::new(),
         }
     }
@@ -185,7 +186,7 @@ impl PurePort {
     fn reply(&mut self, origin: Origin, request: &Request) {
         let reply = match request {
             Request::Get { .. } | Request::Changes(_) | Request::Routine(_) if !request.is_write() => {
-                let state = self.served.write();
+                let state = self.shared.served.write();
                 answer(&raftkv::reads::Permit::new(state.store.view(), Default::default(), request).unwrap(), None)
             }
             _ => Reply::refused(ErrorCode::OutcomeUnknown, "this store only reads", None),

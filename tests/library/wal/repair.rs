@@ -162,7 +162,7 @@ fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
         let (cut_from, entries) = if is_cut { (Some(LogIndex(3)), vec![]) } else { (None, vec![entry(3, 2, 9)]) };
         opened.wal.persist(&[Persist { cut_from, ..persist(Some(hard_state(2, 0)), entries) }]).unwrap();
         assert!(opened.wal.take_given_up(), "the wal does not say that entry 3 is no longer needed");
-        assert_eq!(opened.repairer.mend_given_up().unwrap(), [LogIndex(2)]);
+        assert_eq!(opened.repairer.repair_given_up().unwrap(), [LogIndex(2)]);
         assert_eq!(opened.repairer.missing(), []);
         disk.crash();
         let opened = open_sound(&disk);

@@ -119,7 +119,7 @@ fn a_damaged_slot_is_found_and_written_once_more() {
 }
 
 #[test]
-fn a_damaged_header_and_litter_behind_the_last_batch_are_mended_at_once() {
+fn a_damaged_header_and_stray_bytes_behind_the_last_batch_are_repaired_at_once() {
     let truth = Truth::of(disk_with(5, 600));
     let disk = truth.disk.fork();
     let mut opened = open_sound(&disk);

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use raftkv_api::{
-    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Found, Instruction, InstructionFault,
-    InstructionResult, KeyRange, LeaseCommand, LeaseResult, NewEnd, Operation, Order, Outcome, Request,
+    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Expiry, Found, Instruction,
+    InstructionFault, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Operation, Order, Outcome, Request,
     RoutineCondition, RoutineResult, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
     Written,
 };
@@ -252,7 +252,7 @@ impl WorkingCopy {
                 .map_or(InstructionResult::Nothing, |found| InstructionResult::Value(found.value.clone())),
             Instruction::Delete(key) => InstructionResult::Number(self.delete(|other| other == key) as i64),
             Instruction::Clear(range) => InstructionResult::Number(self.delete(|key| is_in(range, key)) as i64),
-            Instruction::Put { key, value, end: NewEnd::Never } => {
+            Instruction::Put { key, value, end: Expiry::Never } => {
                 self.put(key, value);
                 self.lifetimes.detach(key);
                 InstructionResult::Done

@@ -622,9 +622,9 @@ impl World {
         }
         let is_http = self.conns[conn as usize].client >= FIRST_AGENT + FIRST_ETCD_AGENT;
         match parcel {
-            Parcel::Opened if is_http => self.on_session_opened(conn),
-            Parcel::Bytes(bytes) if is_http => self.on_session_input(conn, Some(bytes)),
-            Parcel::Closed if is_http => self.on_session_input(conn, None),
+            Parcel::Opened if is_http => self.on_http_opened(conn),
+            Parcel::Bytes(bytes) if is_http => self.on_http_input(conn, Some(bytes)),
+            Parcel::Closed if is_http => self.on_http_input(conn, None),
             Parcel::Opened => self.on_connect(conn),
             Parcel::Bytes(bytes) => return self.on_client_bytes(conn, &bytes),
             Parcel::Closed => self.on_client_gone(conn),

@@ -10,8 +10,8 @@ use raftkv_base::Moment;
 use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_connection};
 use raftkv_net::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, RequestContext};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, LoopId, Origin};
-use raftkv_shared::reads::Served;
 
 use super::super::world::{Event, World};
 
@@ -34,11 +34,11 @@ impl Recipients for HttpConnections {
 }
 
 impl HttpPort {
-    pub fn new(served: Arc<Served>) -> HttpPort {
+    pub fn new(shared: Arc<SharedState>) -> HttpPort {
         let site = Arc::new(Site { node_timeout: Duration::from_secs(8), ..Site::default() });
         HttpPort {
             site,
-            dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, served, Arc::default(), REQUESTS_MAX),
+            dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, shared, Arc::default(), REQUESTS_MAX),
             connections: HttpConnections::default(),
         }
     }
@@ -54,17 +54,17 @@ fn id_of(conn: u32) -> ConnectionId {
 
 impl World {
     /// The model knows only the requests that the gateway makes at [`ETCD_LEVEL`].
-    pub fn on_session_opened(&mut self, conn: u32) {
+    pub fn on_http_opened(&mut self, conn: u32) {
         let at = self.conns[conn as usize].at;
         let now = self.nodes[at].clock.now(self.now);
-        match self.net(at).filter(|net| net.served.level() >= ETCD_LEVEL) {
+        match self.net(at).filter(|net| net.shared.served.level() >= ETCD_LEVEL) {
             Some(net) => drop(net.http.connections.0.insert(conn, (open_connection(&net.http.site, now), None))),
             None => self.close_to_client(conn),
         }
     }
 
     /// `None`: the client has closed the connection.
-    pub fn on_session_input(&mut self, conn: u32, bytes: Option<Bytes>) {
+    pub fn on_http_input(&mut self, conn: u32, bytes: Option<Bytes>) {
         let at = self.conns[conn as usize].at;
         let Some((protocol, _)) = self.net(at).and_then(|net| net.http.connections.0.get_mut(&conn)) else { return };
         match bytes {
@@ -75,10 +75,10 @@ impl World {
         self.arm(at);
     }
 
-    pub fn on_session_wake(&mut self, at: usize, epoch: u32) {
+    pub fn on_http_wake(&mut self, at: usize, epoch: u32) {
         if self.nodes[at].paused_until > self.now {
             let again = self.after_pause(at);
-            return self.schedule_at(again, Event::SessionWake { at, epoch });
+            return self.schedule_at(again, Event::HttpWake { at, epoch });
         }
         self.run_http_connections(at);
         self.arm(at);
@@ -117,7 +117,7 @@ impl World {
         self.deliver_outgoing(at);
         for wake in wakes {
             let due = self.nodes[at].clock.when(wake).max(self.now + 1);
-            self.schedule_at(due, Event::SessionWake { at, epoch });
+            self.schedule_at(due, Event::HttpWake { at, epoch });
         }
         for (conn, output, has_ended) in outputs {
             if !output.is_empty() {

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use raftkv_base::NodeId;
 use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::Exits;
+use raftkv_server::node::exits::EventSink;
 use raftkv_shared::events::FromNet;
 
 pub use self::serving::Stage;

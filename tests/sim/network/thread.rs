@@ -10,8 +10,8 @@ use raftkv_net::{
     Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
     PendingRequest, Recipients, UnreadAnswer,
 };
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::EngineId;
 use raftkv_watch::WatchEngine;
 
@@ -33,7 +33,7 @@ pub struct NodeNet {
     pub credit: PeerCredit,
     pub random: Random,
 
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     pub http: HttpPort,
     pub watches: WatchEngine,
 }
@@ -108,7 +108,7 @@ impl NodeNet {
         known: KnownMembers,
         limits: NetLimits,
         random: Random,
-        served: Arc<Served>,
+        shared: Arc<SharedState>,
     ) -> NodeNet {
         let advertise = format!("sim:{id}").into();
         let cluster_name = CLUSTER_NAME.to_string();
@@ -118,7 +118,7 @@ impl NodeNet {
         let links = me.peers().map(|peer| (peer.id, Link::new(&peer.address, &limits))).collect();
         NodeNet {
             me,
-            dispatchers: vec![Dispatcher::new(LoopId::FIRST, Arc::clone(&served), Arc::default(), limits.requests_max)],
+            dispatchers: vec![Dispatcher::new(LoopId::FIRST, Arc::clone(&shared), Arc::default(), limits.requests_max)],
             limits,
             clients: OrderedConnections::default(),
             generations: Vec::new(),
@@ -127,9 +127,9 @@ impl NodeNet {
             credit: PeerCredit::default(),
             random,
 
-            http: HttpPort::new(Arc::clone(&served)),
-            watches: WatchEngine::new(EngineId(0), Arc::clone(&served)),
-            served,
+            http: HttpPort::new(Arc::clone(&shared)),
+            watches: WatchEngine::new(EngineId(0), Arc::clone(&shared)),
+            shared,
         }
     }
 
@@ -138,7 +138,7 @@ impl NodeNet {
         if loops > 1 {
             let requests_max = self.limits.requests_max;
             let further = (1..loops as u8)
-                .map(|id| Dispatcher::new(LoopId(id), Arc::clone(&self.served), Arc::default(), requests_max));
+                .map(|id| Dispatcher::new(LoopId(id), Arc::clone(&self.shared), Arc::default(), requests_max));
             self.dispatchers.extend(further);
             let share = BudgetShare::new(requests_max, loops as usize);
             self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.join_group(share.clone()));

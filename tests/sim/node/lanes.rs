@@ -8,7 +8,7 @@ use raftkv_base::Random;
 use raftkv_replica::script_work::ScriptJob;
 use raftkv_server::node::background::BackgroundEvent;
 use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::Exits;
+use raftkv_server::node::exits::EventSink;
 use raftkv_server::node::wal::WalEvent;
 use raftkv_shared::events::ToNet;
 
@@ -101,7 +101,7 @@ pub fn take_due<T>(lanes: &mut [Lane<T>], now: Time, random: &mut Random, into: 
 }
 
 /// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are lanes.
-pub struct SimExits<'a> {
+pub struct SimEventSink<'a> {
     pub lanes: &'a mut Lanes,
     pub from: Actor,
     pub now: Time,
@@ -110,7 +110,7 @@ pub struct SimExits<'a> {
     pub random: &'a mut Random,
 }
 
-impl SimExits<'_> {
+impl SimEventSink<'_> {
     fn due(&mut self) -> Time {
         self.now + self.wake.draw(self.random)
     }
@@ -122,7 +122,7 @@ impl SimExits<'_> {
     }
 }
 
-impl Exits for SimExits<'_> {
+impl EventSink for SimEventSink<'_> {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         let due = if self.from == Actor::Scripts { self.due_with_script() } else { self.due() };
         let lane = match self.from {

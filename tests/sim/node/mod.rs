@@ -32,7 +32,7 @@ use raftkv_server::node::background::{Background, BackgroundEvent};
 use raftkv_server::node::consensus::Consensus;
 use raftkv_server::node::wal::WalWork;
 
-pub use self::lanes::{Lanes, SimExits};
+pub use self::lanes::{Lanes, SimEventSink};
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
@@ -222,10 +222,10 @@ pub fn log_terms(log: &raftkv_raft::LogTail, commit: &Commit) -> Vec<Term> {
 
 impl World {
     /// The process of node `at`, if it runs, and the exits for a turn of its actor `from`.
-    pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimExits<'_>)> {
+    pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimEventSink<'_>)> {
         let Life::Up(running) = &mut self.nodes[at].life else { return None };
         let Running { actors, lanes, .. } = &mut **running;
         let (now, wake) = (self.now, self.plan.delays.wake);
-        Some((actors, SimExits { lanes, from, now, wake, random: &mut self.random }))
+        Some((actors, SimEventSink { lanes, from, now, wake, random: &mut self.random }))
     }
 }

@@ -100,7 +100,7 @@ impl World {
     fn check_lease(&self, at: usize) -> Verdict {
         let node = &self.nodes[at];
         let Life::Up(running) = &node.life else { return Ok(()) };
-        let until = running.actors.net.served.until();
+        let until = running.actors.net.shared.served.until();
         let Some(lease) = Lease::of(running.replica(), until, node.clock.now(self.now)) else { return Ok(()) };
         lease.check_sound()?;
         lease.check_alone(self.checks.leaders.latest())?;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
 use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::Exits;
+use raftkv_server::node::exits::EventSink;
 
 use super::super::faults::Fault;
 use super::super::world::World;

@@ -15,8 +15,8 @@ use raftkv_server::node::background::scrubbing::Scrubber;
 use raftkv_server::node::background::snapshotting::Snapshotter;
 use raftkv_server::node::consensus::Consensus;
 use raftkv_server::node::wal::WalWork;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::KnownMembers;
-use raftkv_shared::reads::Served;
 
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, ensure, levels, recovery};
@@ -99,7 +99,7 @@ impl World {
         let index = recovered.members.last().map_or(LogIndex::ZERO, |(index, _)| *index);
         let known = KnownMembers { members, index, committed: LogIndex::ZERO };
         let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
-        let served = Arc::<Served>::default();
+        let shared = Arc::<SharedState>::default();
         let mut net = NodeNet::new(
             id,
             instance,
@@ -107,11 +107,11 @@ impl World {
             known,
             self.net_limits(),
             self.random.split(),
-            served.clone(),
+            shared.clone(),
         );
         net.use_loops(self.plan.net_threads);
         net.me.advertise = self.nodes[at].address();
-        let scripts = ScriptWork::new(Arc::clone(&served), Box::new(NoLua));
+        let scripts = ScriptWork::new(Arc::clone(&shared), Box::new(NoLua));
         let config = ReplicaConfig {
             retires_ids: false,
             raft: self.raft_config(id, instance, bootstrap, seed),
@@ -120,7 +120,7 @@ impl World {
             request_timeout: self.plan.request_timeout,
             level: self.nodes[at].level,
             state,
-            served,
+            shared,
         };
         let access =
             AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };

@@ -1,7 +1,7 @@
 //! The conversion of users and roles.
 
 use prost::Message;
-use raftkv_api::access::{AccessMode, Need, Permission, Power, Right};
+use raftkv_api::access::{AccessMode, Need, Permission, Privilege, Right};
 
 use super::*;
 use crate::etcd::schema::{KeyPermission, Role, User};
@@ -24,7 +24,7 @@ fn add_role(etcd: &mut Etcd, name: &str, rules: &[(i32, &str, &str)]) {
 
 fn has_right(store: &Store, user: &str, right: Right<'_>) -> bool {
     let caller = store.view().access().identify_certificate(user).unwrap().caller;
-    store.view().judge(caller).decide(&Need { operation: "use", right }).is_ok()
+    store.view().authorizer(caller).decide(&Need { operation: "use", right }).is_ok()
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn users_keep_their_hashes_and_rights_and_authentication_stays_on() {
     let access = store.view().access();
     assert_eq!(access.mode(), AccessMode::On);
     assert_eq!(access.password_of("ada").unwrap().1.expose(), hash(10).as_bytes());
-    assert!(access.password_of("root").is_none() && has_right(&store, "root", Right::Power(Power::Root)));
+    assert!(access.password_of("root").is_none() && has_right(&store, "root", Right::Privilege(Privilege::Root)));
     assert!(has_right(&store, "ada", Right::Key(Permission::ReadWrite, b"a")));
     assert!(has_right(&store, "ada", Right::Key(Permission::Read, b"z")));
     assert!(!has_right(&store, "ada", Right::Key(Permission::Write, b"z")));
@@ -57,7 +57,9 @@ fn no_user_gains_a_right_and_each_loss_causes_a_warning() {
     add_role(&mut etcd, "backup", &[(2, "z", "a"), (7, "k", "")]);
     add_user(&mut etcd, "ada", &hash(15), &["backup", "monitor"]);
     let (store, warnings) = restored(&etcd);
-    for right in [Right::Power(Power::Backup), Right::Power(Power::Monitor), Right::Key(Permission::Read, b"k")] {
+    for right in
+        [Right::Privilege(Privilege::Backup), Right::Privilege(Privilege::Monitor), Right::Key(Permission::Read, b"k")]
+    {
         assert!(!has_right(&store, "ada", right), "{right:?}");
     }
     for loss in [r#"its rule at "z""#, r#"its rule at "k""#, "its password", r#"the role "monitor""#] {

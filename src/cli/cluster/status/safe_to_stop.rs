@@ -16,7 +16,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The answer, and its reason.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum StopSafety {
     Safe(String),
     Unsafe(String),
     /// Members work, but lack entries that they may get soon.
@@ -38,11 +38,11 @@ pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
             }
             Err(error) => return output::fail(&error, &output::sentence(&error), json),
         };
-        match judge(&list, id, *goal.get_or_insert(list.commit)) {
-            Verdict::Safe(why) => break (true, why),
-            Verdict::NotYet(_) if Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
-            Verdict::Unsafe(_) if waits && Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
-            Verdict::NotYet(why) | Verdict::Unsafe(why) => break (false, why),
+        match assess(&list, id, *goal.get_or_insert(list.commit)) {
+            StopSafety::Safe(why) => break (true, why),
+            StopSafety::NotYet(_) if Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
+            StopSafety::Unsafe(_) if waits && Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
+            StopSafety::NotYet(why) | StopSafety::Unsafe(why) => break (false, why),
         }
     };
     let said = match (json, is_safe) {
@@ -57,23 +57,23 @@ pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
 }
 
 /// Whether a majority of the voters is sound without node `id`, and has the log up to `goal`.
-fn judge(list: &MemberList, id: NodeId, goal: LogIndex) -> Verdict {
+fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let Some(member) = list.members.iter().find(|member| member.id == id) else {
         let ids: Vec<String> = list.members.iter().map(|member| member.id.to_string()).collect();
-        return Verdict::Unsafe(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
+        return StopSafety::Unsafe(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
     };
     let votes = |member: &MemberStatus| matches!(member.role, MemberRole::Voter | MemberRole::Leaving);
     if !votes(member) {
-        return Verdict::Safe(format!("node {id} can be stopped: it has no vote"));
+        return StopSafety::Safe(format!("node {id} can be stopped: it has no vote"));
     }
     if list.is_changing {
-        return Verdict::NotYet(format!("keep node {id} running: a change of the members is not complete yet"));
+        return StopSafety::NotYet(format!("keep node {id} running: a change of the members is not complete yet"));
     }
     let voters = list.members.iter().filter(|member| votes(member));
     let (count, others) = (voters.clone().count(), voters.filter(|member| member.id != id));
     let needed = count / 2 + 1;
     if count - 1 < needed {
-        return Verdict::Unsafe(format!(
+        return StopSafety::Unsafe(format!(
             "keep node {id} running: the cluster has {}, and can write only with {needed}",
             counted(count as u64, "voter", "voters")
         ));
@@ -82,7 +82,7 @@ fn judge(list: &MemberList, id: NodeId, goal: LogIndex) -> Verdict {
     let (ready, late): (Vec<_>, Vec<_>) = sound.into_iter().partition(|member| member.matched >= goal);
     if ready.len() >= needed {
         let ids: Vec<String> = ready.iter().map(|member| member.id.to_string()).collect();
-        return Verdict::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
+        return StopSafety::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
     }
     let lacks = |member: &&MemberStatus| {
         let entries = counted(goal.0 - member.matched.0, "log entry", "log entries");
@@ -91,7 +91,7 @@ fn judge(list: &MemberList, id: NodeId, goal: LogIndex) -> Verdict {
     let reasons = broken.iter().map(|member| format!("node {}: {}", member.id, member.problem));
     let reasons: Vec<String> = reasons.chain(late.iter().map(lacks)).collect();
     let why = format!("keep node {id} running: {}", reasons.join("; "));
-    if ready.len() + late.len() >= needed { Verdict::NotYet(why) } else { Verdict::Unsafe(why) }
+    if ready.len() + late.len() >= needed { StopSafety::NotYet(why) } else { StopSafety::Unsafe(why) }
 }
 
 #[cfg(test)]
@@ -115,35 +115,35 @@ mod tests {
         list
     }
 
-    fn judged(list: &MemberList, id: u32) -> Verdict {
-        judge(list, node(id), LogIndex(9))
+    fn judged(list: &MemberList, id: u32) -> StopSafety {
+        assess(list, node(id), LogIndex(9))
     }
 
     #[test]
     fn a_node_can_be_stopped_if_the_others_are_a_sound_majority() {
         let safe = "node 2 can be stopped: nodes 1 and 3 go on with all data";
-        assert_eq!(judged(&list(&[9, 4, 9]), 2), Verdict::Safe(safe.to_string()));
+        assert_eq!(judged(&list(&[9, 4, 9]), 2), StopSafety::Safe(safe.to_string()));
         let late = "keep node 2 running: node 3 still lacks 5 log entries";
-        assert_eq!(judged(&list(&[9, 9, 4]), 2), Verdict::NotYet(late.to_string()));
+        assert_eq!(judged(&list(&[9, 9, 4]), 2), StopSafety::NotYet(late.to_string()));
         let mut one_is_down = list(&[9, 9, 9]);
         one_is_down.members[2].problem = "connection refused".to_string();
         let down = "keep node 2 running: node 3: connection refused";
-        assert_eq!(judged(&one_is_down, 2), Verdict::Unsafe(down.to_string()));
-        assert!(matches!(judged(&one_is_down, 3), Verdict::Safe(_)), "the cluster goes on without it already");
+        assert_eq!(judged(&one_is_down, 2), StopSafety::Unsafe(down.to_string()));
+        assert!(matches!(judged(&one_is_down, 3), StopSafety::Safe(_)), "the cluster goes on without it already");
     }
 
     #[test]
     fn small_clusters_need_all_nodes_and_learners_are_never_needed() {
         let two = "keep node 1 running: the cluster has 2 voters, and can write only with 2";
-        assert_eq!(judged(&list(&[9, 9]), 1), Verdict::Unsafe(two.to_string()));
-        assert!(matches!(judged(&list(&[9]), 1), Verdict::Unsafe(_)));
+        assert_eq!(judged(&list(&[9, 9]), 1), StopSafety::Unsafe(two.to_string()));
+        assert!(matches!(judged(&list(&[9]), 1), StopSafety::Unsafe(_)));
         let mut with_learner = list(&[9, 9]);
         with_learner.members[1].role = MemberRole::Learner;
-        assert_eq!(judged(&with_learner, 2), Verdict::Safe("node 2 can be stopped: it has no vote".to_string()));
+        assert_eq!(judged(&with_learner, 2), StopSafety::Safe("node 2 can be stopped: it has no vote".to_string()));
         let no_member = "node 7 is no member; the members are nodes 1, 2";
-        assert_eq!(judged(&list(&[9, 9]), 7), Verdict::Unsafe(no_member.to_string()));
+        assert_eq!(judged(&list(&[9, 9]), 7), StopSafety::Unsafe(no_member.to_string()));
         let mut changing = list(&[9, 9, 9]);
         changing.is_changing = true;
-        assert!(matches!(judged(&changing, 1), Verdict::NotYet(_)));
+        assert!(matches!(judged(&changing, 1), StopSafety::NotYet(_)));
     }
 }

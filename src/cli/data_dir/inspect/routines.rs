@@ -1,6 +1,6 @@
 //! Describes a routine for `raftkv inspect`, one instruction a line.
 
-use raftkv_api::{Attribute, Instruction, KeyRange, NewEnd, RoutineCondition};
+use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, RoutineCondition};
 use raftkv_wire::{Quotes, key_text};
 
 fn word(bytes: &[u8]) -> String {
@@ -11,13 +11,13 @@ fn bounds(KeyRange { start, end }: &KeyRange) -> String {
     format!("{} {}", word(start), end.as_deref().map_or("(no end)".to_string(), word))
 }
 
-fn lifetime(end: NewEnd) -> String {
+fn lifetime(end: Expiry) -> String {
     match end {
-        NewEnd::Never => "(permanent)".to_string(),
-        NewEnd::Kept => "(same lifetime)".to_string(),
-        NewEnd::AfterMs(ms) => format!("(for {ms} ms)"),
-        NewEnd::AtMs(ms) => format!("(until the cluster time {ms} ms)"),
-        NewEnd::Lease(id) => format!("(with lease {id})"),
+        Expiry::Never => "(permanent)".to_string(),
+        Expiry::Kept => "(same lifetime)".to_string(),
+        Expiry::AfterMs(ms) => format!("(for {ms} ms)"),
+        Expiry::AtMs(ms) => format!("(until the cluster time {ms} ms)"),
+        Expiry::Lease(id) => format!("(with lease {id})"),
     }
 }
 
@@ -66,7 +66,7 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         // The form for debugging hides each secret.
         ChangeAccess(change) => format!("(change the users: {change:?})"),
         Survey(prefix) => format!("(survey {})", word(prefix)),
-        Recall(_) => "(ask about the past)".to_string(),
+        QueryPast(_) => "(ask about the past)".to_string(),
         DescribeAccess(query) => format!("(describe the users: {query:?})"),
     }]
 }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use raftkv_api::{Error, ErrorCode, Operation, Request};
 use raftkv_disk::packed_with;
-use raftkv_wire::{Instead, LineCommand, instead_of};
+use raftkv_wire::{Alternative, LineCommand, instead_of};
 
 use super::wrong;
 
@@ -115,7 +115,7 @@ fn unknown(line: &[u8]) -> String {
         format!("this is Redis's protocol, as in an append-only file; {FROM_REDIS}")
     } else if String::from_utf8_lossy(text).split_whitespace().next().is_none_or(is_put) {
         "the line has a tab or similar white space; put plain spaces between the words".to_string()
-    } else if instead_of(word) == Some(Instead::Use("PUT key value")) {
+    } else if instead_of(word) == Some(Alternative::Use("PUT key value")) {
         format!("{} is not a command; use PUT key value", String::from_utf8_lossy(word))
     } else {
         format!("the line begins with no command; {FORMS}")

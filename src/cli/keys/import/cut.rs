@@ -20,7 +20,7 @@ pub const CUT_OR_UNENDED: &str = "the input looks like an export, but its last l
                                   probably cut; export or copy it again, or add a line end if the text is complete";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum InputCompleteness {
     Whole,
     PerhapsCut,
     Cut,
@@ -65,18 +65,18 @@ impl TextShape {
     }
 
     /// Judges a last line without a line end, which stores `value`.
-    pub fn judge(&self, line: &[u8], key: &[u8], value: &[u8]) -> Verdict {
+    pub fn assess(&self, line: &[u8], key: &[u8], value: &[u8]) -> InputCompleteness {
         let is_export = !self.is_foreign && self.may_follow(line, key);
         let is_long = self.bytes + line.len() >= TYPED_BYTES_MAX;
         let is_bare = !value.is_empty() && line.ends_with(value) && line[..line.len() - value.len()].ends_with(b" ");
         if self.is_from_terminal {
-            Verdict::Whole
+            InputCompleteness::Whole
         } else if is_export && is_long {
-            Verdict::Cut
+            InputCompleteness::Cut
         } else if is_bare && (is_export || is_long) {
-            Verdict::PerhapsCut
+            InputCompleteness::PerhapsCut
         } else {
-            Verdict::Whole
+            InputCompleteness::Whole
         }
     }
 

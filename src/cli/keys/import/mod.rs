@@ -40,7 +40,7 @@ use raftkv_client::{Client, Error};
 use serde_json::json;
 
 use self::reader::Rules;
-use self::records::{Next, Place, Put, RECORD_BYTES_MAX, Records};
+use self::records::{InputPosition, Next, Put, RECORD_BYTES_MAX, Records};
 use super::batched_writes::Writes;
 use crate::arguments::client::TransferArgs;
 use crate::input::interrupt::Interrupt;
@@ -90,7 +90,7 @@ pub struct ImportArgs {
 }
 
 /// Why an import ends early.
-struct Stop {
+struct ImportError {
     /// The line that is wrong, or was refused.
     line: Option<u64>,
     error: Error,
@@ -100,26 +100,26 @@ fn wrong(message: impl Into<String>) -> api::Error {
     api::Error::new(ErrorCode::BadArguments, message)
 }
 
-impl Stop {
-    fn at(line: u64, error: api::Error) -> Stop {
-        Stop { line: Some(line), error: Error::Refused(error) }
+impl ImportError {
+    fn at(line: u64, error: api::Error) -> ImportError {
+        ImportError { line: Some(line), error: Error::Refused(error) }
     }
 
-    fn too_long(line: u64) -> Stop {
+    fn too_long(line: u64) -> ImportError {
         let message = format!(
             "the line or object is longer than {RECORD_BYTES_MAX} bytes, the limit; the rest of the input is not read"
         );
-        Stop::at(line, api::Error::new(ErrorCode::LineTooLong, message))
+        ImportError::at(line, api::Error::new(ErrorCode::LineTooLong, message))
     }
 
-    fn without_line(error: Error) -> Stop {
-        Stop { line: None, error }
+    fn without_line(error: Error) -> ImportError {
+        ImportError { line: None, error }
     }
 }
 
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Stop {
-        Stop::without_line(Error::Refused(wrong(error.to_string())))
+impl From<io::Error> for ImportError {
+    fn from(error: io::Error) -> ImportError {
+        ImportError::without_line(Error::Refused(wrong(error.to_string())))
     }
 }
 
@@ -183,12 +183,12 @@ struct Import<'a> {
 struct Group {
     operations: Vec<Operation>,
     /// The place of each operation.
-    places: Vec<Place>,
+    places: Vec<InputPosition>,
     bytes: usize,
 }
 
 impl Import<'_> {
-    fn run(&mut self, path: Option<&Path>, rules: &Rules) -> Result<(), Stop> {
+    fn run(&mut self, path: Option<&Path>, rules: &Rules) -> Result<(), ImportError> {
         let mut file = open(path)?;
         let found = file.metadata()?;
         let mut size = 0;
@@ -204,7 +204,7 @@ impl Import<'_> {
     }
 
     /// Reads all lines, and writes nothing.
-    fn check(&mut self, mut records: Records, size: u64) -> Result<(), Stop> {
+    fn check(&mut self, mut records: Records, size: u64) -> Result<(), ImportError> {
         let mut progress = Progress::new("check");
         loop {
             match records.next(INTERRUPT_CHECK)? {
@@ -218,7 +218,7 @@ impl Import<'_> {
     }
 
     /// Stores the records. None of them waits for more input.
-    fn store(&mut self, mut records: Records, size: u64, mut progress: Option<Progress>) -> Result<(), Stop> {
+    fn store(&mut self, mut records: Records, size: u64, mut progress: Option<Progress>) -> Result<(), ImportError> {
         loop {
             let wait = if self.group.places.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
             match records.next(wait) {
@@ -238,23 +238,23 @@ impl Import<'_> {
         }
     }
 
-    fn stop_if_interrupted(&self) -> Result<(), Stop> {
-        if self.interrupt.is_set() { Err(Stop::without_line(Error::Interrupted)) } else { Ok(()) }
+    fn stop_if_interrupted(&self) -> Result<(), ImportError> {
+        if self.interrupt.is_set() { Err(ImportError::without_line(Error::Interrupted)) } else { Ok(()) }
     }
 
     /// A value that may be cut must not replace a longer value with the same beginning.
-    fn refuse_shortening(&mut self, put: &Put) -> Result<(), Stop> {
+    fn refuse_shortening(&mut self, put: &Put) -> Result<(), ImportError> {
         let Operation::Put { key, value } = &put.operation else { return Ok(()) };
-        let stored = self.client.get(key.clone()).map_err(Stop::without_line)?;
+        let stored = self.client.get(key.clone()).map_err(ImportError::without_line)?;
         if stored.is_some_and(|stored| stored.value.len() > value.len() && stored.value.starts_with(value)) {
             let why = "the last line has no line end, and its value is the beginning of the stored value, so the input \
                        was probably cut; export or copy it again, or add a line end if the text is complete";
-            return Err(Stop::at(put.place.line, wrong(why)));
+            return Err(ImportError::at(put.place.line, wrong(why)));
         }
         Ok(())
     }
 
-    fn take_doubtful(&mut self, put: Put) -> Result<(), Stop> {
+    fn take_doubtful(&mut self, put: Put) -> Result<(), ImportError> {
         self.send()?;
         self.refuse_shortening(&put)?;
         let line = put.place.line;
@@ -264,7 +264,7 @@ impl Import<'_> {
         self.take(put)
     }
 
-    fn take(&mut self, Put { place, operation, .. }: Put) -> Result<(), Stop> {
+    fn take(&mut self, Put { place, operation, .. }: Put) -> Result<(), ImportError> {
         let bytes = operation.cost_bytes();
         if self.group.bytes + bytes > self.writes.bytes_max() {
             self.send()?;
@@ -276,12 +276,12 @@ impl Import<'_> {
     }
 
     /// Sends the group, and waits for its answers.
-    fn send(&mut self) -> Result<(), Stop> {
+    fn send(&mut self) -> Result<(), ImportError> {
         let Group { operations, places, .. } = std::mem::take(&mut self.group);
         let mut answered = 0;
         let _waiting = (self.keys == 0 && !places.is_empty()).then(|| Waiting::of(&self.client));
         self.writes.send(&mut self.client, &operations, |answer| {
-            let Place { line, skip } = places[answered];
+            let InputPosition { line, skip } = places[answered];
             match answer {
                 Ok(outcome) => {
                     if let Outcome::Put { revision } = outcome {
@@ -296,14 +296,14 @@ impl Import<'_> {
                     if error.applied() == Applied::Maybe {
                         self.uncertain = (places.len() - answered) as u64;
                     }
-                    Err(Stop { line: Some(line), error })
+                    Err(ImportError { line: Some(line), error })
                 }
             }
         })
     }
 
     /// Says why the import has ended, what is written, and how to go on.
-    fn describe(&self, Stop { line, error }: &Stop) -> String {
+    fn describe(&self, ImportError { line, error }: &ImportError) -> String {
         let code = error.code();
         let why = match (line, error) {
             (_, Error::Interrupted) => "interrupted".to_string(),

@@ -6,11 +6,11 @@ use raftkv_api::{Error, Operation, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};
-use super::cut::{CUT, CUT_OR_UNENDED, TextShape, Verdict};
+use super::cut::{CUT, CUT_OR_UNENDED, InputCompleteness, TextShape};
 use super::objects::{Entry, Object, Objects, Within, why};
-use super::records::{Input, Place, Put, RECORD_BYTES_MAX};
+use super::records::{Input, InputPosition, Put, RECORD_BYTES_MAX};
 use super::scanner::Scanner;
-use super::{Stop, wrong};
+use super::{ImportError, wrong};
 use crate::input::lines::Ending;
 
 /// Most keys of etcd without a value that wait for a key with a value.
@@ -71,7 +71,7 @@ impl Reader<'_> {
     }
 
     /// Reads the input to its end, or to its first fault.
-    pub fn read(mut self) -> Result<(), Stop> {
+    pub fn read(mut self) -> Result<(), ImportError> {
         while let Some(line) = self.input.next_part()? {
             if self.input.line() <= self.rules.skip {
                 self.shape.add_skipped(&line);
@@ -86,7 +86,7 @@ impl Reader<'_> {
         self.pass_on_valueless()
     }
 
-    fn read_line(&mut self, line: Bytes) -> Result<(), Stop> {
+    fn read_line(&mut self, line: Bytes) -> Result<(), ImportError> {
         commands::check_kind(&line).map_err(|error| self.input.stop(error))?;
         let text = line.trim_ascii();
         match text.first() {
@@ -99,11 +99,11 @@ impl Reader<'_> {
         }
     }
 
-    fn read_command(&mut self, line: &[u8]) -> Result<(), Stop> {
+    fn read_command(&mut self, line: &[u8]) -> Result<(), ImportError> {
         let (number, ending) = (self.input.line(), self.input.ending());
         if line.len() > RECORD_BYTES_MAX {
             let has_returns = raftkv_wire::check_returns(line).is_err();
-            return if has_returns { self.input.refuse(CR_ALONE) } else { Err(Stop::too_long(number)) };
+            return if has_returns { self.input.refuse(CR_ALONE) } else { Err(ImportError::too_long(number)) };
         }
         let (key, value) = match commands::read_put(line) {
             Ok(Some(put)) => put,
@@ -116,26 +116,27 @@ impl Reader<'_> {
             }
             Err(error) => return Err(self.input.stop(error)),
         };
-        let verdict = if ending == Ending::Missing { self.shape.judge(line, &key, &value) } else { Verdict::Whole };
-        if verdict == Verdict::Cut {
+        let verdict =
+            if ending == Ending::Missing { self.shape.assess(line, &key, &value) } else { InputCompleteness::Whole };
+        if verdict == InputCompleteness::Cut {
             return self.input.refuse(CUT_OR_UNENDED);
         }
         self.shape.add_put(line, &key, &value);
         let operation = self.rules.operation(key, value).map_err(|error| self.input.stop(error))?;
         self.pass_on_valueless()?;
-        let place = Place { line: number, skip: number };
-        self.input.push(Put { place, operation, may_be_cut: verdict == Verdict::PerhapsCut })
+        let place = InputPosition { line: number, skip: number };
+        self.input.push(Put { place, operation, may_be_cut: verdict == InputCompleteness::PerhapsCut })
     }
 
     /// Most objects fill one line, and need no scanner.
-    fn read_object_line(&mut self, line: Bytes) -> Result<(), Stop> {
+    fn read_object_line(&mut self, line: Bytes) -> Result<(), ImportError> {
         let number = self.input.line();
         if line.len() > RECORD_BYTES_MAX || self.input.ending() == Ending::Continued {
             return self.read_document(line);
         }
         match Object::parse(line.trim_ascii_start()) {
             Ok(object) if object.is_etcd_answer() => {}
-            Ok(object) => return self.take_single(&object, Place { line: number, skip: number }),
+            Ok(object) => return self.take_single(&object, InputPosition { line: number, skip: number }),
             Err(error) if error.is_eof() => {}
             // The scanner names the encoding or the line ends as the cause.
             Err(_) if line.contains(&b'\r') || str::from_utf8(&line).is_err() => {}
@@ -147,7 +148,7 @@ impl Reader<'_> {
     }
 
     /// Reads an array or object of any size, which begins on this line.
-    fn read_document(&mut self, line: Bytes) -> Result<(), Stop> {
+    fn read_document(&mut self, line: Bytes) -> Result<(), ImportError> {
         self.shape.add_other();
         let (mut scanner, first_line) = (Scanner(line), self.input.line());
         if scanner.take(b'[', self.input)? {
@@ -161,11 +162,11 @@ impl Reader<'_> {
         if object.is_etcd_answer() {
             return if object.is_true("more") { self.input.refuse(MORE_KEYS) } else { Ok(()) };
         }
-        self.take_single(&object, Place { line: first_line, skip: self.input.line() })
+        self.take_single(&object, InputPosition { line: first_line, skip: self.input.line() })
     }
 
     /// Reads an array after its opening bracket.
-    fn read_elements(&mut self, scanner: &mut Scanner, within: Within, skip: u64) -> Result<(), Stop> {
+    fn read_elements(&mut self, scanner: &mut Scanner, within: Within, skip: u64) -> Result<(), ImportError> {
         let mut goes_on = !scanner.take(b']', self.input)?;
         while goes_on {
             let next = scanner.peek(self.input)?;
@@ -177,14 +178,14 @@ impl Reader<'_> {
             }
             let line = self.input.line();
             let text = scanner.value(self.input)?;
-            self.take(&parse(&text, line)?, within, Place { line, skip })?;
+            self.take(&parse(&text, line)?, within, InputPosition { line, skip })?;
             goes_on = scanner.goes_on(b']', self.input)?;
         }
         Ok(())
     }
 
     /// Reads an object, and stores the elements of etcd's `kvs` on the way. Returns the object without these elements.
-    fn read_fields(&mut self, scanner: &mut Scanner, skip: u64) -> Result<Vec<u8>, Stop> {
+    fn read_fields(&mut self, scanner: &mut Scanner, skip: u64) -> Result<Vec<u8>, ImportError> {
         let mut text = b"{".to_vec();
         scanner.take(b'{', self.input)?;
         let mut goes_on = !scanner.take(b'}', self.input)?;
@@ -202,7 +203,7 @@ impl Reader<'_> {
                 scanner.value(self.input)?
             };
             if text.len() + name.len() + value.len() > RECORD_BYTES_MAX {
-                return Err(Stop::too_long(skip + 1));
+                return Err(ImportError::too_long(skip + 1));
             }
             goes_on = scanner.goes_on(b'}', self.input)?;
             text.extend([&name[..], b":", &value, if goes_on { b"," } else { b"" }].concat());
@@ -212,14 +213,14 @@ impl Reader<'_> {
     }
 
     /// Takes an object that is in no array.
-    fn take_single(&mut self, object: &Object<'_>, place: Place) -> Result<(), Stop> {
+    fn take_single(&mut self, object: &Object<'_>, place: InputPosition) -> Result<(), ImportError> {
         self.shape.add_other();
         self.is_after_header = object.is_etcd_header();
         if self.is_after_header { Ok(()) } else { self.take(object, Within::Nothing, place) }
     }
 
-    fn take(&mut self, object: &Object<'_>, within: Within, place: Place) -> Result<(), Stop> {
-        let stop = |error| Stop::at(place.line, error);
+    fn take(&mut self, object: &Object<'_>, within: Within, place: InputPosition) -> Result<(), ImportError> {
+        let stop = |error| ImportError::at(place.line, error);
         let Entry { key, value } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
         let has_value = value.is_some();
         let operation = self.rules.operation(key, value.unwrap_or_default()).map_err(stop)?;
@@ -232,13 +233,14 @@ impl Reader<'_> {
         self.input.push(put)
     }
 
-    fn pass_on_valueless(&mut self) -> Result<(), Stop> {
+    fn pass_on_valueless(&mut self) -> Result<(), ImportError> {
         self.valueless.take().into_iter().flatten().try_for_each(|put| self.input.push(put))
     }
 }
 
-fn parse(text: &[u8], line: u64) -> Result<Object<'_>, Stop> {
-    Object::parse(text).map_err(|error| Stop::at(line, wrong(format!("no valid JSON in this object: {}", why(&error)))))
+fn parse(text: &[u8], line: u64) -> Result<Object<'_>, ImportError> {
+    Object::parse(text)
+        .map_err(|error| ImportError::at(line, wrong(format!("no valid JSON in this object: {}", why(&error)))))
 }
 
 /// Whether the loss of its end can give a line of an export this error. It can't cause another encoding, for example.

@@ -12,7 +12,7 @@ use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::cut::TextShape;
 use super::reader::{Reader, Rules};
-use super::{Stop, wrong};
+use super::{ImportError, wrong};
 use crate::input::lines;
 use crate::input::lines::{Ending, Lines, Wait};
 
@@ -25,14 +25,14 @@ const BATCHES_MAX: usize = 16;
 
 /// The place of a write in the input.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct InputPosition {
     pub line: u64,
     /// After this write, `--skip` may leave out so many lines. An array can be read only from its start.
     pub skip: u64,
 }
 
 pub struct Put {
-    pub place: Place,
+    pub place: InputPosition,
     pub operation: Operation,
     /// The input ends with this value, and may have been cut within it.
     pub may_be_cut: bool,
@@ -50,7 +50,7 @@ pub struct Records {
     batches: Receiver<Batch>,
     puts: IntoIter<Put>,
     /// The end of the input, or an error, if one of them follows after `puts`.
-    end: Option<Result<(), Stop>>,
+    end: Option<Result<(), ImportError>>,
     bytes_read: u64,
 }
 
@@ -58,7 +58,7 @@ pub struct Records {
 struct Batch {
     puts: Vec<Put>,
     /// The end of the input, or an error after which the thread reads no further.
-    end: Option<Result<(), Stop>>,
+    end: Option<Result<(), ImportError>>,
     bytes_read: u64,
 }
 
@@ -83,7 +83,7 @@ impl Records {
     }
 
     /// Returns the next write, and waits for it for `wait` at most. Don't call this after the end, or after an error.
-    pub fn next(&mut self, wait: Duration) -> Result<Next, Stop> {
+    pub fn next(&mut self, wait: Duration) -> Result<Next, ImportError> {
         if self.puts.as_slice().is_empty() && self.end.is_none() {
             match self.batches.recv_timeout(wait) {
                 Ok(Batch { puts, end, bytes_read }) => {
@@ -111,7 +111,7 @@ pub struct Input {
 
 impl Input {
     /// The next line, or the next part of a long line. No write waits for more input.
-    pub fn next_part(&mut self) -> Result<Option<Bytes>, Stop> {
+    pub fn next_part(&mut self) -> Result<Option<Bytes>, ImportError> {
         let mut wait = Wait::No;
         loop {
             match self.lines.next(wait)? {
@@ -136,26 +136,26 @@ impl Input {
         self.lines.ending()
     }
 
-    pub fn stop(&self, error: Error) -> Stop {
-        Stop::at(self.line(), error)
+    pub fn stop(&self, error: Error) -> ImportError {
+        ImportError::at(self.line(), error)
     }
 
-    pub fn refuse<T>(&self, why: impl Into<String>) -> Result<T, Stop> {
+    pub fn refuse<T>(&self, why: impl Into<String>) -> Result<T, ImportError> {
         Err(self.stop(wrong(why)))
     }
 
-    pub fn push(&mut self, put: Put) -> Result<(), Stop> {
+    pub fn push(&mut self, put: Put) -> Result<(), ImportError> {
         self.bytes += put.operation.cost_bytes();
         self.puts.push(put);
         if self.bytes >= BATCH_BYTES { self.send(None) } else { Ok(()) }
     }
 
-    fn send(&mut self, end: Option<Result<(), Stop>>) -> Result<(), Stop> {
+    fn send(&mut self, end: Option<Result<(), ImportError>>) -> Result<(), ImportError> {
         if self.puts.is_empty() && end.is_none() {
             return Ok(());
         }
         self.bytes = 0;
         let batch = Batch { puts: std::mem::take(&mut self.puts), end, bytes_read: self.lines.bytes_read() };
-        self.to_import.send(batch).map_err(|_| Stop::without_line(raftkv_client::Error::Interrupted))
+        self.to_import.send(batch).map_err(|_| ImportError::without_line(raftkv_client::Error::Interrupted))
     }
 }

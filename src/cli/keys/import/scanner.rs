@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 
 use super::commands::CR_ALONE;
 use super::records::{Input, RECORD_BYTES_MAX};
-use super::{Stop, wrong};
+use super::{ImportError, wrong};
 use crate::input::lines::Ending;
 
 const UNCLOSED: &str = "the input ends before its JSON is closed, so it is incomplete; export or copy it again";
@@ -44,7 +44,7 @@ impl Nesting {
 
 impl Scanner {
     /// The next byte after white space.
-    pub fn peek(&mut self, input: &mut Input) -> Result<u8, Stop> {
+    pub fn peek(&mut self, input: &mut Input) -> Result<u8, ImportError> {
         loop {
             self.0.advance(self.0.len() - self.0.trim_ascii_start().len());
             if let Some(byte) = self.0.first() {
@@ -55,14 +55,14 @@ impl Scanner {
     }
 
     /// Takes the next byte if it is `byte`.
-    pub fn take(&mut self, byte: u8, input: &mut Input) -> Result<bool, Stop> {
+    pub fn take(&mut self, byte: u8, input: &mut Input) -> Result<bool, ImportError> {
         let is_next = self.peek(input)? == byte;
         self.0.advance(usize::from(is_next));
         Ok(is_next)
     }
 
     /// Takes the comma after an element, or `closing`. Returns whether another element follows.
-    pub fn goes_on(&mut self, closing: u8, input: &mut Input) -> Result<bool, Stop> {
+    pub fn goes_on(&mut self, closing: u8, input: &mut Input) -> Result<bool, ImportError> {
         if self.take(closing, input)? {
             return Ok(false);
         }
@@ -73,14 +73,14 @@ impl Scanner {
     }
 
     /// The text of the next value, in UTF-8.
-    pub fn value(&mut self, input: &mut Input) -> Result<Vec<u8>, Stop> {
+    pub fn value(&mut self, input: &mut Input) -> Result<Vec<u8>, ImportError> {
         self.peek(input)?;
         let (mut text, mut nesting, first_line) = (Vec::new(), Nesting::default(), input.line());
         loop {
             let end = nesting.end_in(&self.0);
             let part = self.0.split_to(end.unwrap_or(self.0.len()));
             if text.len() + part.len() > RECORD_BYTES_MAX {
-                return Err(Stop::too_long(first_line));
+                return Err(ImportError::too_long(first_line));
             }
             text.extend_from_slice(&part);
             if end.is_some() {
@@ -99,13 +99,13 @@ impl Scanner {
         if let Err(error) = str::from_utf8(&text) {
             let line = first_line + text[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count() as u64;
             let why = "the line is not UTF-8; convert the text, for example with iconv -f windows-1252 -t utf-8";
-            return Err(Stop::at(line, wrong(why)));
+            return Err(ImportError::at(line, wrong(why)));
         }
         Ok(text)
     }
 
     /// Only white space may follow an array or object on its last line.
-    pub fn finish(mut self, input: &mut Input) -> Result<(), Stop> {
+    pub fn finish(mut self, input: &mut Input) -> Result<(), ImportError> {
         loop {
             if !self.0.trim_ascii().is_empty() {
                 return input.refuse(text_after(&self.0));
@@ -118,7 +118,7 @@ impl Scanner {
         }
     }
 
-    fn refill(&mut self, input: &mut Input) -> Result<(), Stop> {
+    fn refill(&mut self, input: &mut Input) -> Result<(), ImportError> {
         self.0 = input.next_part()?.ok_or_else(|| input.stop(wrong(UNCLOSED)))?;
         Ok(())
     }

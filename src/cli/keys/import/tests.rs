@@ -32,7 +32,9 @@ fn puts(input: &[u8], rules: Rules) -> Result<Vec<Put>, String> {
             Ok(Next::Put(put)) => puts.push(put),
             Ok(Next::Nothing) => {}
             Ok(Next::End) => return Ok(puts),
-            Err(Stop { line, error }) => return Err(format!("{}: {} in {line:?}", error.code(), error.message())),
+            Err(ImportError { line, error }) => {
+                return Err(format!("{}: {} in {line:?}", error.code(), error.message()));
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftkv_api::past::{Difference, KeyState, PastEnd};
+use raftkv_api::past::{Difference, KeyState, PastExpiry};
 use raftkv_api::{Applied, ErrorCode};
 use raftkv_base::{LeaseId, counted};
 use raftkv_client::Client;
@@ -150,11 +150,11 @@ fn obstacle_of(
 ) -> Result<Option<Obstacle>, Failure> {
     let Some(KeyState { end, .. }) = difference.old else { return Ok(None) };
     Ok(match end {
-        PastEnd::Never => None,
+        PastExpiry::Never => None,
         _ if !comparison.shares_ends => Some(Obstacle::OtherCluster),
-        PastEnd::DeadlineMs(ms) => (ms <= comparison.cluster_time_ms).then_some(Obstacle::LifetimeOver),
-        PastEnd::Lease(id) if leases.contains_key(&id) => leases[&id],
-        PastEnd::Lease(id) => *leases.entry(id).or_insert(match client.lease_time_left(id) {
+        PastExpiry::DeadlineMs(ms) => (ms <= comparison.cluster_time_ms).then_some(Obstacle::LifetimeOver),
+        PastExpiry::Lease(id) if leases.contains_key(&id) => leases[&id],
+        PastExpiry::Lease(id) => *leases.entry(id).or_insert(match client.lease_time_left(id) {
             Ok(left) => left.is_none().then_some(Obstacle::LeaseEnded),
             Err(error) if error.is(ErrorCode::PermissionDenied) => Some(Obstacle::ForeignLease),
             Err(error) => return Err(error.into()),

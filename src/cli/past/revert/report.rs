@@ -1,7 +1,7 @@
 //! Everything that a revert prints: its steps, the keys that it leaves alone, its plan in one sentence, and its result.
 
 use bytes::{BufMut, BytesMut};
-use raftkv_api::past::{Difference, KeyState, PastEnd};
+use raftkv_api::past::{Difference, KeyState, PastExpiry};
 use raftkv_base::counted;
 use raftkv_http::json::bytes_json;
 use raftkv_wire::{Quotes, key_text};
@@ -73,9 +73,9 @@ impl RevertReport {
         let cut = if self.listed == Listed::All { value.len() } else { value.len().min(SHOWN_VALUE_BYTES_MAX) };
         let rest = if cut < value.len() { format!("... ({} bytes)", value.len()) } else { String::new() };
         let end = match end {
-            PastEnd::Never => String::new(),
-            PastEnd::DeadlineMs(_) => ", for the rest of its lifetime".to_string(),
-            PastEnd::Lease(id) => format!(", with lease {id}"),
+            PastExpiry::Never => String::new(),
+            PastExpiry::DeadlineMs(_) => ", for the rest of its lifetime".to_string(),
+            PastExpiry::Lease(id) => format!(", with lease {id}"),
         };
         self.line(&format!("put    {key} {}{rest}{end}", key_text(&value[..cut], Quotes::Always)));
     }

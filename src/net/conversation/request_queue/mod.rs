@@ -31,7 +31,7 @@ use raftkv_base::Step;
 use raftkv_base::limits::{SMALL_CLIENT_BYTES, VALUE_BYTES_MAX};
 use raftkv_shared::events::reply_cost_bytes;
 use raftkv_wire::input;
-use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
+use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
 
 use crate::conversation::user::ConnectionUser;
 use crate::{Admission, Memory, NetLimits};
@@ -87,7 +87,7 @@ enum RequestState {
 #[derive(Debug)]
 struct Slot {
     state: RequestState,
-    length: Length,
+    length: AnswerLength,
     /// An answer in parts counts as a read in flight from its first dispatch to its last part.
     is_in_flight: bool,
     /// The number of the client's writes that this queue has joined into a run. 0: the slot has a request as it came.
@@ -225,10 +225,10 @@ impl RequestQueue {
     /// An answer that the protocol has written without consensus.
     pub fn push_written(&mut self, answer: Bytes) {
         self.held_bytes += answer.len();
-        self.push(RequestState::Written(answer), Length::Whole, 0);
+        self.push(RequestState::Written(answer), AnswerLength::Whole, 0);
     }
 
-    fn push(&mut self, state: RequestState, length: Length, admitted: u32) {
+    fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u32) {
         self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0, admitted });
         self.requests += 1;
     }
@@ -237,7 +237,7 @@ impl RequestQueue {
         &mut self,
         request: Request,
         if_not_leading: IfNotLeading,
-        length: Length,
+        length: AnswerLength,
         admission: &mut Admission,
     ) {
         let is_covered = self.take_covered_put(&request);
@@ -255,7 +255,7 @@ impl RequestQueue {
     }
 
     /// The request gets its answer without consensus.
-    pub fn push_refusal(&mut self, error: Error, length: Length) {
+    pub fn push_refusal(&mut self, error: Error, length: AnswerLength) {
         let refusal = Reply { result: Err(error), leader: None };
         let cost_bytes = reply_cost_bytes(&refusal);
         self.held_bytes += cost_bytes;
@@ -274,7 +274,7 @@ impl RequestQueue {
         };
         self.promised_bytes -= promised_bytes;
         self.copying_bytes -= copied_bytes;
-        let is_in_parts = slot.length == Length::Parts;
+        let is_in_parts = slot.length == AnswerLength::Parts;
         let others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
         if !is_write {
@@ -390,9 +390,13 @@ impl RequestQueue {
                         writes => run_slots::answer_each(writes, reply, protocol, &mut self.output),
                     };
                     match rest {
-                        Rest::Nothing => {}
-                        Rest::Part { request, if_not_leading } => {
-                            assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
+                        AnswerRemainder::Nothing => {}
+                        AnswerRemainder::Part { request, if_not_leading } => {
+                            assert_eq!(
+                                slot.length,
+                                AnswerLength::Parts,
+                                "a protocol announces which answers have parts"
+                            );
                             let request = match self.user.enter_home(request) {
                                 Ok(request) => request,
                                 Err(error) => {
@@ -404,7 +408,7 @@ impl RequestQueue {
                             slot.state = RequestState::NextPart { request, if_not_leading };
                             break;
                         }
-                        Rest::Close => {
+                        AnswerRemainder::Close => {
                             slot.state = RequestState::Withheld;
                             self.cursor = self.slots.len();
                             break;

@@ -3,7 +3,7 @@
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
-use raftkv_wire::protocol::{Length, Pacing};
+use raftkv_wire::protocol::{AnswerLength, Pacing};
 
 use super::{RequestState, Slot};
 use crate::{Admission, Memory, PendingRequest, RequestQueue};
@@ -54,7 +54,7 @@ impl RequestQueue {
                 if let RequestState::Waiting { mut request, if_not_leading } =
                     std::mem::replace(&mut slot.state, dispatched)
                 {
-                    if slot.length == Length::Parts {
+                    if slot.length == AnswerLength::Parts {
                         slot.is_in_flight = true;
                         limit_part(&mut request, memory);
                     }

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use raftkv_api::{IfNotLeading, Operation, Reply, Request, SimpleWrite, WriteRun};
 use raftkv_base::Step;
 use raftkv_base::limits::RESP_MERGED_SETS_MAX;
-use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
+use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
 
 use super::{RequestState, Slot};
 use crate::dispatcher::runs;
@@ -97,21 +97,26 @@ impl RequestQueue {
         let request = Request::Run(run);
         self.held_bytes += request.describe().memory_bytes();
         let state = RequestState::Waiting { request, if_not_leading };
-        self.slots.push_back(Slot { state, length: Length::Whole, is_in_flight: false, joined: 1, admitted: 1 });
+        self.slots.push_back(Slot { state, length: AnswerLength::Whole, is_in_flight: false, joined: 1, admitted: 1 });
         self.requests += 1;
     }
 }
 
 /// Gives the protocol one answer for each of the `writes` of a run. Takes the results out of `reply`.
-pub(super) fn answer_each(writes: u32, reply: &mut Reply, protocol: &mut dyn Protocol, out: &mut BytesMut) -> Rest {
+pub(super) fn answer_each(
+    writes: u32,
+    reply: &mut Reply,
+    protocol: &mut dyn Protocol,
+    out: &mut BytesMut,
+) -> AnswerRemainder {
     let mut results = runs::split(&mut reply.result, writes as usize).unwrap_or_default().into_iter();
     for _ in 0..writes {
         if let Some(result) = results.next() {
             reply.result = result;
         }
-        if let rest @ (Rest::Close | Rest::Part { .. }) = protocol.answer(reply, out) {
+        if let rest @ (AnswerRemainder::Close | AnswerRemainder::Part { .. }) = protocol.answer(reply, out) {
             return rest;
         }
     }
-    Rest::Nothing
+    AnswerRemainder::Nothing
 }

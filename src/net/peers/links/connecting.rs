@@ -356,7 +356,7 @@ impl Peers {
         reason: &str,
     ) {
         let now = table.now();
-        consensus.deliver(FromNet::Rivals { node: self.me.id, text: reason.to_string() });
+        consensus.deliver(FromNet::DuplicateId { node: self.me.id, text: reason.to_string() });
         if self.duplicate_warnings.allows(now) {
             log::warn!(target: LOG_TARGET, "net: node {peer} tells this process: {reason}");
         }

@@ -43,7 +43,7 @@ impl Peers {
         let refusal = match up {
             None => Some(no_link_to_leader(to)),
             Some(link) if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 => {
-                self.served.refusals.count(CapacityLimit::Queues);
+                self.shared.refusals.count(CapacityLimit::Queues);
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
             }
@@ -101,7 +101,7 @@ impl Peers {
         if let Some((code, way_out)) =
             refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2)
         {
-            self.served.refusals.count(CapacityLimit::Queues);
+            self.shared.refusals.count(CapacityLimit::Queues);
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);
         }
@@ -132,7 +132,7 @@ impl Peers {
     #[inline(never)]
     pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let mut reports = Vec::new();
-        self.served.redis.change_channels(|channels| {
+        self.shared.redis.change_channels(|channels| {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
             let changes = channels.take_changes();
             for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {

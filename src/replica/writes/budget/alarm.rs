@@ -10,7 +10,7 @@ use raftkv_api::incident::PeerNote;
 use raftkv_base::{Moment, Role, Space};
 use raftkv_kv::record_bytes;
 use raftkv_shared::events::ToNet;
-use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::status::NodeCondition;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -35,7 +35,7 @@ impl DataBudget {
     /// This leader has refused a write that adds `bytes`.
     pub fn raise_alarm(&mut self, state: &StateMachine, now: Moment, bytes: u64) {
         self.alarm.refused = Some((bytes, now));
-        state.served().conditions.publish(NodeCondition::Full, true);
+        state.shared().status.conditions.publish(NodeCondition::Full, true);
     }
 
     /// See [`PeerNote::SpaceAlarm`].
@@ -55,8 +55,8 @@ impl DataBudget {
         } else {
             self.follow_alarm(cluster, state, now)
         };
-        state.served().conditions.publish(NodeCondition::Full, is_full);
-        state.served().conditions.publish(NodeCondition::Diverged, cluster.raft().diverged().is_some());
+        state.shared().status.conditions.publish(NodeCondition::Full, is_full);
+        state.shared().status.conditions.publish(NodeCondition::Diverged, cluster.raft().diverged().is_some());
     }
 
     /// The size of a write that this leader would refuse. `None`: there is no reason for an alarm.
@@ -110,7 +110,7 @@ mod tests {
 
     fn is_raised(rig: &mut Rig) -> bool {
         rig.tick();
-        rig.served.conditions.has(NodeCondition::Full)
+        rig.shared.status.conditions.has(NodeCondition::Full)
     }
 
     #[test]

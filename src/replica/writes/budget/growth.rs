@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_api::decimal::Decimal;
 use raftkv_api::views::OperationView;
-use raftkv_api::{Command, Instruction, NewEnd, Operation, Routine, Transaction};
+use raftkv_api::{Command, Expiry, Instruction, Operation, Routine, Transaction};
 use raftkv_base::LogIndex;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, NUMBER_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_kv::{View, record_bytes};
@@ -125,21 +125,21 @@ fn of_instruction(instruction: &Instruction, stored: View) -> u64 {
     };
     let stored_size = |key: &[u8]| stored.get(key).map_or(0, |_| size(key, length(key), expires(key)));
     let written = |key: &[u8], length, end| {
-        size(key, length, if end == NewEnd::Kept { expires(key) } else { end != NewEnd::Never })
+        size(key, length, if end == Expiry::Kept { expires(key) } else { end != Expiry::Never })
             .saturating_sub(stored_size(key))
     };
     match instruction {
         Instruction::Put { key, value, end } => written(key, value.len(), *end),
         Instruction::Retime { key, end } => written(key, length(key), *end),
-        Instruction::Add { key, .. } => written(key, NUMBER_BYTES_MAX, NewEnd::Kept),
-        Instruction::AddDecimal { key, .. } => written(key, Decimal::TEXT_BYTES_MAX, NewEnd::Kept),
+        Instruction::Add { key, .. } => written(key, NUMBER_BYTES_MAX, Expiry::Kept),
+        Instruction::AddDecimal { key, .. } => written(key, Decimal::TEXT_BYTES_MAX, Expiry::Kept),
         Instruction::Splice { key, offset: Some(offset), bytes } => {
-            written(key, (*offset).min(VALUE_BYTES_MAX as u64) as usize + bytes.len(), NewEnd::Kept)
+            written(key, (*offset).min(VALUE_BYTES_MAX as u64) as usize + bytes.len(), Expiry::Kept)
         }
         // Unapplied writes may enlarge the value, or put the moved key again, so these three estimates can be too low. A store
         // above its limit refuses them, because each counts as growth. `copies` bounds the excess.
         Instruction::Splice { key, bytes, .. } => {
-            written(key, length(key) + bytes.len(), NewEnd::Kept).max(bytes.len() as u64)
+            written(key, length(key) + bytes.len(), Expiry::Kept).max(bytes.len() as u64)
         }
         Instruction::Copy { from, to } => size(to, length(from), expires(from)),
         Instruction::Move { from, to } => {

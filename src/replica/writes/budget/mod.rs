@@ -479,7 +479,7 @@ mod tests {
         rig.replica.on_memory(Some(MemoryUse { resident: 91_000, limit: 100_000 }));
         rig.tick();
         assert!(is_taken(&mut rig, put("a", 128)) && !is_taken(&mut rig, put("b", 128)));
-        let copy = rig.served.store().freeze();
+        let copy = rig.shared.served.store().freeze();
         rig.tick();
         assert!(!is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("x")));
         drop(copy);

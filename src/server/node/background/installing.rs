@@ -15,7 +15,7 @@ use raftkv_raft::{DiskEvent, SnapshotPart};
 
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 
 /// The time between two lines about the progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ pub struct SnapshotInstaller {
 impl SnapshotInstaller {
     /// Tells consensus and the log how much of the install is done. To receive the data and to check it are two thirds of the
     /// bytes, and to load it is the last third.
-    fn report(&mut self, now: Moment, exits: &mut impl Exits) {
+    fn report(&mut self, now: Moment, exits: &mut impl EventSink) {
         let percent = match (&self.loading, &self.incoming) {
             (Some(loading), _) => 67 + share(loading.progress(), 33),
             (None, Some((_, incoming))) => share(incoming.progress(), 67),
@@ -70,7 +70,7 @@ impl SnapshotInstaller {
         transfer: u64,
         part: &SnapshotPart,
         snapshots: &Snapshots,
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> Result<(), End> {
         match self.try_store(transfer, part, snapshots) {
             Ok(()) => {}
@@ -128,7 +128,7 @@ impl SnapshotInstaller {
     }
 
     /// Does the next part of the work, and plans the one after it.
-    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), End> {
         let begun = Instant::now();
         self.report(now, exits);
         self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun, 1));
@@ -136,7 +136,7 @@ impl SnapshotInstaller {
     }
 
     /// Returns whether there is more to do.
-    fn advance(&mut self, exits: &mut impl Exits) -> Result<bool, End> {
+    fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, End> {
         if let Some(old) = self.old.front_mut() {
             if old.free_some(FREED_NODES_MAX) {
                 self.old.pop_front();
@@ -183,7 +183,7 @@ mod tests {
     use raftkv_replica::testing::{members, node, noop};
 
     use super::*;
-    use crate::node::exits::DiscardingExits;
+    use crate::node::exits::DiscardingSink;
 
     fn open(disk: &MemoryDisk) -> OpenedLog {
         Wal::open(disk.attach(), WalSettings::default(), None).unwrap()
@@ -222,9 +222,9 @@ mod tests {
         let disk = MemoryDisk::new();
         let (opened, part) = (open(&disk), part());
         let mut installer = SnapshotInstaller::default();
-        installer.store(Moment::ZERO, 1, &part, &opened.snapshots, &mut DiscardingExits).unwrap();
+        installer.store(Moment::ZERO, 1, &part, &opened.snapshots, &mut DiscardingSink).unwrap();
         while let Some(due) = installer.due_at() {
-            installer.step(due, Pace::AtOnce, &mut DiscardingExits).unwrap();
+            installer.step(due, Pace::AtOnce, &mut DiscardingSink).unwrap();
         }
         let received = || disk.files().iter().filter(|name| name.starts_with("snapshot/")).count();
         installer.forget(2);

@@ -36,7 +36,7 @@ use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL};
-use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, SpaceShortage};
 use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
@@ -50,8 +50,8 @@ use slow_log::SlowLog;
 use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
-use super::end::{End, Ender};
-use super::exits::{Channels, Exits};
+use super::end::{End, ShutdownHandle};
+use super::exits::{Channels, EventSink};
 use super::host::memory::MemoryWatch;
 use super::wal::WalEvent;
 
@@ -145,11 +145,11 @@ pub struct Background {
     /// The next segment, and the time of the next step.
     segment: Option<(SegmentJob, Moment)>,
     /// Why the last attempt to create a segment failed.
-    segment_shortage: Option<Shortage>,
+    segment_shortage: Option<SpaceShortage>,
     /// Why the disk refused the wal's write, and the time of the next attempt.
-    write_shortage: Option<(Shortage, Moment)>,
+    write_shortage: Option<(SpaceShortage, Moment)>,
     /// The last report to consensus.
-    shortage: Option<Shortage>,
+    shortage: Option<SpaceShortage>,
     /// The time at which an interrupted repair continues.
     repairs_at: Option<Moment>,
     /// Until then, this thread logs no more warnings about unreadable entries.
@@ -213,7 +213,7 @@ impl Background {
     }
 
     /// Returns an error if the node must end.
-    pub fn on_event(&mut self, now: Moment, event: BackgroundEvent, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn on_event(&mut self, now: Moment, event: BackgroundEvent, exits: &mut impl EventSink) -> Result<(), End> {
         match event {
             BackgroundEvent::PrepareSegment(job) => {
                 self.segment = Some((job, now));
@@ -226,7 +226,7 @@ impl Background {
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
             BackgroundEvent::MendGivenUp => {
-                report_mended(self.repairer.mend_given_up(), exits)?;
+                report_mended(self.repairer.repair_given_up(), exits)?;
             }
             BackgroundEvent::WriteInterrupted { error } => self.on_write_interrupted(now, &error, exits),
             BackgroundEvent::WriteResumed => {
@@ -266,7 +266,13 @@ impl Background {
         Ok(())
     }
 
-    fn answer(&mut self, now: Moment, number: u64, request: NodeRequest, exits: &mut impl Exits) -> Result<(), End> {
+    fn answer(
+        &mut self,
+        now: Moment,
+        number: u64,
+        request: NodeRequest,
+        exits: &mut impl EventSink,
+    ) -> Result<(), End> {
         let outcome = match request {
             NodeRequest::Image(start) => {
                 self.images.begin(now, number, *start, exits);
@@ -321,7 +327,7 @@ impl Background {
     }
 
     /// Does all work whose time has come: repeated attempts, and the next step of each job.
-    pub fn on_time(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         self.prepare(now, exits);
         if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
             self.record_cluster(now, cluster)?;
@@ -380,21 +386,21 @@ impl Background {
         Ok(())
     }
 
-    fn send(&mut self, now: Moment, wanted: WantedPart, exits: &mut impl Exits) {
+    fn send(&mut self, now: Moment, wanted: WantedPart, exits: &mut impl EventSink) {
         match self.pace {
             Pace::AtOnce => self.read_part(now, wanted, u64::MAX, exits),
             Pace::WithRests => self.sender.ask(wanted),
         }
     }
 
-    fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl Exits) {
+    fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl EventSink) {
         match wanted {
             WantedPart::Snapshot(read) => self.snapshotter.read(&read, bytes_max, exits),
             WantedPart::Log(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX.min(bytes_max as usize), exits),
         }
     }
 
-    fn fetch(&mut self, now: Moment, Fetch { lo, hi }: Fetch, bytes_max: usize, exits: &mut impl Exits) {
+    fn fetch(&mut self, now: Moment, Fetch { lo, hi }: Fetch, bytes_max: usize, exits: &mut impl EventSink) {
         let entries = self.reader.read(lo, hi, bytes_max).unwrap_or_else(|error| {
             // Consensus repeats the request with each tick.
             if now >= self.silent_until {
@@ -414,7 +420,7 @@ pub struct BackgroundLoop {
     pub background: Background,
     pub inbox: Inbox<BackgroundEvent>,
     pub exits: Channels,
-    pub ender: Ender,
+    pub shutdown: ShutdownHandle,
 }
 
 impl BackgroundLoop {
@@ -429,7 +435,7 @@ impl BackgroundLoop {
             };
             // Events must not keep the thread from the work that is due.
             if let Err(end) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
-                return self.ender.end(end);
+                return self.shutdown.end(end);
             }
         }
     }

@@ -9,7 +9,7 @@ use raftkv_raft::DiskEvent;
 use super::{Background, FULL_RETRY};
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 
 impl Background {
     pub(super) fn plan_repair(&mut self, now: Moment) {
@@ -18,7 +18,7 @@ impl Background {
         }
     }
 
-    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl Exits) -> Result<(), End> {
+    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl EventSink) -> Result<(), End> {
         let (mut done, mut refused) = (Vec::new(), Vec::new());
         for entry in entries {
             let offered = self.repairer.offer(entry);
@@ -48,7 +48,7 @@ fn unrepaired(error: io::Error) -> End {
 }
 
 /// Reports the result of a repair that consensus did not ask for.
-pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
+pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl EventSink) -> Result<(), End> {
     let done = done.map_err(unrepaired)?;
     if !done.is_empty() {
         report_repaired(done, Vec::new(), exits);
@@ -56,7 +56,7 @@ pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Ex
     Ok(())
 }
 
-fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
+fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl EventSink) {
     if !done.is_empty() {
         log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
     }

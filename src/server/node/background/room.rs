@@ -4,12 +4,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use raftkv_base::limits::WARNING_PAUSE;
-use raftkv_base::{Moment, Shortage};
+use raftkv_base::{Moment, SpaceShortage};
 use raftkv_disk::{Pace, is_full};
 
 use super::{Background, FULL_RETRY};
 use crate::node::consensus::ConsensusEvent;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 use crate::node::wal::WalEvent;
 
 /// After the full disk has refused a write, the thread creates no new segment for this time. A quota does not show in
@@ -17,7 +17,7 @@ use crate::node::wal::WalEvent;
 const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
 
 impl Background {
-    pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl Exits) {
+    pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl EventSink) {
         let shortage = self.shortage(error);
         if now >= self.silent_on_room_until {
             log::warn!("the log can't be written before there is room: {}; make room", shortage.what);
@@ -31,7 +31,7 @@ impl Background {
     /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
     /// for a while and the prepared segments have space. The thread repeats the attempt until it succeeds or the wal
     /// creates the segment itself. Meanwhile, the wal reports the free space to consensus.
-    pub(super) fn prepare(&mut self, now: Moment, exits: &mut impl Exits) {
+    pub(super) fn prepare(&mut self, now: Moment, exits: &mut impl EventSink) {
         let Some((mut job, _)) = self.segment.take_if(|(_, at)| *at <= now) else { return };
         if now < self.no_segments_until && !job.is_begun() {
             self.segment = Some((job, self.no_segments_until));
@@ -72,21 +72,21 @@ impl Background {
 
     /// Only a full disk needs the path, so that the operator knows where to free space. Other errors explain
     /// themselves.
-    fn shortage(&self, error: &io::Error) -> Shortage {
+    fn shortage(&self, error: &io::Error) -> SpaceShortage {
         let is_full = is_full(error);
         let what = match self.data_dir.path().filter(|_| is_full) {
             Some(path) => format!("data directory {}: {error}", path.display()),
             None => error.to_string(),
         };
-        Shortage { is_full, what }
+        SpaceShortage { is_full, what }
     }
 
-    pub(super) fn report_shortage(&mut self, exits: &mut impl Exits) {
+    pub(super) fn report_shortage(&mut self, exits: &mut impl EventSink) {
         let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
         let shortage = write.or(self.segment_shortage.as_ref()).cloned();
         if shortage != self.shortage {
             self.shortage.clone_from(&shortage);
-            exits.to_consensus(ConsensusEvent::Shortage(shortage));
+            exits.to_consensus(ConsensusEvent::SpaceShortage(shortage));
         }
     }
 }

@@ -17,7 +17,7 @@ use raftkv_raft::DiskEvent;
 use super::snapshotting::Snapshotter;
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 use crate::node::wal::WalEvent;
 
 pub struct Scrubber {
@@ -126,7 +126,7 @@ impl Scrubber {
         reader: &LogReader,
         repairer: &mut Repairer,
         snapshotter: &mut Snapshotter,
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> Result<(), End> {
         let is_urgent = std::mem::take(&mut self.is_urgent);
         let pass = self.pass.get_or_insert_with(|| ScrubPass {

@@ -22,7 +22,7 @@ use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 
 /// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
@@ -113,7 +113,7 @@ impl Snapshotter {
     }
 
     /// Tells consensus when a snapshot has begun or ended, for whatever reason.
-    pub fn report_writing(&mut self, exits: &mut impl Exits) {
+    pub fn report_writing(&mut self, exits: &mut impl EventSink) {
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
             exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
@@ -128,7 +128,7 @@ impl Snapshotter {
 
     /// A snapshot may be damaged. If there is a sound one before it, it is removed at once, and a start uses the
     /// sound one. A new snapshot follows.
-    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         if !self.snapshots.has_damaged() {
             return Ok(());
         }
@@ -141,12 +141,12 @@ impl Snapshotter {
     }
 
     /// Tells consensus which snapshot could replace lost entries, after another one turned out to be damaged.
-    fn report_newest(&self, exits: &mut impl Exits) {
+    fn report_newest(&self, exits: &mut impl EventSink) {
         let newest = self.snapshots.newest();
         exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
     }
 
-    fn on_replaced(&mut self, exits: &mut impl Exits) {
+    fn on_replaced(&mut self, exits: &mut impl EventSink) {
         if self.replace_at.take().is_some() {
             exits.to_consensus(ConsensusEvent::SnapshotDamaged(false));
         }
@@ -154,7 +154,7 @@ impl Snapshotter {
 
     /// The wal has installed another node's snapshot, which ends with `last`. An older snapshot in progress is then useless.
     /// Returns its state, for the caller to free.
-    pub fn on_installed(&mut self, last: EntryId, exits: &mut impl Exits) -> Option<Frozen> {
+    pub fn on_installed(&mut self, last: EntryId, exits: &mut impl EventSink) -> Option<Frozen> {
         self.on_replaced(exits);
         let outdated = self.job.take_if(|job| job.about().last <= last)?;
         self.due_at = None;
@@ -171,7 +171,7 @@ impl Snapshotter {
     }
 
     /// The log has taken another segment into use.
-    pub fn on_growth(&self, exits: &mut impl Exits) {
+    pub fn on_growth(&self, exits: &mut impl EventSink) {
         let Some(bytes_min) = self.log_bytes_min.filter(|_| self.job.is_none()) else { return };
         if self.snapshots.is_overdue(bytes_min) {
             exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Overdue));
@@ -182,7 +182,7 @@ impl Snapshotter {
     }
 
     /// Clients wait for a snapshot that includes the entry `at_least`, which is applied.
-    pub fn on_wanted(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn on_wanted(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
         self.wanted = self.wanted.max(Some(at_least));
         let newest = self.snapshots.newest().filter(|newest| newest.index >= at_least);
         let is_checked = |newest: EntryId| self.checked.is_some_and(|(last, until)| last == newest && now < until);
@@ -194,7 +194,7 @@ impl Snapshotter {
     }
 
     /// Reads the next part of the snapshots. After the last one, answers the clients.
-    fn step_check(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+    fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
         let begun = Instant::now();
         let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
@@ -213,7 +213,7 @@ impl Snapshotter {
     }
 
     /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
-    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl Exits) -> Result<(), End> {
+    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
         if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
             self.tell(EndedSnapshot::of(&about, bytes), exits);
         } else if self.job.is_none() {
@@ -227,7 +227,7 @@ impl Snapshotter {
         &mut self,
         now: Moment,
         at_least: LogIndex,
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> Result<Option<(SnapshotAbout, u64)>, End> {
         while let Some(newest) = self.snapshots.newest().filter(|newest| newest.index >= at_least) {
             match self.snapshots.describe_newest() {
@@ -244,7 +244,7 @@ impl Snapshotter {
     }
 
     /// Answers the clients. If some of them need a newer snapshot, it is the next one.
-    fn tell(&mut self, ended: EndedSnapshot, exits: &mut impl Exits) {
+    fn tell(&mut self, ended: EndedSnapshot, exits: &mut impl EventSink) {
         let Some(wanted) = self.wanted else { return };
         let is_satisfied = ended.result.is_err() || wanted <= ended.index;
         exits.to_consensus(ConsensusEvent::SnapshotEnded(Box::new(ended)));
@@ -255,7 +255,7 @@ impl Snapshotter {
         }
     }
 
-    fn fail(&mut self, code: ErrorCode, why: String, exits: &mut impl Exits) {
+    fn fail(&mut self, code: ErrorCode, why: String, exits: &mut impl EventSink) {
         self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, exits);
     }
 
@@ -269,7 +269,7 @@ impl Snapshotter {
         }
     }
 
-    pub fn step(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         self.step_freeing(now)?;
         self.step_check(now, exits)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
@@ -318,7 +318,7 @@ impl Snapshotter {
     }
 
     /// The file can't be written. The log stays, and the next snapshot is another attempt.
-    fn give_up(&mut self, error: &io::Error, exits: &mut impl Exits) {
+    fn give_up(&mut self, error: &io::Error, exits: &mut impl EventSink) {
         let (code, way_out) = match is_full(error) {
             true => (ErrorCode::NoSpace, "make room"),
             false => (ErrorCode::NoSnapshot, "fix that"),
@@ -329,7 +329,7 @@ impl Snapshotter {
     }
 
     /// Reads a part of a snapshot for another node. Without a snapshot that helps the node, asks for a new one.
-    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl Exits) {
+    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl EventSink) {
         let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
         if self.snapshots.newest() != newest {
             self.report_newest(exits);
@@ -382,7 +382,7 @@ mod tests {
 
     use super::*;
     use crate::node::background::BackgroundEvent;
-    use crate::node::exits::DiscardingExits;
+    use crate::node::exits::DiscardingSink;
     use crate::node::wal::WalEvent;
 
     fn id(index: u64) -> EntryId {
@@ -400,7 +400,7 @@ mod tests {
     #[derive(Default)]
     struct SnapshotRequestsSeen(Vec<bool>);
 
-    impl Exits for SnapshotRequestsSeen {
+    impl EventSink for SnapshotRequestsSeen {
         fn to_consensus(&mut self, event: ConsensusEvent) {
             self.0.push(matches!(event, ConsensusEvent::LogGrown(LogGrowth::Due { .. })));
         }
@@ -434,11 +434,11 @@ mod tests {
         snapshotter.begin(Moment::ZERO, state(5));
         for _ in 0..9 {
             let due = snapshotter.due_at().expect("it goes on");
-            snapshotter.step(due, &mut DiscardingExits).unwrap();
+            snapshotter.step(due, &mut DiscardingSink).unwrap();
         }
-        snapshotter.on_installed(id(4), &mut DiscardingExits);
+        snapshotter.on_installed(id(4), &mut DiscardingSink);
         assert!(snapshotter.due_at().is_some(), "it is newer than the installed one");
-        snapshotter.on_installed(id(9), &mut DiscardingExits);
+        snapshotter.on_installed(id(9), &mut DiscardingSink);
         assert_eq!(snapshotter.due_at(), None);
         snapshotter.begin(Moment::ZERO, state(10));
         assert!(snapshotter.due_at().is_some(), "the next one begins");
@@ -448,7 +448,7 @@ mod tests {
     #[derive(Default)]
     struct Answers(usize);
 
-    impl Exits for Answers {
+    impl EventSink for Answers {
         fn to_consensus(&mut self, event: ConsensusEvent) {
             self.0 += usize::from(matches!(event, ConsensusEvent::SnapshotEnded(_)));
         }

@@ -11,7 +11,7 @@ use raftkv_disk::{Disk, OpenError, SnapshotAbout, log_bytes, may_lose_names, rea
 
 use super::snapshotting::Snapshotter;
 use crate::node::end::End;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 
 /// Adds the figures about files to those that consensus knows. A file that can't be read costs only its own figure.
 /// This is no line in the log, because clients could fill the log with it.
@@ -20,7 +20,7 @@ pub fn describe(
     mut stored: StoredData,
     disk: &dyn Disk,
     snapshotter: &mut Snapshotter,
-    exits: &mut impl Exits,
+    exits: &mut impl EventSink,
 ) -> Result<StoredData, End> {
     let newest = newest(now, snapshotter, exits)?;
     let taken_ms = snapshotter.snapshots.newest_written_at().map_or(0, unix_ms);
@@ -48,7 +48,7 @@ pub fn describe(
 fn newest(
     now: Moment,
     snapshotter: &mut Snapshotter,
-    exits: &mut impl Exits,
+    exits: &mut impl EventSink,
 ) -> Result<Option<(SnapshotAbout, u64)>, End> {
     if snapshotter.snapshots.newest().is_none() {
         return Ok(None);
@@ -85,7 +85,7 @@ mod tests {
     use raftkv_replica::testing::{members, noop};
 
     use super::*;
-    use crate::node::exits::DiscardingExits;
+    use crate::node::exits::DiscardingSink;
 
     #[test]
     fn a_new_node_has_a_log_and_neither_a_snapshot_nor_a_backup() {
@@ -95,7 +95,7 @@ mod tests {
         let opened = Wal::open(disk.clone(), WalSettings::default(), None).unwrap();
         let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
         let mut describe =
-            || describe(Moment::ZERO, StoredData::default(), &*disk, &mut snapshotter, &mut DiscardingExits).unwrap();
+            || describe(Moment::ZERO, StoredData::default(), &*disk, &mut snapshotter, &mut DiscardingSink).unwrap();
         let storage = describe();
         assert_eq!((storage.snapshot, storage.backup), (None, None));
         assert!(storage.log_bytes >= WalSettings::default().segment_bytes, "{storage:?}");
@@ -119,7 +119,7 @@ mod tests {
         let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
         snapshotter.begin(Moment::ZERO, FrozenState { about, records });
         while let Some(due) = snapshotter.due_at() {
-            snapshotter.step(due, &mut DiscardingExits).unwrap();
+            snapshotter.step(due, &mut DiscardingSink).unwrap();
         }
         snapshotter
     }
@@ -130,7 +130,7 @@ mod tests {
         let memory = MemoryDisk::new();
         let mut snapshotter = with_snapshot(&memory);
         let mut describe = || {
-            describe(Moment::ZERO, StoredData::default(), &*memory.attach(), &mut snapshotter, &mut DiscardingExits)
+            describe(Moment::ZERO, StoredData::default(), &*memory.attach(), &mut snapshotter, &mut DiscardingSink)
                 .unwrap()
         };
         memory.fail_nth(DiskOperation::Read, 1);

@@ -13,15 +13,15 @@ use super::*;
 
 #[derive(Default)]
 struct Told {
-    shortages: Vec<Option<Shortage>>,
+    shortages: Vec<Option<SpaceShortage>>,
     writes_again: usize,
     refusals: Vec<ErrorCode>,
 }
 
-impl Exits for Told {
+impl EventSink for Told {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         match event {
-            ConsensusEvent::Shortage(shortage) => self.shortages.push(shortage),
+            ConsensusEvent::SpaceShortage(shortage) => self.shortages.push(shortage),
             ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
             _ => {}
         }
@@ -44,7 +44,7 @@ fn background(memory: &MemoryDisk) -> (Background, Wal) {
 }
 
 /// The reports to consensus while two attempts to create a segment fail and the third succeeds.
-fn told(is_full: bool) -> Vec<Option<Shortage>> {
+fn told(is_full: bool) -> Vec<Option<SpaceShortage>> {
     let memory = MemoryDisk::new();
     let (mut background, mut wal) = background(&memory);
     let job = wal.wants_segment().expect("none is ready");

@@ -116,7 +116,7 @@ impl IncidentDetector {
         if self.leadership == Leadership::Leaderless {
             recorder.note(Incident::new(IncidentKind::Election, self.heard_at, now));
         }
-        let incidents = recorder.take_untold();
+        let incidents = recorder.take_unreported();
         if !incidents.is_empty() {
             net.push(ToNet::Tell { to: None, note: PeerNote::Incidents { sent: now, incidents } });
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
-use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
+use raftkv_base::{Entry, Moment, NodeId, PersistSeq, SpaceShortage};
 use raftkv_disk::LoadedState;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
@@ -32,8 +32,8 @@ use raftkv_threads::{Inbox, WokenBy};
 
 use self::incidents::IncidentDetector;
 use self::tracer::Tracer;
-use super::end::{End, Ender};
-use super::exits::{Channels, Exits};
+use super::end::{End, ShutdownHandle};
+use super::exits::{Channels, EventSink};
 use super::logging::journal::OperatorLog;
 
 /// The inbox of the consensus thread.
@@ -47,7 +47,7 @@ pub enum ConsensusEvent {
         at: Moment,
     },
     /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
-    Shortage(Option<Shortage>),
+    SpaceShortage(Option<SpaceShortage>),
     /// A periodic sample of the memory of this process.
     Memory(MemoryUse),
     /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
@@ -184,7 +184,7 @@ impl Consensus {
         &mut self,
         clock: impl Fn() -> Moment,
         mut events: impl Iterator<Item = ConsensusEvent>,
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> AfterTurn {
         let mut taken = std::mem::take(&mut self.taken);
         #[cfg(feature = "mutants")]
@@ -220,7 +220,7 @@ impl Consensus {
                 self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
                 self.observe_commit(now, self.replica.id());
             }
-            ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
+            ConsensusEvent::SpaceShortage(shortage) => self.replica.on_shortage(shortage),
             ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
@@ -245,7 +245,7 @@ impl Consensus {
         ControlFlow::Continue(())
     }
 
-    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl Exits) -> AfterTurn {
+    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
         let only_replicates =
             now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
         if now >= self.tick_at
@@ -319,10 +319,10 @@ impl Consensus {
             room = room.saturating_sub(commands_of(&request));
             if let FromNet::Request { origin, handed_on, .. } = request {
                 self.meter.on_request(now, handed_on, origin.requests);
-                if origin.flight.is_traced()
+                if origin.in_flight.is_traced()
                     && let Some((_, tracer)) = &mut self.observers
                 {
-                    tracer.on_request(now, origin.flight, handed_on);
+                    tracer.on_request(now, origin.in_flight, handed_on);
                 }
             }
             self.replica.on_net(now, request, &mut self.effects);
@@ -409,7 +409,7 @@ pub struct ConsensusLoop {
     pub consensus: Consensus,
     pub inbox: Inbox<ConsensusEvent>,
     pub exits: Channels,
-    pub ender: Ender,
+    pub shutdown: ShutdownHandle,
 }
 
 impl ConsensusLoop {
@@ -420,7 +420,7 @@ impl ConsensusLoop {
             match self.consensus.turn(raftkv_clock::now, events, &mut self.exits) {
                 AfterTurn::Another => {}
                 AfterTurn::Abandoned => return,
-                AfterTurn::End(end) => return self.ender.end(end),
+                AfterTurn::End(end) => return self.shutdown.end(end),
             }
         }
     }

@@ -5,12 +5,12 @@ use raftkv_shared::events::ToNet;
 
 use super::Consensus;
 use crate::node::background::BackgroundEvent;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 use crate::node::wal::WalEvent;
 
 impl Consensus {
     /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
-    pub(super) fn pass_on(&mut self, exits: &mut impl Exits) {
+    pub(super) fn pass_on(&mut self, exits: &mut impl EventSink) {
         let effects = &mut self.effects;
         self.replica.finish_audit(effects);
         if !effects.raft.persists.is_empty() {
@@ -46,7 +46,7 @@ impl Consensus {
 }
 
 #[inline]
-fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl Exits) {
+fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl EventSink) {
     for fetch in effects.raft.fetches.drain(..) {
         let event = if replica.is_only_for_learners(fetch) {
             BackgroundEvent::FetchForLearners

@@ -20,7 +20,7 @@ struct Sent {
     background: Vec<BackgroundEvent>,
 }
 
-impl Exits for Sent {
+impl EventSink for Sent {
     fn to_consensus(&mut self, _: ConsensusEvent) {}
     fn to_wal(&mut self, _: WalEvent) {}
     fn to_background(&mut self, event: BackgroundEvent) {

@@ -13,7 +13,7 @@ use raftkv_base::{LogIndex, Moment, NodeId, PersistSeq};
 use raftkv_metrics::Stages;
 use raftkv_raft::Body;
 use raftkv_replica::{Effects, Recipient, Replica, RequestLocation};
-use raftkv_shared::events::{FlightId, FromNet, ToNet};
+use raftkv_shared::events::{FromNet, InFlightId, ToNet};
 
 /// Most open traces. A further request gets a timeline without the details of consensus.
 const TRACES_MAX: usize = 32;
@@ -30,7 +30,7 @@ pub struct Tracer {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TracedRequest {
-    Client(FlightId),
+    Client(InFlightId),
     Peer(NodeId, u64),
 }
 
@@ -72,8 +72,8 @@ impl Tracer {
 
     /// Consensus takes the traced request of a client.
     #[cold]
-    pub fn on_request(&mut self, now: Moment, flight: FlightId, handed_on: Moment) {
-        if let Some(trace) = self.begin(TracedRequest::Client(flight), handed_on, now) {
+    pub fn on_request(&mut self, now: Moment, in_flight: InFlightId, handed_on: Moment) {
+        if let Some(trace) = self.begin(TracedRequest::Client(in_flight), handed_on, now) {
             trace.add(SpanKind::InboxWait, None, handed_on, now);
         }
     }
@@ -153,8 +153,8 @@ impl Tracer {
         timeline.spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.took)));
         timeline.spans.truncate(SPANS_MAX);
         match request {
-            TracedRequest::Client(flight) => {
-                self.stages.recorder.put_timeline(flight.place().expect("a traced flight has one"), timeline);
+            TracedRequest::Client(in_flight) => {
+                self.stages.recorder.put_timeline(in_flight.place().expect("a traced flight has one"), timeline);
             }
             TracedRequest::Peer(peer, id) => {
                 let note = PeerNote::Traced { id, timeline: Box::new(timeline) };
@@ -167,7 +167,7 @@ impl Tracer {
 impl TracedRequest {
     fn is(self, recipient: Recipient) -> bool {
         match recipient {
-            Recipient::Client(origin, _) => self == TracedRequest::Client(origin.flight),
+            Recipient::Client(origin, _) => self == TracedRequest::Client(origin.in_flight),
             Recipient::Peer { from, id, .. } => self == TracedRequest::Peer(from, id),
             Recipient::Script { .. } => false,
         }
@@ -175,7 +175,7 @@ impl TracedRequest {
 
     fn gets(self, event: &ToNet) -> bool {
         match event {
-            ToNet::Reply { origin, .. } => self == TracedRequest::Client(origin.flight),
+            ToNet::Reply { origin, .. } => self == TracedRequest::Client(origin.in_flight),
             ToNet::ForwardReply { to, id, .. } => self == TracedRequest::Peer(*to, *id),
             _ => false,
         }

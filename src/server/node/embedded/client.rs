@@ -61,8 +61,8 @@ impl EmbeddedClient {
         api::check_key(key)?;
         let here = self
             .connection
-            .served()
-            .and_then(|served| served.read_value(key, raftkv_clock::now, |record| record.map(Record::found)));
+            .shared()
+            .and_then(|shared| shared.served.read_value(key, raftkv_clock::now, |record| record.map(Record::found)));
         here.map_or_else(|| self.get_elsewhere(key), Ok)
     }
 
@@ -71,10 +71,9 @@ impl EmbeddedClient {
     pub fn get_with<T>(&mut self, key: impl AsRef<[u8]>, mut read: impl FnMut(Option<&[u8]>) -> T) -> Result<T, Error> {
         let key = key.as_ref();
         api::check_key(key)?;
-        let here = self
-            .connection
-            .served()
-            .and_then(|served| served.read_value(key, raftkv_clock::now, |record| read(record.map(Record::value))));
+        let here = self.connection.shared().and_then(|shared| {
+            shared.served.read_value(key, raftkv_clock::now, |record| read(record.map(Record::value)))
+        });
         match here {
             Some(given) => Ok(given),
             None => self.get_elsewhere(key).map(|found| read(found.as_ref().map(|found| &found.value[..]))),

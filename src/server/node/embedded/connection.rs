@@ -8,8 +8,8 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{IfNotLeading, Latency, Reply, Request};
 use raftkv_base::{Moment, NodeId};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::EngineId;
 use raftkv_threads::{Gone, Inbox, Spin, inbox};
 use raftkv_watch::{WatchBudget, WatchEngine};
@@ -20,9 +20,9 @@ use super::routes::{ReplyChannel, Routes, ToClient};
 pub struct EmbeddedConnection {
     pub node: NodeId,
     routes: Arc<Routes>,
-    /// The node's applied state, as of version `served_as_of` of the routes. `None`: the node is down.
-    served: Option<Arc<Served>>,
-    served_as_of: u64,
+    /// The node's applied state, as of version `shared_as_of` of the routes. `None`: the node is down.
+    shared: Option<Arc<SharedState>>,
+    shared_as_of: u64,
     id: ConnectionId,
     answers: Inbox<ToClient>,
     sequence: u64,
@@ -51,8 +51,8 @@ impl EmbeddedConnection {
         EmbeddedConnection {
             node,
             routes,
-            served: None,
-            served_as_of: u64::MAX,
+            shared: None,
+            shared_as_of: u64::MAX,
             id,
             answers,
             sequence: 0,
@@ -62,22 +62,22 @@ impl EmbeddedConnection {
     }
 
     /// The node's applied state, if the node runs.
-    pub fn served(&mut self) -> Option<&Served> {
+    pub fn shared(&mut self) -> Option<&SharedState> {
         let changed = self.routes.nodes_changed.load(Ordering::Acquire);
-        if self.served_as_of != changed {
-            let served = self.routes.nodes.read().get(&self.node).map(|node| Arc::clone(&node.served));
-            if served.as_ref().map(Arc::as_ptr) != self.served.as_ref().map(Arc::as_ptr) {
+        if self.shared_as_of != changed {
+            let shared = self.routes.nodes.read().get(&self.node).map(|node| Arc::clone(&node.shared));
+            if shared.as_ref().map(Arc::as_ptr) != self.shared.as_ref().map(Arc::as_ptr) {
                 self.watches = None;
             }
-            self.served = served;
-            self.served_as_of = changed;
+            self.shared = shared;
+            self.shared_as_of = changed;
         }
-        self.served.as_deref()
+        self.shared.as_deref()
     }
 
     /// Answers the request on this thread, if the node holds a lease.
     pub fn read_here(&mut self, request: &Request) -> Option<Reply> {
-        self.served().and_then(|served| served.answer(request, raftkv_clock::now))
+        self.shared().and_then(|shared| shared.served.answer(request, raftkv_clock::now))
     }
 
     /// The measured stages of requests in the node. `None`: the node is down, or does not measure.
@@ -95,14 +95,14 @@ impl EmbeddedConnection {
         }
         self.sequence += 1;
         // The program that runs the nodes can read their memory, so it has all rights.
-        let has_users = self.served().is_some_and(|served| served.access_changes() > 0);
+        let has_users = self.shared().is_some_and(|shared| shared.served.access_changes() > 0);
         let requester = if has_users { Requester::local(Caller::NODE) } else { Requester::ANONYMOUS };
         let origin = Origin { requester, ..Origin::single(self.id, self.sequence) };
         if WatchEngine::takes(&request) {
-            let served = self.served.as_ref()?;
+            let shared = self.shared.as_ref()?;
             let watches = self
                 .watches
-                .get_or_insert_with(|| Box::new(WatchEngine::new(EngineId(self.id.slot), Arc::clone(served))));
+                .get_or_insert_with(|| Box::new(WatchEngine::new(EngineId(self.id.slot), Arc::clone(shared))));
             watches.submit(raftkv_clock::now(), origin, request, &mut |event| {
                 _ = self.routes.deliver_to(self.node, event)
             });
@@ -133,7 +133,7 @@ impl EmbeddedConnection {
                 Some(ToClient::WatchSignal) => self.watches.iter_mut().for_each(|watches| watches.on_signal()),
                 None if wakes_at == until => return Ok(None),
                 // A killed node answers no poll.
-                None => _ = self.served(),
+                None => _ = self.shared(),
             }
             self.serve_watches();
         }

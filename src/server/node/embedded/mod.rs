@@ -172,7 +172,7 @@ impl EmbeddedCluster {
         let node = RunningNode {
             to_consensus: opened.inbox.clone(),
             credit: credit.clone(),
-            served: Arc::clone(&opened.served),
+            shared: Arc::clone(&opened.shared),
             stages: opened.stages.clone(),
         };
         self.routes.change_nodes(|nodes| {

@@ -9,8 +9,8 @@ use raftkv_api::Reply;
 use raftkv_base::NodeId;
 use raftkv_metrics::Stages;
 use raftkv_net::Outbox;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{FromNet, Origin, PeerCredit, ToNet, no_link_to_leader};
-use raftkv_shared::reads::Served;
 use raftkv_shared::watch_index::EngineId;
 use raftkv_threads::InboxSender;
 
@@ -21,7 +21,7 @@ pub(super) struct RunningNode {
     pub to_consensus: InboxSender<ConsensusEvent>,
     pub credit: PeerCredit,
     /// The node's applied state, which clients read on their own threads.
-    pub served: Arc<Served>,
+    pub shared: Arc<SharedState>,
     /// The measured stages of requests. `None`: the node does not measure.
     pub stages: Option<Arc<Stages>>,
 }

@@ -14,7 +14,7 @@ use raftkv_base::{Moment, mebibytes};
 use raftkv_replica::MemoryUse;
 
 use crate::node::consensus::ConsensusEvent;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 use crate::node::settings::MoreSettings;
 
 /// Replaces the default limits by those of this machine.
@@ -125,7 +125,7 @@ impl MemoryWatch {
         self.told.is_some_and(MemoryUse::is_tight)
     }
 
-    pub fn step(&mut self, now: Moment, exits: &mut impl Exits) {
+    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
         let memory = MemoryUse { resident, limit };

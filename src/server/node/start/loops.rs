@@ -11,7 +11,7 @@ use raftkv_threads::{InboxSender, Spin};
 
 use super::{Node, NodeError, ToConsensus};
 use crate::node::consensus::ConsensusEvent;
-use crate::node::end::{End, Ender, spawn};
+use crate::node::end::{End, ShutdownHandle, spawn};
 
 /// The loops of one port before they run, in the order of their ids.
 pub struct PortLoops {
@@ -38,7 +38,7 @@ impl PortLoops {
     }
 
     /// The names of the threads begin with `name`. Without one of its loops, the node must end.
-    pub fn spawn(self, name: &str, ender: &Ender) -> io::Result<Vec<JoinHandle<io::Result<()>>>> {
+    pub fn spawn(self, name: &str, shutdown: &ShutdownHandle) -> io::Result<Vec<JoinHandle<io::Result<()>>>> {
         let mut client_loops = 0;
         let spawn_one = |net: Net| {
             let name = match net.role() {
@@ -49,9 +49,9 @@ impl PortLoops {
                     format!("{name}-c{client_loops}")
                 }
             };
-            let on_failure = ender.clone();
+            let on_failure = shutdown.clone();
             let report = move |error: &io::Error| on_failure.end(End::Io(format!("the network loop failed: {error}")));
-            spawn(name, ender.clone(), move || net.run().inspect_err(report))
+            spawn(name, shutdown.clone(), move || net.run().inspect_err(report))
         };
         self.nets.into_iter().map(spawn_one).collect()
     }
@@ -130,7 +130,7 @@ impl Node {
             limits,
             spin: Spin::OFF,
             seed: 0,
-            served: Arc::clone(&self.served),
+            shared: Arc::clone(&self.shared),
             clock: raftkv_clock::now,
             stages: self.access.stages.clone(),
         };
@@ -142,11 +142,11 @@ impl Node {
                 entrance.send(ConsensusEvent::Stop);
             }
         });
-        let (shared, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
-        let first = Net::multiplexed(config, open, shared, to_consensus, after_drain).map_err(failed)?;
+        let (port, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
+        let first = Net::multiplexed(config, open, port, to_consensus, after_drain).map_err(failed)?;
         let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
         assert!(self.mailboxes.http.set(loops.mailboxes.clone()).is_ok(), "a node has one HTTP port");
-        self.loops.extend(loops.spawn("http", &self.core.ender).map_err(failed)?);
+        self.loops.extend(loops.spawn("http", &self.core.shutdown).map_err(failed)?);
         Ok(())
     }
 }

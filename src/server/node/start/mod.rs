@@ -32,8 +32,8 @@ use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_replica::PEERS_AWAITED;
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{Deliver, FromNet, KnownMembers, PeerCredit};
-use raftkv_shared::reads::Served;
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 use warnings::about_the_options;
@@ -66,7 +66,7 @@ pub struct Node {
     #[doc(hidden)]
     pub access: LocalAccess,
     me: Me,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     mailboxes: Arc<Mailboxes>,
     loops: Vec<JoinHandle<std::io::Result<()>>>,
     /// See [`MoreSettings::net_threads`].
@@ -201,7 +201,7 @@ impl Node {
             limits,
             spin: opened.wakes.spin(),
             seed: seed.rotate_left(32),
-            served: Arc::clone(&opened.served),
+            shared: Arc::clone(&opened.shared),
             clock: raftkv_clock::now,
             stages: opened.stages.clone(),
         };
@@ -242,7 +242,7 @@ impl Node {
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
         let unprepared = |source| io("the network loop can't be set up", source);
         let first = Net::new(config, ToConsensus::boxed(&opened.inbox), peer_credit.clone()).map_err(unprepared)?;
-        let (counters, roster, served) = (first.0.counters(), first.0.roster(), opened.served.clone());
+        let (counters, roster, shared) = (first.0.counters(), first.0.roster(), opened.shared.clone());
         let (net_threads, audit) = (more.net_threads, more.audit_sink.clone());
         let loops = PortLoops::new(first, net_threads, &opened.inbox).map_err(unprepared)?;
         let mailboxes = Arc::new(loops.own_mailboxes());
@@ -252,12 +252,12 @@ impl Node {
             core.inbox.send(ConsensusEvent::FromNet(FromNet::HttpUrl { node: me.id, url: me.http_url.clone() }));
         }
         let loops = loops
-            .spawn(&format!("net-{}", me.id), &core.ender)
+            .spawn(&format!("net-{}", me.id), &core.shutdown)
             .map_err(|source| io("the network thread can't be started", source))?;
         let access =
-            LocalAccess { counters, stages: core.stages.clone(), tls, roster, served: Arc::clone(&served), audit };
+            LocalAccess { counters, stages: core.stages.clone(), tls, roster, shared: Arc::clone(&shared), audit };
         let (joining, peer_check) = (None, None);
-        Ok(Node { core, access, me, served, mailboxes, loops, net_threads, address, joining, peer_check, _reloading })
+        Ok(Node { core, access, me, shared, mailboxes, loops, net_threads, address, joining, peer_check, _reloading })
     }
 
     fn check_peers(&mut self, cluster_name: &str, addresses: Vec<Arc<str>>) -> Result<(), NodeError> {

@@ -9,7 +9,7 @@ use raftkv_api::{Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Reque
 
 use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
-use super::foreign::{Instead, instead_of};
+use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
@@ -214,8 +214,8 @@ fn parse_login(mut rest: &[u8]) -> Result<Request, Error> {
 
 fn unknown(verb: &[u8]) -> Error {
     let way_out = match instead_of(verb) {
-        Some(Instead::Use(command)) => format!("use {command}"),
-        Some(Instead::Nothing(why)) => why.to_string(),
+        Some(Alternative::Use(command)) => format!("use {command}"),
+        Some(Alternative::Nothing(why)) => why.to_string(),
         None if verb.contains(&0) || looks_wide(verb) => "the text looks like UTF-16: save it as UTF-8".to_string(),
         // The verb ends at the first plain space. So this white space is a tab or a no-break space, for example.
         None if str::from_utf8(verb).is_ok_and(|verb| verb.contains(char::is_whitespace)) => {

@@ -9,7 +9,7 @@ use raftkv::api::{Action, Lifetime, Transaction};
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 use raftkv::base::{Operation, Random};
 use raftkv::disk::ReplacedDirectory;
-use raftkv::node::survivor::{LostEntries, Survivor};
+use raftkv::node::survivor::{LostEntries, RecoveredState};
 
 use super::*;
 use crate::common::PATIENCE;
@@ -95,7 +95,7 @@ fn kill_in_turn(site: &mut Site, options: &str, mut service: Service, rounds: Re
 fn pairs_on_disk(data_dir: &Path) -> Pairs {
     let directory = ReplacedDirectory::open(data_dir).unwrap();
     let cluster = directory.identity().unwrap().unwrap().cluster.unwrap();
-    let state = Survivor::load(&directory.disk().unwrap(), cluster, LostEntries::Refuse, &mut |_| ()).unwrap();
+    let state = RecoveredState::load(&directory.disk().unwrap(), cluster, LostEntries::Refuse, &mut |_| ()).unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     state.records.records_after(None).map(|record| (text(record.key()), text(record.value()))).collect()
 }

@@ -13,7 +13,7 @@ use raftkv::base::past::PastQuery;
 use raftkv::base::redis::{Cursor, Resume, ScriptCall};
 use raftkv::base::routine::ListPart;
 use raftkv::base::{
-    Attribute, Instruction, LeaseId, LogIndex, NewEnd, Operation, Revision, RoutineCondition, RunAdmission, SessionId,
+    Attribute, Expiry, Instruction, LeaseId, LogIndex, Operation, Revision, RoutineCondition, RunAdmission, SessionId,
     WriteRun,
 };
 
@@ -131,8 +131,8 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("read:p/", RequireRead(range())),
         ("read:p/", Scan { scan: scan(), at: None }),
         ("read:p/", Page { scan: scan(), at: None }),
-        ("write:a lease", Put { key: A, value: ONE, end: NewEnd::Lease(lease) }),
-        ("write:a lease", Retime { key: A, end: NewEnd::Lease(lease) }),
+        ("write:a lease", Put { key: A, value: ONE, end: Expiry::Lease(lease) }),
+        ("write:a lease", Retime { key: A, end: Expiry::Lease(lease) }),
         ("read:a write:b", Copy { from: A, to: B }),
         ("read:a write:a write:b", Move { from: A, to: B }),
         ("read:a write:a", Splice { key: A, offset: None, bytes: ONE }),
@@ -154,7 +154,7 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("node", NoteUrl { node: id(1), url: ONE }),
         ("scripts", BeginScript),
         ("write:a", Publish { channel: A, message: ONE }),
-        ("write:a", Put { key: A, value: ONE, end: NewEnd::AtMs(1 << 40) }),
+        ("write:a", Put { key: A, value: ONE, end: Expiry::AtMs(1 << 40) }),
         ("read:p/", ScanOn { scan: scan(), from: Resume::Key(A) }),
         ("read:p/", ScanOn { scan: scan(), from: Resume::Cursor(Cursor(1)) }),
         ("read:a", compare(RoutineCondition::Holds { key: A, hash: 1 })),

@@ -28,7 +28,7 @@ use raftkv_replica::jobs::{FrozenState, ImageStart};
 
 use super::snapshotting::PAUSE_FACTOR;
 use crate::node::consensus::ConsensusEvent;
-use crate::node::exits::Exits;
+use crate::node::exits::EventSink;
 
 /// Longest pause between two chunks.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ fn pause_after(begun: Instant, pace: Pace, pause_factor: u32) -> Duration {
     pace.interval(begun, pause_factor).min(PAUSE_MAX)
 }
 
-fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl Exits) {
+fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl EventSink) {
     let result = result.map(|chunk| Outcome::ImageChunk(Box::new(chunk)));
     exits.to_consensus(ConsensusEvent::Answered { request, result });
 }
@@ -101,7 +101,7 @@ fn without_data(image: u64, chunk: u32) -> ImageChunk {
     done
 }
 
-fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, exits: &mut impl Exits) {
+fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, exits: &mut impl EventSink) {
     answer(request, Err(Error::new(code, why)), exits);
 }
 
@@ -127,7 +127,7 @@ impl Images {
     }
 
     /// Begins an image, whose first chunk is the answer to `request`.
-    pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl Exits) {
+    pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
         let ImageStart { prefix, state: FrozenState { about, records }, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
             self.make_room(now, exits);
@@ -167,7 +167,7 @@ impl Images {
         now: Moment,
         request: u64,
         (number, chunk): (u64, u32),
-        exits: &mut impl Exits,
+        exits: &mut impl EventSink,
     ) -> Option<(LogIndex, Revision)> {
         let Some(at) = self.held.iter().position(|image| image.number == number) else {
             if self.stored.contains(&number) {
@@ -222,7 +222,7 @@ impl Images {
     }
 
     /// Makes the next chunk that a client waits for. `log_bytes` grows while clients write.
-    pub fn step(&mut self, now: Moment, pace: Pace, log_bytes: u64, exits: &mut impl Exits) {
+    pub fn step(&mut self, now: Moment, pace: Pace, log_bytes: u64, exits: &mut impl EventSink) {
         if now < self.due_at {
             return;
         }
@@ -243,7 +243,7 @@ impl Images {
     }
 
     /// While the memory is scarce, the node holds no copies.
-    pub fn on_memory(&mut self, is_scarce: bool, exits: &mut impl Exits) {
+    pub fn on_memory(&mut self, is_scarce: bool, exits: &mut impl EventSink) {
         self.memory_is_scarce = is_scarce;
         if is_scarce {
             let why = "the memory of this node is nearly full, so it has given up the image; ask another node";
@@ -252,7 +252,7 @@ impl Images {
     }
 
     /// The copies take much memory.
-    pub fn give_up_abandoned(&mut self, now: Moment, exits: &mut impl Exits) {
+    pub fn give_up_abandoned(&mut self, now: Moment, exits: &mut impl EventSink) {
         const { assert!(ABANDONED_AFTER.as_secs() == 10 * 60, "the message names the time") };
         let why =
             "the image was idle for 10 minutes, and took much memory, so this node has given it up; begin another one";
@@ -260,13 +260,13 @@ impl Images {
     }
 
     /// The state is wrong, and so may be the images that include entries after `right_until`.
-    pub fn on_wrong_state(&mut self, right_until: LogIndex, exits: &mut impl Exits) {
+    pub fn on_wrong_state(&mut self, right_until: LogIndex, exits: &mut impl EventSink) {
         let why = "the state of this node is damaged, and so may be the image; ask another node";
         self.forget(why, exits, |image| image.about.last.index > right_until);
     }
 
     /// Forgets the image that has been idle longest, if any image is idle.
-    fn make_room(&mut self, now: Moment, exits: &mut impl Exits) {
+    fn make_room(&mut self, now: Moment, exits: &mut impl EventSink) {
         let idle = self.held.iter().filter(|image| image.is_idle(now));
         let Some(oldest) = idle.min_by_key(|image| image.asked_at).map(|image| image.number) else { return };
         let why = "the image was idle, and this node needed its place for a new one; begin another one";
@@ -274,7 +274,7 @@ impl Images {
     }
 
     /// Forgets images. Their clients learn the reason, now or with their next requests.
-    fn forget(&mut self, why: &'static str, exits: &mut impl Exits, is_over: impl Fn(&HeldImage) -> bool) {
+    fn forget(&mut self, why: &'static str, exits: &mut impl EventSink, is_over: impl Fn(&HeldImage) -> bool) {
         for image in self.held.extract_if(.., |image| is_over(image)) {
             if let Some(request) = image.asked {
                 refuse(request, ErrorCode::NoSnapshot, why, exits);

@@ -16,7 +16,7 @@ use crate::node::wal::WalEvent;
 #[derive(Default)]
 struct Answers(Vec<(u64, Result<Outcome, Error>)>);
 
-impl Exits for Answers {
+impl EventSink for Answers {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         if let ConsensusEvent::Answered { request, result } = event {
             self.0.push((request, result));

@@ -14,7 +14,7 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_clock::unix_ms;
 use raftkv_metrics::Stages;
 use raftkv_metrics::slow::{AdaptiveThreshold, SETTLING_TIME, Unsettled, attribute};
-use raftkv_shared::reads::Served;
+use raftkv_shared::SharedState;
 
 use crate::node::host::processor::QuotaFiles;
 
@@ -30,7 +30,7 @@ const RECENT_MS: u64 = 3_600_000;
 pub struct SlowLog {
     id: NodeId,
     stages: Arc<Stages>,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
     /// `None`: the operator has set the threshold.
     adaptive: Option<AdaptiveThreshold>,
     quota: QuotaFiles,
@@ -43,7 +43,7 @@ pub struct SlowLog {
 }
 
 impl SlowLog {
-    pub fn new(id: NodeId, stages: Arc<Stages>, served: Arc<Served>, threshold: Option<Duration>) -> SlowLog {
+    pub fn new(id: NodeId, stages: Arc<Stages>, shared: Arc<SharedState>, threshold: Option<Duration>) -> SlowLog {
         threshold.into_iter().for_each(|threshold| stages.recorder.set_threshold(threshold));
         let quota = QuotaFiles::find();
         SlowLog {
@@ -54,7 +54,7 @@ impl SlowLog {
             settled: Vec::new(),
             reset_at: Moment::ZERO,
             stages,
-            served,
+            shared,
         }
     }
 
@@ -73,7 +73,7 @@ impl SlowLog {
         let ripe = recorder.take_unsettled(now - SETTLING_TIME);
         for (open, slow) in ripe.iter().zip(self.explain(&ripe, now)) {
             recorder.count(slow.cause, open.weight);
-            if open.sighting.ended > self.reset_at {
+            if open.timing.ended > self.reset_at {
                 keep(&mut self.settled, slow);
             }
         }
@@ -92,11 +92,11 @@ impl SlowLog {
             self.reset_at = now;
         }
         let mut unsettled = recorder.unsettled();
-        unsettled.retain(|open| open.sighting.ended > self.reset_at);
+        unsettled.retain(|open| open.timing.ended > self.reset_at);
         let mut requests = self.settled.clone();
         self.explain(&unsettled, now).into_iter().for_each(|slow| keep(&mut requests, slow));
         requests.sort_by_key(|slow| std::cmp::Reverse(slow.number));
-        visibility::withhold(&mut requests, &self.served, caller);
+        visibility::withhold(&mut requests, &self.shared, caller);
         SlowList::new(self.id, Some(recorder.threshold()), requests)
     }
 
@@ -113,27 +113,27 @@ impl SlowLog {
         now
     }
 
-    fn explain(&self, sightings: &[Unsettled], now: Moment) -> Vec<SlowRequest> {
-        let Some(since) = sightings.iter().map(|open| open.sighting.began).min() else { return Vec::new() };
+    fn explain(&self, timings: &[Unsettled], now: Moment) -> Vec<SlowRequest> {
+        let Some(since) = timings.iter().map(|open| open.timing.began).min() else { return Vec::new() };
         let (evidence, date) = (self.stages.recorder.evidence(self.id, since), SystemTime::now());
-        let explain = |Unsettled { number, sighting, .. }: &Unsettled| {
-            let (verdict, mut slow) = (attribute(sighting, &evidence, now), SlowRequest::default());
+        let explain = |Unsettled { number, timing, .. }: &Unsettled| {
+            let (verdict, mut slow) = (attribute(timing, &evidence, now), SlowRequest::default());
             slow.number = *number;
-            slow.arrived_ms = date.checked_sub(now.since(sighting.began)).map_or(0, unix_ms);
-            slow.client = Some(sighting.client.to_string());
-            slow.user = self.served.access().identity_of(sighting.caller).map(|identity| identity.user);
-            slow.command = sighting.summary.command.to_string();
-            slow.key = sighting.summary.key().map(Bytes::copy_from_slice);
-            slow.is_key_cut = sighting.summary.is_key_cut();
-            slow.requests = sighting.requests;
+            slow.arrived_ms = date.checked_sub(now.since(timing.began)).map_or(0, unix_ms);
+            slow.client = Some(timing.client.to_string());
+            slow.user = self.shared.served.access().identity_of(timing.caller).map(|identity| identity.user);
+            slow.command = timing.summary.command.to_string();
+            slow.key = timing.summary.key().map(Bytes::copy_from_slice);
+            slow.is_key_cut = timing.summary.is_key_cut();
+            slow.requests = timing.requests;
             slow.timeline = verdict.timeline;
             slow.cause = verdict.cause;
             slow.cause_node = verdict.node;
             slow.sentence = verdict.sentence;
-            slow.is_settled = now.since(sighting.ended) >= SETTLING_TIME;
+            slow.is_settled = now.since(timing.ended) >= SETTLING_TIME;
             slow
         };
-        sightings.iter().map(explain).collect()
+        timings.iter().map(explain).collect()
     }
 }
 

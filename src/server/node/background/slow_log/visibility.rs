@@ -8,19 +8,19 @@
 //! A node that can't trust its rules shows neither.
 
 use raftkv_api::SlowRequest;
-use raftkv_api::access::{Caller, Home, Need, Permission, Power, Right};
-use raftkv_shared::reads::Served;
+use raftkv_api::access::{Caller, Home, Need, Permission, Privilege, Right};
+use raftkv_shared::SharedState;
 
-pub(super) fn withhold(requests: &mut [SlowRequest], served: &Served, caller: Caller) {
-    let is_sound = served.sound_revision().is_some();
-    let store = served.store();
-    let judge = store.view().judge(caller);
-    let has = |right: Right<'_>| is_sound && judge.enforce(&Need { operation: "see", right }).is_ok();
-    let home = judge.rights().map_or_else(Home::default, |rights| rights.home.clone());
-    let is_root = judge.decide(&Need { operation: "see", right: Right::Power(Power::Root) }).is_ok();
-    let sees_all_users = is_root || (!judge.is_enforcing() && home.is_none());
+pub(super) fn withhold(requests: &mut [SlowRequest], shared: &SharedState, caller: Caller) {
+    let is_sound = shared.served.sound_revision().is_some();
+    let store = shared.served.store();
+    let authorizer = store.view().authorizer(caller);
+    let has = |right: Right<'_>| is_sound && authorizer.enforce(&Need { operation: "see", right }).is_ok();
+    let home = authorizer.rights().map_or_else(Home::default, |rights| rights.home.clone());
+    let is_root = authorizer.decide(&Need { operation: "see", right: Right::Privilege(Privilege::Root) }).is_ok();
+    let sees_all_users = is_root || (!authorizer.is_enforcing() && home.is_none());
     for slow in requests {
-        let is_own = judge.rights().is_some_and(|rights| slow.user.as_ref() == Some(&rights.user));
+        let is_own = authorizer.rights().is_some_and(|rights| slow.user.as_ref() == Some(&rights.user));
         if !(is_sound && (sees_all_users || is_own)) {
             slow.user = None;
             slow.client = None;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use raftkv_api::access::AccessMode;
 use raftkv_api::{Answer, Error, ErrorCode};
 
-use super::Served;
+use super::SharedState;
 
 /// How well a node knows the cluster's users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,12 +45,12 @@ pub fn may_lack_users() -> Error {
 }
 
 /// Succeeds if the node has each change of the users that was acknowledged before the read with this `answer`.
-pub fn check_users_confirmed(served: &Served, answer: Answer) -> Result<(), Error> {
+pub fn check_users_confirmed(shared: &SharedState, answer: Answer) -> Result<(), Error> {
     match answer {
         Err(error) if error.code != ErrorCode::LoginRequired => Err(error),
         // The leader has refused the read, by rules that this node lacks.
-        Err(_) if served.access_mode() != AccessMode::On => Err(may_lack_users()),
-        _ if served.users_state.get() == UsersState::Incomplete => Err(may_lack_users()),
+        Err(_) if shared.served.access_mode() != AccessMode::On => Err(may_lack_users()),
+        _ if shared.status.users_state.get() == UsersState::Incomplete => Err(may_lack_users()),
         _ => Ok(()),
     }
 }
@@ -59,20 +59,20 @@ pub fn check_users_confirmed(served: &Served, answer: Answer) -> Result<(), Erro
 #[derive(Clone)]
 pub struct UnmatchedCertificate {
     common_name: String,
-    served: Arc<Served>,
+    shared: Arc<SharedState>,
 }
 
 impl UnmatchedCertificate {
-    pub fn new(common_name: String, served: &Arc<Served>) -> UnmatchedCertificate {
-        UnmatchedCertificate { common_name, served: Arc::clone(served) }
+    pub fn new(common_name: String, shared: &Arc<SharedState>) -> UnmatchedCertificate {
+        UnmatchedCertificate { common_name, shared: Arc::clone(shared) }
     }
 
     /// The error that replaces `login_required`, unless the certificate certainly has no user. Consensus catches up before it
     /// refuses such a client, if it can.
     pub fn doubt(&self) -> Option<Error> {
-        let is_certain = self.served.users_state.get() == UsersState::Confirmable
-            && self.served.access_mode() == AccessMode::On
-            && !self.served.access().has_user(&self.common_name);
+        let is_certain = self.shared.status.users_state.get() == UsersState::Confirmable
+            && self.shared.served.access_mode() == AccessMode::On
+            && !self.shared.served.access().has_user(&self.common_name);
         let message = "this node may lack the latest users, and has found none for the certificate; try again, ask another node, \
                        or log in";
         (!is_certain).then(|| Error::new(ErrorCode::NoLeader, message))

@@ -1,6 +1,6 @@
 //! The one check of permissions.
 
-use raftkv_api::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Power, Right, UserId};
+use raftkv_api::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Privilege, Right, UserId};
 use raftkv_api::{Error, KeyRange};
 use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
@@ -31,7 +31,7 @@ impl LeaseFacts for NoLeases {
 }
 
 /// Decides for one caller, by the rules of one state. Make one for a whole batch.
-pub struct Judge<'a> {
+pub struct Authorizer<'a> {
     mode: AccessMode,
     caller: Caller,
     /// `None`: the caller is anonymous, or its credential has ended.
@@ -50,7 +50,7 @@ enum FastPath {
 
 impl Access {
     #[inline]
-    pub fn judge<'a>(&'a self, caller: Caller, leases: &'a dyn LeaseFacts) -> Judge<'a> {
+    pub fn authorizer<'a>(&'a self, caller: Caller, leases: &'a dyn LeaseFacts) -> Authorizer<'a> {
         let rights = self.rights_of(caller);
         let is_unlimited = rights.map_or(caller.is_anonymous(), |rights| rights.requests_per_second == 0);
         let fast_path = match self.mode() {
@@ -58,23 +58,23 @@ impl Access {
             _ if is_unlimited && rights.is_some() => FastPath::Allowed,
             _ => FastPath::Nothing,
         };
-        Judge { mode: self.mode(), caller, rights, leases, fast_path }
+        Authorizer { mode: self.mode(), caller, rights, leases, fast_path }
     }
 
     /// A judge for rights that no user has.
-    pub(crate) fn judge_with<'a>(&'a self, rights: &'a Rights) -> Judge<'a> {
-        Judge { rights: Some(rights), ..self.judge(Caller::ANONYMOUS, &NoLeases) }
+    pub(crate) fn judge_with<'a>(&'a self, rights: &'a Rights) -> Authorizer<'a> {
+        Authorizer { rights: Some(rights), ..self.authorizer(Caller::ANONYMOUS, &NoLeases) }
     }
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Authorizer<'a> {
     /// Whether the caller has all rights that `request` needs, whatever the mode. The error names the first missing right.
     #[inline]
     pub fn decide(&self, request: &(impl Needs + ?Sized)) -> Result<(), Error> {
         request.try_each_need(&mut |need| if self.meets(need.right) { Ok(()) } else { Err(self.denial(need)) })
     }
 
-    /// Like [`Judge::decide`], but refuses only what the mode refuses. A caller whose credential has ended is refused in each mode,
+    /// Like [`Authorizer::decide`], but refuses only what the mode refuses. A caller whose credential has ended is refused in each mode,
     /// because its connection may still have the home of that time.
     #[inline]
     pub fn enforce(&self, request: &(impl Needs + ?Sized)) -> Result<(), Error> {
@@ -88,7 +88,7 @@ impl<'a> Judge<'a> {
 
     /// Whether another thread than consensus may answer. Consensus counts the rates, and reports each refusal, also in a trial.
     #[inline]
-    pub fn passes_unseen(&self, request: &(impl Needs + ?Sized)) -> bool {
+    pub fn may_bypass_consensus(&self, request: &(impl Needs + ?Sized)) -> bool {
         let meets_all = || request.try_each_need(&mut |need| self.meets(need.right).then_some(()).ok_or(())).is_ok();
         match self.fast_path {
             FastPath::Allowed => meets_all(),
@@ -99,7 +99,7 @@ impl<'a> Judge<'a> {
 
     /// Whether each request [may bypass consensus](Judge::passes_unseen).
     #[inline]
-    pub fn passes_all_unseen(&self) -> bool {
+    pub fn always_bypasses_consensus(&self) -> bool {
         self.fast_path == FastPath::All
     }
 
@@ -115,7 +115,7 @@ impl<'a> Judge<'a> {
     /// The owner whose leases the caller may list. `None`: all leases.
     pub fn listed_owner(&self) -> Option<UserId> {
         let is_confined =
-            |rights: &&Rights| !rights.has(Power::Root) && (self.mode == AccessMode::On || !rights.home.is_none());
+            |rights: &&Rights| !rights.has(Privilege::Root) && (self.mode == AccessMode::On || !rights.home.is_none());
         self.rights.filter(is_confined).map(|rights| rights.id)
     }
 
@@ -128,9 +128,9 @@ impl<'a> Judge<'a> {
             Right::Range(permission, range) => self.has_range(rights, permission, range),
             Right::Prefix(permission, prefix) => self.has_range(rights, permission, &KeyRange::prefix(prefix)),
             Right::Lease(lease_use, lease) => self.has_lease(rights, lease_use, lease),
-            Right::Power(power) => rights.has(power),
-            Right::BeUser(user) => rights.user == user || rights.has(Power::Root),
-            Right::HoldRole(role) => rights.roles.iter().any(|held| held == role) || rights.has(Power::Root),
+            Right::Privilege(power) => rights.has(power),
+            Right::BeUser(user) => rights.user == user || rights.has(Privilege::Root),
+            Right::HoldRole(role) => rights.roles.iter().any(|held| held == role) || rights.has(Privilege::Root),
         }
     }
 
@@ -151,7 +151,7 @@ impl<'a> Judge<'a> {
 
     /// A request for an unknown lease fails later, with its usual error.
     fn has_lease(&self, rights: &'a Rights, lease_use: LeaseUse, lease: LeaseId) -> bool {
-        let Some(owner) = self.leases.owner(lease).filter(|_| !rights.has(Power::Root)) else { return true };
+        let Some(owner) = self.leases.owner(lease).filter(|_| !rights.has(Privilege::Root)) else { return true };
         let is_own = owner == rights.id;
         if !is_own && owner != UserId::NOBODY && holds(Guard::LeaseOwned) {
             return false;

@@ -1,0 +1,40 @@
+//! The counters that several threads of a node share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use raftkv_api::CapacityLimit;
+
+/// Counts the clients that a node has refused, closed or kept waiting at each limit. Any thread may count. A clone shares the counts.
+#[derive(Clone, Debug, Default)]
+pub struct RefusalCounts(Arc<[AtomicU64; CapacityLimit::ALL.len()]>);
+
+impl RefusalCounts {
+    #[cold]
+    pub fn count(&self, limit: CapacityLimit) {
+        self.0[limit as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn total(&self, limit: CapacityLimit) -> u64 {
+        self.0[limit as usize].load(Ordering::Relaxed)
+    }
+}
+
+/// Only consensus writes them.
+#[derive(Debug, Default)]
+pub struct AccessCounters {
+    pub logins: AtomicU64,
+    /// The requests that a trial has let pass, although they lack a right.
+    pub trial_refusals: AtomicU64,
+}
+
+impl AccessCounters {
+    pub fn count_login(&self) {
+        self.logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the new count.
+    pub fn count_trial_refusal(&self) -> u64 {
+        self.trial_refusals.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}

@@ -1,0 +1,94 @@
+//! The facts about a node that its probes, answers and connections follow. Only consensus writes them.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftkv_api::ContinuousBackup;
+use raftkv_base::{Moment, Term};
+
+use crate::users::PublishedUsersState;
+
+#[derive(Debug, Default)]
+pub struct NodeStatus {
+    /// The node's current term. Each answer of etcd's gateway names it.
+    term: AtomicU64,
+    /// The node refuses new requests, because it is about to stop.
+    is_stopping: AtomicBool,
+    /// The time in nanoseconds since which this node knows no leader, or 0.
+    leaderless_since: AtomicU64,
+    /// The time of the last poll of a continuous backup, and its lag then.
+    backup_lag: Mutex<Option<(Moment, Duration)>>,
+    pub conditions: NodeConditions,
+    pub users_state: PublishedUsersState,
+}
+
+impl NodeStatus {
+    pub fn publish_term(&self, term: Term) {
+        if self.term() != term {
+            self.term.store(term.0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn term(&self) -> Term {
+        Term(self.term.load(Ordering::Relaxed))
+    }
+
+    /// The inbox of a reader orders this store before the answers of the turn.
+    pub fn publish_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn publish_leaderless(&self, since: Option<Moment>) {
+        if self.leaderless_since() != since {
+            self.leaderless_since.store(since.unwrap_or(Moment::ZERO).0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn leaderless_since(&self) -> Option<Moment> {
+        Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
+    }
+
+    pub fn publish_backup_lag(&self, now: Moment, lag: Duration) {
+        *self.backup_lag.lock() = Some((now, lag));
+    }
+
+    /// `None`: no continuous backup has polled this node since its start.
+    pub fn continuous_backup(&self, now: Moment) -> Option<ContinuousBackup> {
+        let (polled, lag) = (*self.backup_lag.lock())?;
+        Some(ContinuousBackup::new(now.since(polled), lag.saturating_add(now.since(polled))))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeCondition {
+    /// Writes get `no_space`.
+    Full,
+    /// The node's state differs from the majority's.
+    Diverged,
+    /// The node has had no leader for some seconds.
+    Isolated,
+    /// The cluster has removed the node.
+    Removed,
+}
+
+/// One flag for each [`NodeCondition`].
+#[derive(Debug, Default)]
+pub struct NodeConditions([AtomicBool; 4]);
+
+impl NodeConditions {
+    #[inline]
+    pub fn has(&self, condition: NodeCondition) -> bool {
+        self.0[condition as usize].load(Ordering::Relaxed)
+    }
+
+    pub fn publish(&self, condition: NodeCondition, holds: bool) {
+        if self.has(condition) != holds {
+            self.0[condition as usize].store(holds, Ordering::Relaxed);
+        }
+    }
+}
