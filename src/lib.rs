@@ -234,5 +234,5 @@ pub use {
     raftkv_disk as disk, raftkv_kv as kv, raftkv_metrics as metrics, raftkv_net as net, raftkv_raft as raft,
     raftkv_redis as redis, raftkv_replica as replica,
     raftkv_shared::{self as shared, events, reads},
-    raftkv_threads as threads, raftkv_wire as wire,
+    raftkv_threads as threads, raftkv_wire as wire, raftkv_workers as workers,
 };

@@ -24,3 +24,9 @@ pub struct ImageChunk {
     /// An estimate of the size of all chunks, to show progress.
     pub bytes: u64,
 }
+
+impl ImageChunk {
+    /// In place of the number of a chunk: the client needs the image no longer. An older node refuses this number.
+    #[doc(hidden)]
+    pub const RELEASE: u32 = u32::MAX;
+}

@@ -171,10 +171,6 @@ impl Drop for Image {
 }
 
 impl Image {
-    /// In place of the number of a chunk: the client needs the image no longer. An older node refuses this number.
-    #[doc(hidden)]
-    pub const RELEASE: u32 = u32::MAX;
-
     /// The last log entry that the image includes.
     pub fn index(&self) -> LogIndex {
         self.about.index
@@ -240,7 +236,7 @@ impl Image {
             Some(channel) => channel,
             None => self.client.greeted(&self.address, patience).map_err(io::Error::other)?,
         };
-        let request = Request::ImageChunk { image: self.about.image, chunk: Image::RELEASE };
+        let request = Request::ImageChunk { image: self.about.image, chunk: ImageChunk::RELEASE };
         let id = channel.queue(&request, IfNotLeading::Refuse);
         channel.flush(patience)?;
         while channel.receive(patience)?.0 != id {}

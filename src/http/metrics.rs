@@ -9,7 +9,7 @@ use raftkv_api::{CapacityLimit, Cause, CloseReason, ErrorCode, Status, StoredDat
 use raftkv_base::{Members, Role};
 use raftkv_metrics::slow::Recorder;
 use raftkv_metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
-use raftkv_server::node::host::memory::resident;
+use raftkv_workers::host::memory::resident;
 
 use super::port::Site;
 

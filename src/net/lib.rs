@@ -79,7 +79,7 @@ pub use event_loop::Net;
 pub use event_loop::group::LoopRole;
 pub use limits::{Memory, NetLimits};
 pub use local::LocalAccess;
-pub use mailbox::{LoopMessage, Mailbox, Outbox};
+pub use mailbox::{LoopMessage, Mailbox, send_all};
 pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;

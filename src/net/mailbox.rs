@@ -1,6 +1,6 @@
 //! The inbox of an event loop.
 
-use raftkv_shared::events::ToNet;
+use raftkv_shared::events::{Outbox, ToNet};
 use raftkv_threads::InboxSender;
 
 use crate::event_loop::group::GroupMessage;
@@ -21,21 +21,14 @@ pub enum LoopMessage {
 /// The sending end of the net thread's inbox. Its waker ends the thread's poll.
 pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
-/// Sends events from consensus and the wal to the net thread. One call wakes the thread once at most, and not at all
-/// while the thread is awake.
-pub trait Outbox: Send + Sync {
-    /// Takes all `events`, in their order. Never blocks.
-    fn send_all(&self, events: &mut Vec<ToNet>);
-}
-
-impl Outbox for Mailbox {
-    fn send_all(&self, events: &mut Vec<ToNet>) {
-        if events.is_empty() {
-            return;
-        }
-        for event in events.drain(..) {
-            self.put(LoopMessage::Event(event));
-        }
-        self.ring();
+/// Takes all `events`, in their order, and wakes the loop once at most.
+#[inline]
+pub fn send_all(mailbox: &Mailbox, events: &mut Vec<ToNet>) {
+    if events.is_empty() {
+        return;
     }
+    for event in events.drain(..) {
+        mailbox.put(LoopMessage::Event(event));
+    }
+    mailbox.ring();
 }

@@ -1,3 +1,13 @@
-//! Starts the threads of a raftkv node, and connects them. The crates `replica` and `net` hold their logic.
+//! Starts and stops the threads of a raftkv node. The crates `net` and `workers` hold their code.
+//!
+//! | module of [`node`] | content |
+//! |---|---|
+//! | `settings` | the settings, and the rules for them |
+//! | `core` | starts the consensus, wal and background threads, with the channels between them |
+//! | `start` | connects them to the real network and disk |
+//! | `embedded` | connects the threads of a whole cluster in one process |
+//!
+//! A node that joins a cluster also has the thread `join`, until the cluster has taken it in. A cluster of one node has a thread
+//! `peer check` for each address in `--peer` and `--join`.
 
 pub mod node;

@@ -461,6 +461,13 @@ impl<F: FnMut(FromNet) + Send> Deliver for F {
     }
 }
 
+/// Sends events from consensus and the wal to the net thread. One call wakes the thread once at most, and not at all
+/// while the thread is awake.
+pub trait Outbox: Send + Sync {
+    /// Takes all `events`, in their order. Never blocks.
+    fn send_all(&self, events: &mut Vec<ToNet>);
+}
+
 /// Counts the bytes of peers' messages that wait in the consensus inbox. The net thread adds each message, and
 /// consensus subtracts it again. At the limit, the net thread reads from no peer. So the inbox has a limit, although no
 /// sender ever blocks.

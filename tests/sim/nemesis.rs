@@ -6,9 +6,9 @@ use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
 use raftkv_disk::DiskRates;
 use raftkv_replica::MemoryUse;
-use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::EventSink as _;
 use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::event_sink::EventSink as _;
 
 use super::chance::Chance;
 use super::checkers::Verdict;

@@ -17,8 +17,8 @@ use raftkv_base::counted;
 use raftkv_client::{Census, ClientSettings, Error, Seen};
 use raftkv_clock::unix_ms;
 use raftkv_http::json::{slow_json, stages_json, status_json, storage_json};
-use raftkv_server::node::host::machine;
-use raftkv_server::node::host::machine::Fact;
+use raftkv_workers::host::machine;
+use raftkv_workers::host::machine::Fact;
 use serde_json::{Value, json};
 
 use super::status;

@@ -12,7 +12,7 @@ use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
 use raftkv_disk::{DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted};
-use raftkv_server::node::survivor::{LostEntries, RecoveredState};
+use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 
 use super::inspect::members_text;
 use crate::Exit;

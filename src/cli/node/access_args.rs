@@ -7,9 +7,9 @@ use clap::{ArgAction, Args};
 use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_base::NodeId;
-use raftkv_server::node::scripts::NewInterpreter;
 use raftkv_server::node::settings::MoreSettings;
 use raftkv_shared::audit::{AuditScope, AuditSink};
+use raftkv_workers::scripts::NewInterpreter;
 
 use super::args::on_or_off;
 use super::audit_log::AuditLog;

@@ -4,8 +4,8 @@ use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
 use raftkv_base::limits::HTTP_CONNECTIONS_MAX;
 use raftkv_http::HttpSettings;
-use raftkv_server::node::host::descriptors::effective_connections;
 use raftkv_server::node::settings::{MoreSettings, Settings};
+use raftkv_server::node::start::descriptors::effective_connections;
 use raftkv_server::node::start::{Node, NodeError, listen};
 use raftkv_tls::TlsMode;
 

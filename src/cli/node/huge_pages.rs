@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use raftkv_disk::SNAPSHOT_DIR;
-use raftkv_server::node::host::memory;
 use raftkv_server::node::settings::MoreSettings;
+use raftkv_server::node::settings::memory::with_limits;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 const SNAPSHOT_BYTES_MIN: u64 = 128 * 1024 * 1024;
@@ -26,7 +26,7 @@ impl HugePages {
     pub fn allow_for(data_dir: &Path, settings: &MoreSettings) -> Option<HugePages> {
         let files = data_dir.join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
         let largest = files.filter_map(|file| Some(file.metadata().ok()?.len())).max()?;
-        let memory_bytes = memory::with_limits(settings).memory_bytes_max?;
+        let memory_bytes = with_limits(settings).memory_bytes_max?;
         if !are_huge_pages_worthwhile(largest, memory_bytes) || !transparent_huge_pages_are_disabled().ok()? {
             return None;
         }

@@ -2,8 +2,8 @@
 
 use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::mebibytes;
-use raftkv_server::node::host::memory;
 use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
+use raftkv_workers::host::memory;
 
 const MIB: u64 = 1024 * 1024;
 /// A limit on the memory above this share of the present memory is a mistake, in percent.

@@ -30,11 +30,11 @@ use log::{Level, LevelFilter};
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
 use raftkv_disk::OpenError;
-use raftkv_server::node::background::report::PROGRAM;
-use raftkv_server::node::end::End;
-use raftkv_server::node::logging::latest_lines::LATEST_LINES;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::{Node, NodeError, Stopper};
+use raftkv_workers::background::report::PROGRAM;
+use raftkv_workers::end::End;
+use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use sd_notify::NotifyState;
 
 use super::output::{complain, log_filter};

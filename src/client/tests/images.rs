@@ -115,6 +115,6 @@ fn an_image_that_is_dropped_is_released() {
         let mut image = client(&[&server.address], 60_000).image("").unwrap();
         assert!((0..chunks).all(|_| image.next_chunk().unwrap().is_some()));
         drop(image);
-        assert_eq!(chunks_asked(&server), [asked, &[Image::RELEASE]].concat());
+        assert_eq!(chunks_asked(&server), [asked, &[ImageChunk::RELEASE]].concat());
     }
 }

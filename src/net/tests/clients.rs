@@ -242,7 +242,7 @@ fn the_end_of_the_node_writes_what_is_answered_and_closes_the_rest() {
     node.request();
     let large = Bytes::from(vec![b'x'; 1_000_000]);
     let reply = ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&large) };
-    node.mailbox.send_all(&mut vec![reply, ToNet::Stop]);
+    crate::send_all(&node.mailbox, &mut vec![reply, ToNet::Stop]);
     assert_eq!(answered.rest().len(), large.len() + 1);
     assert_eq!(waiting.rest(), b"");
     node.stop();

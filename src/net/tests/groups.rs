@@ -47,7 +47,7 @@ impl Group {
 
     fn reply(&self, origin: Origin, result: Result<Outcome, Error>) {
         let reply = ToNet::Reply { origin, ready: Moment::ZERO, reply: Reply { result, leader: None } };
-        self.further[usize::from(origin.address.loop_id().0) - 1].0.send_all(&mut vec![reply]);
+        crate::send_all(&self.further[usize::from(origin.address.loop_id().0) - 1].0, &mut vec![reply]);
     }
 
     fn confirmation(&self) -> Origin {
@@ -79,7 +79,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         for (mailbox, thread) in self.further.drain(..).filter(|_| !thread::panicking()) {
-            mailbox.send_all(&mut vec![ToNet::Stop]);
+            crate::send_all(&mailbox, &mut vec![ToNet::Stop]);
             thread.join().expect("a loop panicked").expect("a loop failed");
         }
     }

@@ -456,7 +456,7 @@ fn a_peer_that_reads_nothing_loses_the_link_and_delays_nobody() {
     one.link_up();
     two.link_up();
     let mut events: Vec<ToNet> = (0..200).map(|_| ToNet::Send { message: append(1, 2, 200_000) }).collect();
-    one.mailbox.send_all(&mut events);
+    crate::send_all(&one.mailbox, &mut events);
     one.link_down("bytes wait to be sent to it");
     one.assert_alive();
     one.link_up();
@@ -471,7 +471,7 @@ fn a_peer_that_takes_nothing_for_too_long_loses_the_link() {
     one.link_up();
     two.link_up();
     let mut events: Vec<ToNet> = (0..200).map(|_| ToNet::Send { message: append(1, 2, 200_000) }).collect();
-    one.mailbox.send_all(&mut events);
+    crate::send_all(&one.mailbox, &mut events);
     one.link_down("it has accepted no data for too long");
     one.assert_alive();
     one.link_up();
@@ -591,8 +591,10 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
     let result =
         TransactionResult { revision: Revision(1), unmet: None, results: vec![ActionResult::Value(Some(found))] };
     let reply = Reply { result: Ok(Outcome::Transaction(result.into())), leader: None };
-    node.mailbox
-        .send_all(&mut (0..64).map(|id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone() }).collect());
+    crate::send_all(
+        &node.mailbox,
+        &mut (0..64).map(|id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone() }).collect(),
+    );
     let error = |_| match raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap() {
         PeerFrame::ForwardReply { reply, .. } => reply.result.err().map(|error| error.code),
         other => panic!("{other:?}"),
@@ -607,7 +609,7 @@ fn a_peer_of_an_older_level_is_not_sent_what_it_does_not_know() {
         let (node, mut peer) = linked_to(level);
         let read_index = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
         let messages = [read_index.clone(), heartbeat(1, 2, 1)];
-        node.mailbox.send_all(&mut messages.map(|message| ToNet::Send { message }).into());
+        crate::send_all(&node.mailbox, &mut messages.map(|message| ToNet::Send { message }).into());
         let mut heard = || raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
         if knows {
             assert_eq!(heard(), PeerFrame::Raft(read_index));

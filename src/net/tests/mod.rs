@@ -187,14 +187,17 @@ impl Node {
             let mut store = Store::default();
             while let Ok(event) = from_net.recv() {
                 let FromNet::Request { origin, request, .. } = event else { continue };
-                mailbox.send_all(&mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: store.answer(request) }]);
+                crate::send_all(
+                    &mailbox,
+                    &mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: store.answer(request) }],
+                );
             }
         });
         self
     }
 
     fn send(&self, event: ToNet) {
-        self.mailbox.send_all(&mut vec![event]);
+        crate::send_all(&self.mailbox, &mut vec![event]);
     }
 
     /// Waits for an event that `pick` accepts, and drops all others.

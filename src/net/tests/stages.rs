@@ -47,7 +47,7 @@ fn each_request_is_measured_to_where_it_is_handed_on_and_each_answer_to_its_sock
     assert!(requests.iter().all(|(_, handed_on)| *handed_on > Moment::ZERO), "{requests:?}");
     let ready = stages.now();
     let reply = |(origin, _): (Origin, Moment)| ToNet::Reply { origin, ready, reply: put_done() };
-    node.mailbox.send_all(&mut requests.map(reply).into());
+    crate::send_all(&node.mailbox, &mut requests.map(reply).into());
     assert_eq!([(); 3].map(|()| client.line()), ["OK", "OK", "PONG"]);
     // After this call, the turn that wrote the answers has ended.
     node.assert_alive();

@@ -102,7 +102,7 @@ impl Stepped {
 
     /// Runs one turn with a heartbeat in the mailbox. The heartbeat must be sent in this turn.
     fn turn_with_heartbeat(&mut self, round: u64) {
-        self.mailbox.send_all(&mut vec![ToNet::Send { message: heartbeat(1, 2, round) }]);
+        crate::send_all(&self.mailbox, &mut vec![ToNet::Send { message: heartbeat(1, 2, round) }]);
         self.net.turn().unwrap();
         let mut sent = BytesMut::new();
         raftkv_wire::encode_peer(&PeerFrame::Raft(heartbeat(1, 2, round)), &mut sent);
@@ -134,7 +134,7 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
         while node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed) < CLIENTS {
             node.net.turn().unwrap();
         }
-        node.mailbox.send_all(&mut put(&node.shared, "k"));
+        crate::send_all(&node.mailbox, &mut put(&node.shared, "k"));
         node.net.turn().unwrap();
         assert_eq!(node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed), CLIENTS - pushes);
     }
@@ -150,7 +150,7 @@ fn a_heartbeat_leaves_in_its_turn_however_much_waits_for_clients_who_are_written
     let reply = value(&vec![b'v'; answer].into());
     let reply_to =
         |(_, origin): &(Client, Origin)| ToNet::Reply { origin: *origin, ready: Moment::ZERO, reply: reply.clone() };
-    node.mailbox.send_all(&mut asking.iter().map(reply_to).collect());
+    crate::send_all(&node.mailbox, &mut asking.iter().map(reply_to).collect());
     let mut arrived = vec![0; CLIENTS];
     for round in 0.. {
         node.turn_with_heartbeat(round);
@@ -204,7 +204,7 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
         "the slot is used again in this very turn"
     );
     assert_eq!(origin.sequence, first_asked.sequence, "only the generation tells the two answers apart");
-    node.mailbox.send_all(&mut vec![answer_to(first_asked, b"first"), answer_to(origin, b"next")]);
+    crate::send_all(&node.mailbox, &mut vec![answer_to(first_asked, b"first"), answer_to(origin, b"next")]);
     node.net.turn().unwrap();
     assert_eq!(next.line(), "next");
     next.write("PING\n");
@@ -230,7 +230,10 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     }
     socket2::SockRef::from(&client.0).set_linger(Some(Duration::ZERO)).unwrap();
     drop(client);
-    node.mailbox.send_all(&mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&"to nobody".into()) }]);
+    crate::send_all(
+        &node.mailbox,
+        &mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&"to nobody".into()) }],
+    );
     node.net.turn().unwrap();
     assert_eq!(node.net.counters().closed(CloseReason::Broken), 1);
     node.turn_with_heartbeat(1);
@@ -298,7 +301,7 @@ fn what_an_answer_sets_free_is_followed_by_the_end_of_a_turn() {
             break origin;
         }
     };
-    mailbox.send_all(&mut vec![ToNet::Reply { origin: put, ready: Moment::ZERO, reply: put_done() }]);
+    crate::send_all(&mailbox, &mut vec![ToNet::Reply { origin: put, ready: Moment::ZERO, reply: put_done() }]);
     net.turn().unwrap();
     let heard: Vec<Heard> = from_net.try_iter().collect();
     let get = heard.iter().position(|heard| matches!(heard, Heard::Event(FromNet::Request { .. })));

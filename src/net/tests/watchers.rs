@@ -70,7 +70,7 @@ fn one_signal_serves_the_watchers_of_all_protocols_although_they_need_several_tu
 
     let mut signals = put(&shared, "k");
     assert_eq!(signals.len(), 1);
-    node.mailbox.send_all(&mut signals);
+    crate::send_all(&node.mailbox, &mut signals);
     lines.iter_mut().for_each(|client| assert_eq!(client.line(), "2 PUT k v"));
     (1..).zip(&mut in_frames).for_each(|(id, client)| assert_eq!(client.page(), (id, vec![2], 3)));
     node.assert_alive();
@@ -94,7 +94,7 @@ fn a_further_request_of_a_connection_ends_the_wait_of_its_poll() {
     client.poll(1, POLL_WAIT_MAX);
     client.poll(2, POLL_WAIT_MAX);
     assert_eq!(client.page(), (1, vec![], 2));
-    node.mailbox.send_all(&mut put(&shared, "k"));
+    crate::send_all(&node.mailbox, &mut put(&shared, "k"));
     assert_eq!(client.page(), (2, vec![2], 3));
 }
 

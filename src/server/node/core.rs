@@ -13,29 +13,29 @@ use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{LogIndex, Members, Moment, Random};
 use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
 use raftkv_metrics::Stages;
-use raftkv_net::Outbox;
 use raftkv_raft::Recovered;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{KnownMembers, PeerCredit};
+use raftkv_shared::events::{KnownMembers, Outbox, PeerCredit};
 use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 use raftkv_tls::TlsMode;
+use raftkv_workers::background::images::Images;
+use raftkv_workers::background::report::Reporter;
+use raftkv_workers::background::scrubbing::Scrubber;
+use raftkv_workers::background::slow_log::SlowLog;
+use raftkv_workers::background::snapshotting::Snapshotter;
+use raftkv_workers::background::{Background, BackgroundEvent, BackgroundLoop};
+use raftkv_workers::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
+use raftkv_workers::end::{End, ShutdownHandle, spawn};
+use raftkv_workers::event_sink::Channels;
+use raftkv_workers::host::machine::Fact;
+use raftkv_workers::host::memory::MemoryWatch;
+use raftkv_workers::passwords::{PasswordWorker, random_bytes};
+use raftkv_workers::scripts::ScriptWorker;
+use raftkv_workers::wal::{WalEvent, WalLoop, WalWork};
 
-use super::background::images::Images;
-use super::background::report::Reporter;
-use super::background::scrubbing::Scrubber;
-use super::background::slow_log::SlowLog;
-use super::background::snapshotting::Snapshotter;
-use super::background::{Background, BackgroundEvent, BackgroundLoop};
-use super::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
-use super::end::{End, ShutdownHandle, spawn};
-use super::exits::Channels;
-use super::host::machine::Fact;
-use super::host::memory::MemoryWatch;
-use super::passwords::{PasswordWorker, random_bytes};
-use super::scripts::ScriptWorker;
+use super::settings::facts::settings_of;
 use super::settings::{MoreSettings, Tuning};
-use super::wal::{WalEvent, WalLoop, WalWork};
 
 /// Everything that a core needs at its start.
 pub struct CoreParts {
@@ -169,7 +169,7 @@ impl OpenedCore {
             exits: exits(on_role_change),
             shutdown: shutdown.clone(),
         };
-        let reporter = Reporter::new(&data_dir, network, &tuning, &more, now);
+        let reporter = Reporter::new(&data_dir, [network, settings_of(&tuning, &more)].concat(), now);
         let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
         let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
         let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);

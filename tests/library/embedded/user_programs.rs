@@ -14,9 +14,9 @@ use raftkv::client::{Client, ClientSettings};
 use raftkv::disk::MemoryDisk;
 use raftkv::net::NetLimits;
 use raftkv::node::embedded::{EmbeddedError, Storage};
-use raftkv::node::end::End;
 use raftkv::node::settings::{Leases, Tuning};
 use raftkv::node::{EmbeddedClient, EmbeddedCluster, EmbeddedSettings, Node, NodeError, Settings};
+use raftkv::workers::end::End;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

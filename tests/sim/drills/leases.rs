@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX};
 use raftkv_raft::LeaderLeaseConfig;
-use raftkv_server::node::background::BackgroundEvent;
-use raftkv_server::node::exits::EventSink;
+use raftkv_workers::background::BackgroundEvent;
+use raftkv_workers::event_sink::EventSink;
 
 use super::super::chance::Chance;
 use super::super::faults::Fault;

@@ -19,9 +19,9 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::NodeId;
-use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::EventSink;
 use raftkv_shared::events::FromNet;
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::event_sink::EventSink;
 
 pub use self::serving::Stage;
 pub use self::shown::Brief;

@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_base::Random;
 use raftkv_replica::script_work::ScriptJob;
-use raftkv_server::node::background::BackgroundEvent;
-use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::EventSink;
-use raftkv_server::node::wal::WalEvent;
 use raftkv_shared::events::ToNet;
+use raftkv_workers::background::BackgroundEvent;
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::event_sink::EventSink;
+use raftkv_workers::wal::WalEvent;
 
 use super::super::chance::{Chance, Delay};
 use super::super::plan::MILLI;

@@ -28,9 +28,9 @@ use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
 use raftkv_disk::MemoryDisk;
 use raftkv_replica::Replica;
 use raftkv_replica::script_work::ScriptWork;
-use raftkv_server::node::background::{Background, BackgroundEvent};
-use raftkv_server::node::consensus::Consensus;
-use raftkv_server::node::wal::WalWork;
+use raftkv_workers::background::{Background, BackgroundEvent};
+use raftkv_workers::consensus::Consensus;
+use raftkv_workers::wal::WalWork;
 
 pub use self::lanes::{Lanes, SimEventSink};
 use super::chance::Chance;

@@ -1,7 +1,7 @@
 //! Passes the result of each turn of consensus to the checkers.
 
 use raftkv_base::{EntryKind, LogIndex, Role};
-use raftkv_server::node::wal::WalEvent;
+use raftkv_workers::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
 use super::super::checkers::transactions::CommitPlace;

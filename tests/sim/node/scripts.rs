@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
-use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::EventSink;
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::event_sink::EventSink;
 
 use super::super::faults::Fault;
 use super::super::world::World;

@@ -10,13 +10,13 @@ use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettin
 use raftkv_net::NetLimits;
 use raftkv_replica::script_work::ScriptWork;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
-use raftkv_server::node::background::Background;
-use raftkv_server::node::background::scrubbing::Scrubber;
-use raftkv_server::node::background::snapshotting::Snapshotter;
-use raftkv_server::node::consensus::Consensus;
-use raftkv_server::node::wal::WalWork;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::KnownMembers;
+use raftkv_workers::background::Background;
+use raftkv_workers::background::scrubbing::Scrubber;
+use raftkv_workers::background::snapshotting::Snapshotter;
+use raftkv_workers::consensus::Consensus;
+use raftkv_workers::wal::WalWork;
 
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, ensure, levels, recovery};

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 
 use raftkv_raft::Persist;
-use raftkv_server::node::background::BackgroundEvent;
-use raftkv_server::node::consensus::AfterTurn;
-use raftkv_server::node::end::End;
+use raftkv_workers::background::BackgroundEvent;
+use raftkv_workers::consensus::AfterTurn;
+use raftkv_workers::end::End;
 
 use super::super::chance::{Chance, PerMillion};
 use super::super::checkers::{Verdict, Violation, durable, ensure};

@@ -25,13 +25,13 @@ use raftkv_client::{Client, ClientSettings, Error as ClientError, TakenSnapshot}
 use raftkv_disk::{DataDir, Disk, MemoryDisk, OpenError, Wanted};
 use raftkv_shared::events::{FromNet, PeerCredit};
 use raftkv_threads::{Spin, wake_cost};
+use raftkv_workers::end::End;
 
 pub use self::client::EmbeddedClient;
 use self::connection::{AfterKill, EmbeddedConnection};
 use self::dialer::{EmbeddedDialer, address_of};
 use self::routes::{Router, Routes, RunningNode};
 use super::core::{Core, CoreParts, OpenedCore};
-use super::end::End;
 use super::settings::{MoreSettings, Tuning, checks};
 
 /// Where the nodes of an embedded cluster keep their data.

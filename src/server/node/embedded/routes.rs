@@ -8,13 +8,11 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use raftkv_api::Reply;
 use raftkv_base::NodeId;
 use raftkv_metrics::Stages;
-use raftkv_net::Outbox;
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{FromNet, Origin, PeerCredit, ToNet, no_link_to_leader};
+use raftkv_shared::events::{FromNet, Origin, Outbox, PeerCredit, ToNet, no_link_to_leader};
 use raftkv_shared::watch_index::EngineId;
 use raftkv_threads::InboxSender;
-
-use crate::node::consensus::ConsensusEvent;
+use raftkv_workers::consensus::ConsensusEvent;
 
 /// A node that other nodes and clients can reach.
 pub(super) struct RunningNode {

@@ -2,6 +2,9 @@
 
 #[doc(hidden)]
 pub mod checks;
+pub(super) mod facts;
+#[doc(hidden)]
+pub mod memory;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +17,7 @@ use raftkv_net::NetLimits;
 pub use raftkv_replica::HistoryBudget;
 use raftkv_shared::audit::{AuditScope, AuditSink};
 use raftkv_tls::{TlsFiles, TlsMode};
-
-use super::scripts::NewInterpreter;
+use raftkv_workers::scripts::NewInterpreter;
 
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
 #[derive(Clone, Debug)]

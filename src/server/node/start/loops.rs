@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use raftkv_net::{LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig, Outbox};
-use raftkv_shared::events::{KnownMembers, LoopId, ToNet};
+use raftkv_net::{LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
+use raftkv_shared::events::{KnownMembers, LoopId, Outbox, ToNet};
 use raftkv_threads::{InboxSender, Spin};
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::end::{End, ShutdownHandle, spawn};
 
 use super::{Node, NodeError, ToConsensus};
-use crate::node::consensus::ConsensusEvent;
-use crate::node::end::{End, ShutdownHandle, spawn};
 
 /// The loops of one port before they run, in the order of their ids.
 pub struct PortLoops {
@@ -68,7 +68,7 @@ pub struct Mailboxes {
 impl Outbox for Mailboxes {
     fn send_all(&self, events: &mut Vec<ToNet>) {
         match (&self.own[..], self.http.get()) {
-            ([only], None) => only.send_all(events),
+            ([only], None) => raftkv_net::send_all(only, events),
             (_, http) => self.sort_and_send(events, http.map_or(&[], Vec::as_slice)),
         }
     }

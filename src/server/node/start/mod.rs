@@ -9,6 +9,7 @@
 //! | `warnings` | the warnings about options that contradict the log |
 
 pub(crate) mod certificate_reload;
+pub mod descriptors;
 pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
@@ -36,16 +37,15 @@ use raftkv_shared::SharedState;
 use raftkv_shared::events::{Deliver, FromNet, KnownMembers, PeerCredit};
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
+use raftkv_workers::background::FULL_RETRY;
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::end::End;
 use warnings::about_the_options;
 
-use super::background::FULL_RETRY;
-use super::background::report::settings_of_network;
-use super::consensus::ConsensusEvent;
 use super::core::{Core, CoreParts, OpenedCore};
-use super::end::End;
-use super::host::descriptors::effective_connections;
-use super::host::memory;
-use super::settings::{MoreSettings, Settings, checks};
+use super::settings::{MoreSettings, Settings, checks, memory};
+use crate::node::settings::facts::settings_of_network;
+use crate::node::start::descriptors::effective_connections;
 
 /// Why a node did not start, with the way out.
 #[derive(Debug, thiserror::Error)]

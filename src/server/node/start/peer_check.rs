@@ -15,8 +15,7 @@ use raftkv_net::SharedRoster;
 use raftkv_shared::events::{ClusterSign, FromNet, OtherCluster};
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
-
-use crate::node::consensus::ConsensusEvent;
+use raftkv_workers::consensus::ConsensusEvent;
 
 /// Time limit for one question.
 const ATTEMPT: Duration = Duration::from_secs(1);

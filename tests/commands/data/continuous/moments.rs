@@ -9,7 +9,7 @@ use raftkv::api::{Action, Lifetime, Transaction};
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 use raftkv::base::{Operation, Random};
 use raftkv::disk::ReplacedDirectory;
-use raftkv::node::survivor::{LostEntries, RecoveredState};
+use raftkv::workers::recovered_state::{LostEntries, RecoveredState};
 
 use super::*;
 use crate::common::PATIENCE;

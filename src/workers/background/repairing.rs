@@ -7,9 +7,12 @@ use raftkv_disk::Offered;
 use raftkv_raft::DiskEvent;
 
 use super::{Background, FULL_RETRY};
-use crate::node::consensus::ConsensusEvent;
-use crate::node::end::End;
-use crate::node::exits::EventSink;
+use crate::consensus::ConsensusEvent;
+use crate::end::End;
+use crate::event_sink::EventSink;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::repairing";
 
 impl Background {
     pub(super) fn plan_repair(&mut self, now: Moment) {
@@ -58,7 +61,7 @@ pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Ev
 
 fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl EventSink) {
     if !done.is_empty() {
-        log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
+        log::info!(target: LOG_TARGET, "restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
     }
     exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
 }

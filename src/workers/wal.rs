@@ -22,7 +22,10 @@ use raftkv_threads::Inbox;
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle};
-use super::exits::{Channels, EventSink};
+use crate::event_sink::{Channels, EventSink};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::wal";
 
 /// The inbox of the wal thread.
 pub enum WalEvent {
@@ -238,7 +241,7 @@ impl WalLoop {
             }
         }
         if self.work.is_interrupted() {
-            log::warn!("the disk is still full: it lacks the writes that were not acknowledged");
+            log::warn!(target: LOG_TARGET, "the disk is still full: it lacks the writes that were not acknowledged");
         }
     }
 }

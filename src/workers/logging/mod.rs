@@ -6,6 +6,5 @@
 //! | `latest_lines` | keeps the latest lines, for a support archive |
 
 pub(crate) mod journal;
-#[doc(hidden)]
 pub mod latest_lines;
 pub(crate) mod link_lines;

@@ -20,9 +20,12 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 
-use crate::node::consensus::ConsensusEvent;
-use crate::node::end::End;
-use crate::node::exits::EventSink;
+use crate::consensus::ConsensusEvent;
+use crate::end::End;
+use crate::event_sink::EventSink;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";
 
 /// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
@@ -200,7 +203,7 @@ impl Snapshotter {
         let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
         let step = step.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))?;
         if !step.damaged.is_empty() {
-            step.damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
+            step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
             self.replace_damaged(now, exits)?;
         }
         if !step.is_finished {
@@ -235,7 +238,7 @@ impl Snapshotter {
                 Err(error) => {
                     let damaged = self.snapshots.on_damaged(newest, error);
                     let damaged = damaged.map_err(|error| End::Io(format!("a snapshot can't be read: {error}")))?;
-                    damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
+                    damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
                     self.replace_damaged(now, exits)?;
                 }
             }
@@ -296,7 +299,7 @@ impl Snapshotter {
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
                 let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
-                log::info!("took a snapshot up to entry {}: {size}, in {took}", last.index);
+                log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
                 let ended = EndedSnapshot::of(job.about(), snapshot.bytes());
                 let added = self.snapshots.add(snapshot);
                 let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
@@ -323,7 +326,7 @@ impl Snapshotter {
             true => (ErrorCode::NoSpace, "make room"),
             false => (ErrorCode::NoSnapshot, "fix that"),
         };
-        log::warn!("a snapshot can't be written, so the log grows: {error}; {way_out}");
+        log::warn!(target: LOG_TARGET, "a snapshot can't be written, so the log grows: {error}; {way_out}");
         exits.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
         self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), exits);
     }
@@ -340,7 +343,7 @@ impl Snapshotter {
             }
             Ok(None) if self.job.is_none() => exits.to_consensus(ConsensusEvent::SnapshotDue),
             Ok(None) => {}
-            Err(error) => log::warn!("a snapshot can't be read for node {}: {error}", wanted.to),
+            Err(error) => log::warn!(target: LOG_TARGET, "a snapshot can't be read for node {}: {error}", wanted.to),
         }
     }
 
@@ -381,9 +384,9 @@ mod tests {
     use raftkv_shared::events::ToNet;
 
     use super::*;
-    use crate::node::background::BackgroundEvent;
-    use crate::node::exits::DiscardingSink;
-    use crate::node::wal::WalEvent;
+    use crate::background::BackgroundEvent;
+    use crate::event_sink::DiscardingSink;
+    use crate::wal::WalEvent;
 
     fn id(index: u64) -> EntryId {
         EntryId { index: LogIndex(index), term: Term(1) }

@@ -9,8 +9,8 @@ use raftkv_shared::events::ToNet;
 use smallvec::smallvec;
 
 use super::*;
-use crate::node::background::BackgroundEvent;
-use crate::node::wal::WalEvent;
+use crate::background::BackgroundEvent;
+use crate::wal::WalEvent;
 
 /// The answers, each with the number of its request.
 #[derive(Default)]
@@ -141,7 +141,7 @@ fn a_released_image_is_freed_at_once_and_is_no_backup() {
     for chunks in [0, 1, 2] {
         let image = rig.begin("").unwrap().image;
         assert!((1..=chunks).all(|chunk| rig.ask(image, chunk).1.is_ok()));
-        let (stored, done) = rig.ask(image, Image::RELEASE);
+        let (stored, done) = rig.ask(image, ImageChunk::RELEASE);
         assert!(stored.is_none() && done.is_ok() && rig.images.held.is_empty());
         assert_eq!(rig.images.take_unneeded().count(), 1);
     }

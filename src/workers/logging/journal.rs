@@ -12,6 +12,9 @@ use raftkv_shared::events::FromNet;
 
 use super::link_lines::LinkLines;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::logging::journal";
+
 pub struct OperatorLog {
     links: LinkLines,
     /// The last logged feature level.
@@ -53,20 +56,20 @@ impl OperatorLog {
             }
             FromNet::Moved { peer, address, .. } => {
                 let before = replica.peer_address(*peer).unwrap_or("an unknown address");
-                log::info!("node {peer} has moved from {before} to {address}");
+                log::info!(target: LOG_TARGET, "node {peer} has moved from {before} to {address}");
                 return;
             }
             _ => return,
         };
         if let Some(line) = self.links.on_change(now, peer, line) {
-            log::info!("{line}");
+            log::info!(target: LOG_TARGET, "{line}");
         }
     }
 
     pub fn on_turn(&mut self, now: Moment, replica: &Replica, effects: &Effects) {
         for change in &effects.raft.role_changes {
             let leader = change.leader.map_or("no leader".to_string(), |leader| format!("leader is node {leader}"));
-            log::log!(
+            log::log!(target: LOG_TARGET,
                 level_of(change, replica),
                 "{} in term {}, {leader}: {}",
                 change.role.as_str(),
@@ -81,22 +84,22 @@ impl OperatorLog {
                 some => format!("; learners: {some}"),
             };
             let until = if members.is_joint() { "; the change is not complete yet" } else { "" };
-            log::info!("cluster {} of nodes {}{learners}{until}", members.cluster, ids(&members.voters));
+            log::info!(target: LOG_TARGET, "cluster {} of nodes {}{learners}{until}", members.cluster, ids(&members.voters));
         }
         if replica.level() > self.level {
             self.level = replica.level();
-            log::info!(
+            log::info!(target: LOG_TARGET,
                 "feature level {}: all members run a version that knows it, and older versions can't open this node's data any more",
                 self.level
             );
         }
-        self.links.on_turn(now).iter().for_each(|line| log::info!("{line}"));
+        self.links.on_turn(now).iter().for_each(|line| log::info!(target: LOG_TARGET, "{line}"));
         self.maybe_report_missing(now, replica);
         self.report_silences(now, replica);
         self.maybe_report_problems(now, replica);
         if replica.is_nearly_full() && self.warned_of_data.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL) {
             self.warned_of_data = Some(now);
-            replica.data_problem().iter().for_each(|problem| log::warn!("{problem}"));
+            replica.data_problem().iter().for_each(|problem| log::warn!(target: LOG_TARGET, "{problem}"));
         }
     }
 
@@ -113,15 +116,15 @@ impl OperatorLog {
             return;
         }
         match problems.is_empty() {
-            true => log::info!("nothing is wrong with this node's disk and state any more"),
-            false => problems.iter().for_each(|problem| log::log!(level(replica), "{problem}")),
+            true => log::info!(target: LOG_TARGET, "nothing is wrong with this node's disk and state any more"),
+            false => problems.iter().for_each(|problem| log::log!(target: LOG_TARGET, level(replica), "{problem}")),
         }
         self.problems = (problems, now);
     }
 
     fn report_silences(&mut self, now: Moment, replica: &Replica) {
         for (level, line) in self.silences(now, replica) {
-            log::log!(level, "{line}");
+            log::log!(target: LOG_TARGET, level, "{line}");
         }
     }
 
@@ -147,7 +150,7 @@ impl OperatorLog {
 
     fn maybe_report_missing(&mut self, now: Moment, replica: &Replica) {
         if let Some(report) = self.missing(now, replica) {
-            log::log!(level(replica), "{report}");
+            log::log!(target: LOG_TARGET, level(replica), "{report}");
         }
     }
 

@@ -21,14 +21,13 @@ use bytes::Bytes;
 use raftkv_api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
 use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
-use raftkv_client::Image;
 use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
 use raftkv_replica::jobs::{FrozenState, ImageStart};
 
 use super::snapshotting::PAUSE_FACTOR;
-use crate::node::consensus::ConsensusEvent;
-use crate::node::exits::EventSink;
+use crate::consensus::ConsensusEvent;
+use crate::event_sink::EventSink;
 
 /// Longest pause between two chunks.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -184,7 +183,7 @@ impl Images {
             refuse(request, ErrorCode::NoSnapshot, why, exits);
             return None;
         };
-        if chunk == Image::RELEASE {
+        if chunk == ImageChunk::RELEASE {
             self.forget("the client has released the image; begin another one", exits, |image| image.number == number);
             answer(request, Ok(without_data(number, chunk)), exits);
             return None;

@@ -8,10 +8,9 @@
 use std::sync::Arc;
 
 use raftkv_auth::logins::PasswordJob;
-use raftkv_net::Outbox;
 use raftkv_replica::script_work::ScriptJob;
 use raftkv_shared::audit::{AuditEvent, AuditSink};
-use raftkv_shared::events::ToNet;
+use raftkv_shared::events::{Outbox, ToNet};
 use raftkv_threads::InboxSender;
 
 use super::background::BackgroundEvent;

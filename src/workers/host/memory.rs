@@ -7,33 +7,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use raftkv_base::Moment;
 use raftkv_base::limits::{
     DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT,
 };
-use raftkv_base::{Moment, mebibytes};
 use raftkv_replica::MemoryUse;
 
-use crate::node::consensus::ConsensusEvent;
-use crate::node::exits::EventSink;
-use crate::node::settings::MoreSettings;
-
-/// Replaces the default limits by those of this machine.
-pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
-    let memory = settings.memory_bytes_max.or_else(limit);
-    let share = memory.map(data_share);
-    MoreSettings { memory_bytes_max: memory, data_bytes_max: settings.data_bytes_max.or(share), ..settings.clone() }
-}
+use crate::consensus::ConsensusEvent;
+use crate::event_sink::EventSink;
 
 /// The default limit on the data of a node with this memory.
 pub fn data_share(memory_bytes: u64) -> u64 {
     let [least, most] = [SMALL_DATA_MEMORY_PERCENT, DATA_MEMORY_PERCENT].map(|percent| memory_bytes / 100 * percent);
     memory_bytes.saturating_sub(MEMORY_RESERVE_BYTES).clamp(least, most)
-}
-
-/// The limits, for the log.
-pub fn describe(settings: &MoreSettings) -> String {
-    let shown = |bytes: Option<u64>| bytes.map_or("any amount".to_string(), mebibytes);
-    format!("memory: {}; data: at most {}", shown(settings.memory_bytes_max), shown(settings.data_bytes_max))
 }
 
 /// The smallest limit on this process's memory: the machine's memory, or that of a control group.
@@ -187,21 +173,5 @@ mod tests {
         assert_eq!(found(&[]), [0; 0]);
         let mounts = ("/proc/self/mountinfo", "garbage\n30 23 - cgroup2\n30 23 0:26 / /x rw - cgroup2 cgroup2 rw\n");
         assert_eq!(found(&[("/proc/self/cgroup", "0:\n:::\n"), mounts]), [0; 0]);
-    }
-
-    #[test]
-    fn an_option_replaces_the_default_and_the_data_get_a_share_of_the_memory() {
-        let with = |memory_bytes_max, data_bytes_max| {
-            let settings = MoreSettings { memory_bytes_max, data_bytes_max, ..MoreSettings::default() };
-            let MoreSettings { memory_bytes_max, data_bytes_max, .. } = with_limits(&settings);
-            (memory_bytes_max, data_bytes_max)
-        };
-        assert_eq!(with(Some(1_000_000_000), None), (Some(1_000_000_000), Some(600_000_000)));
-        assert_eq!(with(Some(1000), Some(900)), (Some(1000), Some(900)));
-        if cfg!(target_os = "linux") {
-            let (Some(memory), Some(data)) = with(None, None) else { panic!("no limit was found") };
-            let resident = resident().expect("a process has memory");
-            assert!(0 < resident && resident < memory && data < memory, "{resident} of {memory}, data {data}");
-        }
     }
 }

@@ -13,9 +13,12 @@ use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, Pace, Snapshot, 
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotPart};
 
-use crate::node::consensus::ConsensusEvent;
-use crate::node::end::End;
-use crate::node::exits::EventSink;
+use crate::consensus::ConsensusEvent;
+use crate::end::End;
+use crate::event_sink::EventSink;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::installing";
 
 /// The time between two lines about the progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
@@ -56,7 +59,7 @@ impl SnapshotInstaller {
         }
         if now >= self.said + REPORT_INTERVAL {
             self.said = now;
-            log::info!("getting the data from another node: {percent} %");
+            log::info!(target: LOG_TARGET, "getting the data from another node: {percent} %");
         }
     }
 
@@ -76,7 +79,7 @@ impl SnapshotInstaller {
             Ok(()) => {}
             Err(error) => {
                 // Consensus asks for the part again. An error of the log's own writes ends the process.
-                log::warn!("a part of another node's snapshot can't be written: {error}");
+                log::warn!(target: LOG_TARGET, "a part of another node's snapshot can't be written: {error}");
                 return Ok(());
             }
         }
@@ -118,7 +121,7 @@ impl SnapshotInstaller {
     /// The wal has installed a snapshot.
     pub fn on_installed(&mut self, now: Moment, installed: Snapshot, snapshots: &mut Snapshots) -> Result<(), End> {
         let (last, bytes) = (installed.last(), installed.bytes());
-        log::info!("the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
+        log::info!(target: LOG_TARGET, "the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
         self.checked.retain(|(_, checked)| checked.last() != last);
         let replaced = snapshots.replace(installed);
         replaced.map_err(|error| End::Io(format!("the log before a snapshot can't be removed: {error}")))?;
@@ -155,7 +158,7 @@ impl SnapshotInstaller {
                 }
                 IncomingStep::Ready(about) => Some(about.members),
                 IncomingStep::Unusable(why) => {
-                    log::warn!("a snapshot of another node is unusable: {why}");
+                    log::warn!(target: LOG_TARGET, "a snapshot of another node is unusable: {why}");
                     None
                 }
             };
@@ -183,7 +186,7 @@ mod tests {
     use raftkv_replica::testing::{members, node, noop};
 
     use super::*;
-    use crate::node::exits::DiscardingSink;
+    use crate::event_sink::DiscardingSink;
 
     fn open(disk: &MemoryDisk) -> OpenedLog {
         Wal::open(disk.attach(), WalSettings::default(), None).unwrap()

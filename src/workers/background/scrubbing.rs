@@ -15,10 +15,13 @@ use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};
 use raftkv_raft::DiskEvent;
 
 use super::snapshotting::Snapshotter;
-use crate::node::consensus::ConsensusEvent;
-use crate::node::end::End;
-use crate::node::exits::EventSink;
-use crate::node::wal::WalEvent;
+use crate::consensus::ConsensusEvent;
+use crate::end::End;
+use crate::event_sink::EventSink;
+use crate::wal::WalEvent;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::scrubbing";
 
 pub struct Scrubber {
     /// The duration of a normal pass. `None`: there are only urgent passes.
@@ -144,7 +147,7 @@ impl Scrubber {
             _ => End::Io(format!("the disk was scrubbed: {error}")),
         })?;
         if step.slots_are_damaged {
-            log::warn!("a slot of the term file is damaged; the node writes it again");
+            log::warn!(target: LOG_TARGET, "a slot of the term file is damaged; the node writes it again");
             exits.to_wal(WalEvent::RewriteSlots);
         }
         if let Some(why) = step.no_room {
@@ -157,7 +160,7 @@ impl Scrubber {
         self.status.damaged += places as u64;
         (self.status.bytes_done, self.status.bytes_total) = (step.bytes_done, step.bytes_total);
         if let Some(what) = &step.beyond_repair {
-            log::error!(
+            log::error!(target: LOG_TARGET,
                 "the log is damaged beyond repair, and this node may not start again: {what}; keep it running, and run \
                  raftkv backup"
             );
@@ -166,7 +169,7 @@ impl Scrubber {
             self.beyond_repair.clone_from(&pass.beyond_repair);
         }
         for damaged in &step.damaged {
-            log::warn!("{damaged}");
+            log::warn!(target: LOG_TARGET, "{damaged}");
         }
         if !is_of_log && !step.damaged.is_empty() {
             // Consensus must know this problem before the end of the pass, because the client then asks for problems.
@@ -186,7 +189,7 @@ impl Scrubber {
     /// urgent pass begins soon. Until the damage is marked, the damaged part and entries beside it can't be read, and
     /// followers may wait for them.
     fn postpone(&mut self, now: Moment, why: &str) {
-        log::warn!("the log is damaged, and its repair waits for space: {why}; make room");
+        log::warn!(target: LOG_TARGET, "the log is damaged, and its repair waits for space: {why}; make room");
         let urgent = self.pass.take().filter(|pass| pass.is_urgent);
         let took = urgent.map_or(Duration::ZERO, |pass| now.since(pass.begun));
         self.is_urgent = true;
@@ -201,7 +204,7 @@ impl Scrubber {
         let (begun, is_urgent) = (pass.begun, pass.is_urgent);
         if step.is_finished {
             let found = counted(pass.found as u64, "place", "places");
-            log::info!("the log and the snapshots were scrubbed: {}, damage in {found}", mebibytes(step.bytes_total));
+            log::info!(target: LOG_TARGET, "the log and the snapshots were scrubbed: {}, damage in {found}", mebibytes(step.bytes_total));
             if is_urgent {
                 self.pause(begun, now);
             }

@@ -12,19 +12,16 @@
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
 
-pub(crate) mod images;
-pub(crate) mod installing;
+pub mod images;
+pub mod installing;
 mod repairing;
-#[doc(hidden)]
 pub mod report;
 mod room;
-#[doc(hidden)]
 pub mod scrubbing;
 mod sending;
-pub(crate) mod slow_log;
-#[doc(hidden)]
+pub mod slow_log;
 pub mod snapshotting;
-pub(crate) mod storage;
+pub mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -51,12 +48,15 @@ use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle};
-use super::exits::{Channels, EventSink};
 use super::host::memory::MemoryWatch;
 use super::wal::WalEvent;
+use crate::event_sink::{Channels, EventSink};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background";
 
 /// The time between two attempts at a write for which the full disk had no space.
-pub(super) const FULL_RETRY: Duration = Duration::from_secs(1);
+pub const FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The inbox of the background thread.
 pub enum BackgroundEvent {
@@ -208,7 +208,7 @@ impl Background {
         Background { images, reporter, ..self }
     }
 
-    pub(crate) fn explaining(self, slow_log: Option<SlowLog>) -> Background {
+    pub fn explaining(self, slow_log: Option<SlowLog>) -> Background {
         Background { slow_log, ..self }
     }
 
@@ -404,7 +404,7 @@ impl Background {
         let entries = self.reader.read(lo, hi, bytes_max).unwrap_or_else(|error| {
             // Consensus repeats the request with each tick.
             if now >= self.silent_until {
-                log::warn!("entries {lo} to {hi} can't be read from the log: {error}");
+                log::warn!(target: LOG_TARGET, "entries {lo} to {hi} can't be read from the log: {error}");
                 self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
             }
             if error.kind() == io::ErrorKind::InvalidData {

@@ -33,8 +33,8 @@ use raftkv_threads::{Inbox, WokenBy};
 use self::incidents::IncidentDetector;
 use self::tracer::Tracer;
 use super::end::{End, ShutdownHandle};
-use super::exits::{Channels, EventSink};
 use super::logging::journal::OperatorLog;
+use crate::event_sink::{Channels, EventSink};
 
 /// The inbox of the consensus thread.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use raftkv_metrics::Stages;
 use raftkv_metrics::slow::{AdaptiveThreshold, SETTLING_TIME, Unsettled, attribute};
 use raftkv_shared::SharedState;
 
-use crate::node::host::processor::QuotaFiles;
+use crate::host::processor::QuotaFiles;
 
 /// The time between two steps. A peer's report of its first stop by a quota must arrive within [`SETTLING_TIME`].
 const STEP_INTERVAL: Duration = Duration::from_millis(500);

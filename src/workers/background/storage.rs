@@ -10,8 +10,11 @@ use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, OpenError, SnapshotAbout, log_bytes, may_lose_names, read_last_backup, write_last_backup};
 
 use super::snapshotting::Snapshotter;
-use crate::node::end::End;
-use crate::node::exits::EventSink;
+use crate::end::End;
+use crate::event_sink::EventSink;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::storage";
 
 /// Adds the figures about files to those that consensus knows. A file that can't be read costs only its own figure.
 /// This is no line in the log, because clients could fill the log with it.
@@ -68,7 +71,9 @@ pub fn note_backup(disk: &dyn Disk, index: LogIndex, revision: Revision) -> Resu
         Err(error) if may_lose_names(&error) => {
             return Err(End::Io(format!("the time of a backup can't be noted: {error}")));
         }
-        Err(error) => log::warn!("a backup is complete, but raftkv status does not show it: {error}"),
+        Err(error) => {
+            log::warn!(target: LOG_TARGET, "a backup is complete, but raftkv status does not show it: {error}")
+        }
         Ok(()) => {}
     }
     Ok(())
@@ -85,7 +90,7 @@ mod tests {
     use raftkv_replica::testing::{members, noop};
 
     use super::*;
-    use crate::node::exits::DiscardingSink;
+    use crate::event_sink::DiscardingSink;
 
     #[test]
     fn a_new_node_has_a_log_and_neither_a_snapshot_nor_a_backup() {

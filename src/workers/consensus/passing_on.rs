@@ -4,9 +4,9 @@ use raftkv_replica::{Effects, Replica};
 use raftkv_shared::events::ToNet;
 
 use super::Consensus;
-use crate::node::background::BackgroundEvent;
-use crate::node::exits::EventSink;
-use crate::node::wal::WalEvent;
+use crate::background::BackgroundEvent;
+use crate::event_sink::EventSink;
+use crate::wal::WalEvent;
 
 impl Consensus {
     /// Starts with the disk, which takes longest. The network then works in parallel with the disk.

@@ -10,8 +10,8 @@ use raftkv_replica::testing::{CLIENT, Rig, entry, get, instance, node, put, put_
 use raftkv_shared::events::Origin;
 
 use super::*;
-use crate::node::background::BackgroundEvent;
-use crate::node::wal::WalEvent;
+use crate::background::BackgroundEvent;
+use crate::wal::WalEvent;
 
 /// Keeps the events for the network and for the background thread.
 #[derive(Default)]

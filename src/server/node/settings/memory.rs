@@ -1,0 +1,42 @@
+//! Completes the settings for memory from the limits of the machine.
+
+use raftkv_base::mebibytes;
+use raftkv_workers::host::memory::{data_share, limit};
+
+use super::MoreSettings;
+
+/// Replaces the default limits by those of this machine.
+pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
+    let memory = settings.memory_bytes_max.or_else(limit);
+    let share = memory.map(data_share);
+    MoreSettings { memory_bytes_max: memory, data_bytes_max: settings.data_bytes_max.or(share), ..settings.clone() }
+}
+
+/// The limits, for the log.
+pub fn describe(settings: &MoreSettings) -> String {
+    let shown = |bytes: Option<u64>| bytes.map_or("any amount".to_string(), mebibytes);
+    format!("memory: {}; data: at most {}", shown(settings.memory_bytes_max), shown(settings.data_bytes_max))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_workers::host::memory::resident;
+
+    use super::*;
+
+    #[test]
+    fn an_option_replaces_the_default_and_the_data_get_a_share_of_the_memory() {
+        let with = |memory_bytes_max, data_bytes_max| {
+            let settings = MoreSettings { memory_bytes_max, data_bytes_max, ..MoreSettings::default() };
+            let MoreSettings { memory_bytes_max, data_bytes_max, .. } = with_limits(&settings);
+            (memory_bytes_max, data_bytes_max)
+        };
+        assert_eq!(with(Some(1_000_000_000), None), (Some(1_000_000_000), Some(600_000_000)));
+        assert_eq!(with(Some(1000), Some(900)), (Some(1000), Some(900)));
+        if cfg!(target_os = "linux") {
+            let (Some(memory), Some(data)) = with(None, None) else { panic!("no limit was found") };
+            let resident = resident().expect("a process has memory");
+            assert!(0 < resident && resident < memory && data < memory, "{resident} of {memory}, data {data}");
+        }
+    }
+}
