@@ -196,11 +196,14 @@
 #![cfg_attr(not(feature = "node"), allow(rustdoc::broken_intra_doc_links))]
 
 /// Ids, revisions and limits.
+#[path = "."]
 pub mod base {
+    pub mod limits;
+
     #[doc(inline)]
     pub use raftkv_api::{Operation, Value, Written};
     #[doc(inline)]
-    pub use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, Role, SessionId, Stage, Term, limits};
+    pub use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, Role, SessionId, Stage, Term};
     #[doc(hidden)]
     pub use {raftkv_api as api, raftkv_api::*, raftkv_base::*};
 }

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
     ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, REDIS_LEVEL, ROUTINE_ANSWER_BYTES_MAX,
-    ROUTINES_LEVEL, RUNS_LEVEL, SHORT_READ_KEYS_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
+    ROUTINES_LEVEL, RUNS_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL,
+    TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
 };
 
 use super::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::access::limits::SECRET_BYTES_MAX;
+use crate::limits::SHORT_READ_KEYS_MAX;
 use crate::redis::ScriptCall;
 use crate::routine::RoutineBounds;
 use crate::{Envelope, Instruction, Operation, Routine, WatchSetCall, WriteRun};

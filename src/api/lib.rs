@@ -23,6 +23,8 @@ mod image;
 pub mod incident;
 mod into_bytes;
 mod latency;
+#[doc(hidden)]
+pub mod limits;
 mod log;
 mod members;
 #[doc(hidden)]

@@ -51,6 +51,8 @@ mod demo;
 mod exit;
 mod input;
 mod keys;
+#[doc(hidden)]
+pub mod limits;
 mod manual;
 mod node;
 mod output;

@@ -50,6 +50,8 @@ mod following;
 mod held_lease;
 mod image;
 mod leases;
+#[doc(hidden)]
+pub mod limits;
 mod lock;
 mod login;
 #[doc(hidden)]

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftkv_api as api;
 use raftkv_api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
-use raftkv_base::limits::LOCK_NAME_BYTES_MAX;
 use raftkv_base::{LeaseId, Revision};
 
 use super::call::TIMEOUT_MAX;
 use super::held_lease::too_short;
 use super::{Client, Error, HeldLease};
+use crate::limits::LOCK_NAME_BYTES_MAX;
 
 /// A candidate that loses its lease joins the queue again. It gives up after this many early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;

@@ -27,7 +27,6 @@ use std::io;
 use std::sync::Arc;
 
 use raftkv_base::Space;
-use raftkv_base::limits::SEGMENTS_READY;
 
 use super::disk::{Disk, is_full};
 use super::prepare::{
@@ -35,6 +34,7 @@ use super::prepare::{
 };
 use super::sector::SectorPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
+use crate::limits::SEGMENTS_READY;
 
 pub(super) struct SegmentAllocator {
     disk: Arc<dyn Disk>,

@@ -33,15 +33,14 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use raftkv_base::limits::{
-    CLUSTER_NAME_BYTES_MAX, DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, IDENTITY_BYTES_MAX, data_format_of,
-};
+use raftkv_base::limits::{CLUSTER_NAME_BYTES_MAX, DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, data_format_of};
 use raftkv_base::{ClusterId, InstanceId, NodeId};
 
 use super::disk::{Disk, is_full, read_small, replace_small};
 use super::error::{Damage, OpenError};
 use super::segment::WAL_DIR;
 use super::slots::TERM_FILE;
+use crate::limits::IDENTITY_BYTES_MAX;
 
 pub(super) const IDENTITY_FILE: &str = "identity";
 

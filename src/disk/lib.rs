@@ -64,6 +64,8 @@ mod identity;
 mod image;
 mod inspect;
 mod last_backup;
+#[doc(hidden)]
+pub mod limits;
 mod lock;
 mod map;
 mod mark;

@@ -18,13 +18,12 @@
 use std::fmt::Write;
 use std::io;
 
-use raftkv_base::limits::{MARK_PLACES_MAX, SUSPECT_BYTES_MAX};
-
 use super::disk::{Disk, read_small, replace_small};
 use super::identity::{field, sealed};
 use super::map::BatchPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::unreadable;
+use crate::limits::{MARK_PLACES_MAX, SUSPECT_BYTES_MAX};
 
 pub(super) const SUSPECT_FILE: &str = "suspect";
 

@@ -12,9 +12,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
-
 use super::disk::{Disk, is_full, remove_if_there};
+use crate::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
 
 /// Older versions remove only files that end with `.new`, and refuse other unknown names.
 pub const OBSOLETE_ENDING: &str = ".obsolete.new";

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::mebibytes;
 
 use super::disk::{Disk, DiskFile, folder_of};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
+use crate::limits::DISK_LOW_WATER_BYTES;
 
 /// A durable segment that waits for its first batch.
 pub struct PreparedSegment {

@@ -30,13 +30,14 @@
 
 use std::ops::Range;
 
-use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, WAL_BATCH_BYTES_MAX};
+use raftkv_base::limits::ENTRY_DATA_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
     AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorPlace, Stamp, be_u32, be_u64, is_zero,
     seal,
 };
+use crate::limits::WAL_BATCH_BYTES_MAX;
 
 pub(super) const BATCH_HEADER_BYTES: usize = 56;
 pub(super) const RECORD_HEADER_BYTES: usize = 32;

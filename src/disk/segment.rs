@@ -15,12 +15,13 @@
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::limits::{LOG_FORMAT_VERSION, SEGMENT_BYTES_MAX};
+use raftkv_base::limits::LOG_FORMAT_VERSION;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
 use super::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
 use super::window::read_around_damage;
+use crate::limits::SEGMENT_BYTES_MAX;
 
 pub(super) const WAL_DIR: &str = "wal";
 /// The offset of the first batch.

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, asserting, holds};
-use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES, SEGMENT_BYTES_MAX};
+use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES};
 use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
 use raftkv_raft::{Install, Persist, Recovered};
 
@@ -46,6 +46,7 @@ use super::sector::{BLOCK_BYTES, Stamp};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
 use super::snapshot::{self, Head, LoadedState, Snapshot, Snapshots};
+use crate::limits::SEGMENT_BYTES_MAX;
 
 /// The settings of the log. They may differ between nodes and between starts.
 #[derive(Clone, Debug)]

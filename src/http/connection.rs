@@ -13,7 +13,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
-use raftkv_base::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_http2::PREFACE;
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use raftkv_shared::status::NodeCondition;
@@ -25,6 +24,7 @@ use super::http2::Http2Connection;
 use super::port::Site;
 use super::request::RequestParser;
 use super::response::{HttpProgress, HttpResponse};
+use crate::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
 /// A connection takes this many steps before the next one has its turn.
 const TURN_STEPS_MAX: usize = 4;

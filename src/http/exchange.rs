@@ -18,9 +18,7 @@ use std::time::Duration;
 use raftkv_api::access::AccessMode;
 use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
-use raftkv_base::limits::{
-    COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
-};
+use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_net::CallTag;
 use raftkv_shared::events::result_cost_bytes;
 
@@ -31,6 +29,7 @@ use super::port::{PAUSE, Site, has_memory};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
 use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_probe, is_watch, route};
+use crate::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX};
 
 /// A watch holds its prefix in both ends of its range, and in the node's index of polls.
 const KEY_COPIES: usize = 3;

@@ -27,6 +27,8 @@ mod history;
 mod http2;
 pub mod json;
 mod keys;
+#[doc(hidden)]
+pub mod limits;
 mod login;
 mod metrics;
 mod monitoring;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raftkv_base::Moment;
-use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_metrics::{NetCounters, Stages};
 use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, PortState, SharedRoster};
 use raftkv_server::node::start::{Node, NodeError};
@@ -16,6 +15,7 @@ use raftkv_shared::audit::AuditSink;
 use raftkv_tls::Certificates;
 
 use super::connection::HttpConnection;
+use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
 /// A connection that waits for memory, or for a leader, looks again after this time.
 pub const PAUSE: Duration = Duration::from_millis(10);

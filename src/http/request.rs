@@ -5,9 +5,9 @@
 
 use bytes::{Buf, BytesMut};
 use httparse::Status;
-use raftkv_base::limits::{HTTP_BODY_BYTES_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
 
 use super::response::HttpError;
+use crate::limits::{HTTP_BODY_BYTES_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
 
 /// Longest line with the size of a chunk.
 const CHUNK_LINE_BYTES_MAX: usize = 256;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
 use raftkv_base::Revision;
-use raftkv_base::limits::HTTP_JSON_MARKS_MAX;
 use raftkv_wire::LineForm;
 use serde_json::{Map, Value, json};
 
@@ -16,6 +15,7 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
 use crate::json::{hex, transaction_json};
+use crate::limits::HTTP_JSON_MARKS_MAX;
 
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;

@@ -9,9 +9,9 @@ use std::ops::Bound;
 
 use raftkv_api::OperationProgress;
 use raftkv_base::Revision;
-use raftkv_base::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
 use super::store::Store;
+use crate::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
 /// The place at which a pass goes on. Writes between two steps don't disturb it.
 #[derive(Debug)]

@@ -49,6 +49,8 @@ mod frozen;
 mod history;
 mod key_lists;
 mod keys;
+#[doc(hidden)]
+pub mod limits;
 mod lists;
 mod partial_apply;
 mod past_queries;

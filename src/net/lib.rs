@@ -20,7 +20,7 @@
 //! | `port`, `tls`, `shared_budget` | what the loops of a port share: settings and counts, TLS rules, budgets |
 //! | `mailbox` | the inbox of a loop |
 //! | `local`, `roster` | the handles for other threads; the members for them |
-//! | `limits` | the limits of a loop, so that tests can lower them |
+//! | `settings` | the limits of a loop, so that tests can lower them |
 //! | `slots`, `warning_limit` | a table with reusable ids; a limit on repeated warnings |
 //!
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
@@ -43,7 +43,8 @@ mod connections;
 mod conversation;
 mod dispatcher;
 mod event_loop;
-mod limits;
+#[doc(hidden)]
+pub mod limits;
 mod local;
 mod mailbox;
 #[cfg(feature = "mutants")]
@@ -51,6 +52,7 @@ mod mutants;
 mod peers;
 mod port;
 mod roster;
+mod settings;
 mod shared_budget;
 mod slots;
 #[cfg(test)]
@@ -77,7 +79,6 @@ pub use dispatcher::{Dispatcher, Recipients};
 pub type Session = Conversation;
 pub use event_loop::Net;
 pub use event_loop::group::LoopRole;
-pub use limits::{Memory, NetLimits};
 pub use local::LocalAccess;
 pub use mailbox::{LoopMessage, Mailbox, send_all};
 pub use peers::addresses::PeerAddresses;
@@ -89,6 +90,7 @@ use raftkv_metrics::Stages;
 use raftkv_shared::SharedState;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
+pub use settings::{Memory, NetLimits};
 pub use shared_budget::BudgetShare;
 pub use tls::NodeTls;
 

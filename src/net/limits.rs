@@ -1,110 +1,100 @@
-//! The limits of the net thread. [`raftkv_base::limits`] has their defaults, and explains what happens at each limit.
-//! Tests set lower limits.
+//! The released limits that only this crate enforces. `src/limits.rs` includes this file, so it may use only the crate `base`.
 
 use std::time::Duration;
 
-use raftkv_base::limits;
-
-#[derive(Clone, Debug)]
-pub struct NetLimits {
-    pub connections_max: usize,
-    pub connection_buffered_bytes_max: usize,
-    pub buffered_bytes_max: usize,
-    pub jam_deadline: Duration,
-    pub connection_requests_max: usize,
-    pub requests_max: usize,
-    pub hello_deadline: Duration,
-    pub reserve_hello_deadline: Duration,
-    pub frame_deadline: Duration,
-    pub write_deadline: Duration,
-    pub linger_deadline: Duration,
-    pub page_keys: usize,
-    pub encoded_bytes_target: usize,
-    pub read_chunk_bytes: usize,
-    pub turn_reads_max: usize,
-    pub turn_connections_max: usize,
-    pub turn_client_bytes_max: usize,
-    pub turn_connection_bytes_max: usize,
-    pub turn_peer_bytes_max: usize,
-    pub turn_accepts_max: usize,
-    pub turn_events_max: usize,
-    pub accept_retry: Duration,
-    pub peer_credit_bytes_max: usize,
-    pub link_queue_bytes_max: usize,
-    pub link_write_deadline: Duration,
-    pub dial_deadline: Duration,
-    pub dial_backoff_min: Duration,
-    pub dial_backoff_max: Duration,
-}
-
-/// How full the shared budget for the buffers of all connections is. Clients with small buffers are served longest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Memory {
-    Free,
-    /// At least three quarters are full. The loop reads only from clients that hold at most
-    /// [`limits::SMALL_CLIENT_BYTES`]. An answer that may exceed this size is requested only after the earlier ones
-    /// were written.
-    Scarce,
-    /// At least seven eighths are full. In addition, a read gets `busy` if its answer would take the connection above
-    /// [`limits::SMALL_CLIENT_BYTES`].
-    Short,
-}
-
-impl NetLimits {
-    pub fn memory(&self, buffered_bytes: usize) -> Memory {
-        match buffered_bytes {
-            bytes if bytes < self.scarce_from_bytes() => Memory::Free,
-            bytes if bytes < self.short_from_bytes() => Memory::Scarce,
-            _ => Memory::Short,
-        }
-    }
-
-    pub fn scarce_from_bytes(&self) -> usize {
-        self.buffered_bytes_max / 4 * 3
-    }
-
-    fn short_from_bytes(&self) -> usize {
-        self.buffered_bytes_max / 8 * 7
-    }
-
-    /// The threshold for a client whose buffers hold `bytes`. The loop does not read from this client while the buffers
-    /// of all connections hold at least the returned number of bytes.
-    pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
-        if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
-    }
-}
-
-impl Default for NetLimits {
-    fn default() -> NetLimits {
-        NetLimits {
-            connections_max: limits::CONNECTIONS_MAX,
-            connection_buffered_bytes_max: limits::CONNECTION_BUFFERED_BYTES_MAX,
-            buffered_bytes_max: limits::BUFFERED_BYTES_MAX,
-            jam_deadline: limits::JAM_DEADLINE,
-            connection_requests_max: limits::CONNECTION_REQUESTS_MAX,
-            requests_max: limits::REQUESTS_MAX,
-            hello_deadline: limits::HELLO_DEADLINE,
-            reserve_hello_deadline: limits::RESERVE_HELLO_DEADLINE,
-            frame_deadline: limits::FRAME_DEADLINE,
-            write_deadline: limits::WRITE_DEADLINE,
-            linger_deadline: limits::LINGER_DEADLINE,
-            page_keys: limits::PAGE_KEYS_DEFAULT,
-            encoded_bytes_target: limits::ENCODED_BYTES_TARGET,
-            read_chunk_bytes: limits::READ_CHUNK_BYTES,
-            turn_reads_max: limits::TURN_READS_MAX,
-            turn_connections_max: limits::TURN_CONNECTIONS_MAX,
-            turn_client_bytes_max: limits::TURN_CLIENT_BYTES_MAX,
-            turn_connection_bytes_max: limits::TURN_CONNECTION_BYTES_MAX,
-            turn_peer_bytes_max: limits::TURN_PEER_BYTES_MAX,
-            turn_accepts_max: limits::TURN_ACCEPTS_MAX,
-            turn_events_max: limits::TURN_EVENTS_MAX,
-            accept_retry: limits::ACCEPT_RETRY,
-            peer_credit_bytes_max: limits::PEER_CREDIT_BYTES_MAX,
-            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX,
-            link_write_deadline: limits::LINK_WRITE_DEADLINE,
-            dial_deadline: limits::DIAL_DEADLINE,
-            dial_backoff_min: limits::DIAL_BACKOFF_MIN,
-            dial_backoff_max: limits::DIAL_BACKOFF_MAX,
-        }
-    }
-}
+/// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
+pub const STRANGER_DEADLINE: Duration = Duration::from_secs(5);
+pub const STRANGER_BYTES_MAX: usize = 32 * 1024;
+/// While such connections take half of a port's slots, one address may have this fraction of the slots. Reached: the node
+/// closes further ones.
+pub const STRANGER_SHARES: usize = 8;
+/// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
+pub const TURN_HANDSHAKES_MAX: usize = 4;
+/// Without a change of the files, a node checks open connections this often for expired certificates.
+pub const TLS_RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
+pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The scripts that a node keeps for `EVALSHA`. It forgets the oldest ones.
+pub const RESP_SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// This many pipelined writes of a Redis client count as one request of the node.
+pub const RESP_MERGED_SETS_MAX: usize = 64;
+/// Bytes of one connection's writes in flight. Reached: its further writes wait, so a bulk load does not get `busy`.
+pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// How long the buffers of all connections may stay above three quarters of `BUFFERED_BYTES_MAX`, where some clients
+/// are not read. Reached: the node closes the connections that hold the most, until a quarter of that amount is free.
+pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
+/// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.
+pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
+/// Deadline for the handshake on one of the few connections reserved for peers, which are used when clients have taken
+/// all others. It counts from the start of the connection, since a peer sends its handshake at once. So neither a
+/// silent client nor a refused client that stays can keep a peer out.
+pub const RESERVE_HELLO_DEADLINE: Duration = Duration::from_millis(200);
+/// A frame or line must be complete within this time of its first byte. Reached: the node closes the connection.
+pub const FRAME_DEADLINE: Duration = Duration::from_secs(30);
+/// A client that leaves its answers unread for this long is disconnected.
+pub const WRITE_DEADLINE: Duration = Duration::from_secs(30);
+/// Most bytes that one read of a socket takes. All connections share one buffer of this size.
+pub const READ_CHUNK_BYTES: usize = 64 * 1024;
+/// Most reads from one client's connection in one turn of the loop. Reached: the connection waits for the next turn,
+/// after the others.
+pub const TURN_READS_MAX: usize = 4;
+/// Most client connections that one turn of the loop reads, and most that it writes. Reached: the others come first in
+/// the next turn. With 16 connections in a turn, writes have 0.93 times the rate and reads 0.96 times.
+pub const TURN_CONNECTIONS_MAX: usize = 256;
+/// Most bytes of all clients that one turn of the loop reads, and most that it encodes and writes. This work can delay
+/// a heartbeat by about a millisecond. Reached: the other clients wait for the next turn, after the peers, and keep
+/// their order. The answer that crosses the limit is still encoded completely.
+pub const TURN_CLIENT_BYTES_MAX: usize = 1024 * 1024;
+/// The share of [`TURN_CLIENT_BYTES_MAX`] that one read uses up, if the net thread answers the read itself. So a turn
+/// has about 2,000 such reads.
+pub const TURN_READ_COST_BYTES: usize = 512;
+/// Most bytes written to one client in one turn. Reached: the rest waits for the next turn, after the other clients.
+pub const TURN_CONNECTION_BYTES_MAX: usize = 64 * 1024;
+/// Most bytes read from one peer in one turn, and most written to it. Peers come before clients. Reached: the rest
+/// waits for the next turn.
+pub const TURN_PEER_BYTES_MAX: usize = 1024 * 1024;
+/// Most connections accepted in one turn, and most events taken from the mailbox. Reached: the others wait for the next
+/// turn.
+pub const TURN_ACCEPTS_MAX: usize = 64;
+pub const TURN_EVENTS_MAX: usize = 4096;
+/// After its last answer, the node reads from a connection for this long and drops the input. If it closed a socket
+/// with unread input, the system would send a reset, and the client could lose the answer.
+pub const LINGER_DEADLINE: Duration = Duration::from_secs(1);
+/// When the process has run out of file descriptors, the node tries to accept again after this time. It does so even if
+/// none of its connections has closed.
+pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Most bytes of peers' messages that wait for consensus. Reached: the node reads from no peer until there are fewer.
+pub const PEER_CREDIT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// How often the net thread checks [`PEER_CREDIT_BYTES_MAX`] while it does not read from peers. Consensus does not wake
+/// it when the messages are taken.
+pub const PEER_CREDIT_RETRY: Duration = Duration::from_millis(2);
+/// Most bytes queued for one peer. Reached: the node closes the link and tells consensus. Forwarded requests may use
+/// half of the queue and get `busy` after that, so that clients can't bring down a link.
+pub const LINK_QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// A link is closed when its peer accepts no queued bytes for this long.
+pub const LINK_WRITE_DEADLINE: Duration = Duration::from_secs(3);
+/// Each address of a peer must accept a connection within this time.
+pub const DIAL_DEADLINE: Duration = Duration::from_secs(1);
+/// First and longest pause before the node connects to a peer again. The pause doubles each time and has 50 % of
+/// jitter.
+pub const DIAL_BACKOFF_MIN: Duration = Duration::from_millis(50);
+pub const DIAL_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// A link *flaps* if it ends within [`LINK_STEADY_AFTER`] after it came up. After [`LINK_FLAPS_MAX`] flaps in a row,
+/// the pause before the next connection no longer starts from its minimum.
+pub const LINK_STEADY_AFTER: Duration = Duration::from_secs(5);
+pub const LINK_FLAPS_MAX: u32 = 3;
+/// If a process takes back its link [`RIVAL_RETURNS_MIN`] times within [`RIVAL_RETURNS_TIME`], two processes run under
+/// one node id. A single process needs more time, because it notices a silently broken connection only after
+/// [`LINK_WRITE_DEADLINE`].
+pub const RIVAL_RETURNS_MIN: u32 = 3;
+pub const RIVAL_RETURNS_TIME: Duration = Duration::from_secs(5);
+/// If a peer can't decide between two processes with one node id, the process with the link loses it after this
+/// silence. Links between followers are often silent, so a shorter time would let two live processes take the link from
+/// each other again.
+pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The net thread polls only while it has at most this many requests in progress, and gets at most this much from
+/// peers. Under more load it sleeps: events gather meanwhile, and one turn handles them together. If it always polls,
+/// one client gets 1.2 to 1.4 times the rate, but 64 clients get 0.9 times. Limits of 128 requests or 64 KiB gain
+/// nothing.
+pub const SPIN_EVENTS_MAX: usize = 4;
+pub const SPIN_PEER_BYTES_MAX: usize = 2 * 1024;

@@ -1,6 +1,6 @@
 //! The inbox of an event loop.
 
-use raftkv_shared::events::{Outbox, ToNet};
+use raftkv_shared::events::ToNet;
 use raftkv_threads::InboxSender;
 
 use crate::event_loop::group::GroupMessage;

@@ -14,9 +14,7 @@ use parking_lot::Mutex;
 use raftkv_api::access::AccessMode;
 use raftkv_api::{Outcome, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    STRANGER_SHARES, TLS_RECHECK_INTERVAL, TLS_RELOAD_INTERVAL, TURN_HANDSHAKES_MAX, WARNING_PAUSE,
-};
+use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
 use raftkv_clock::unix_ms;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::ConnectionId;
@@ -26,6 +24,7 @@ use crate::SharedRoster;
 use crate::connections::connection::OpenConnection;
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
+use crate::limits::{STRANGER_SHARES, TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX};
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
 

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_base::guard::{Guard, asserting, holds};
-use raftkv_base::limits::DIGESTS_REMEMBERED;
 use raftkv_base::{LogIndex, Moment, NodeId};
 
 use super::{Outputs, Raft, RoleState, quorum};
+use crate::limits::DIGESTS_REMEMBERED;
 
 /// A digest of the state after the entry at `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

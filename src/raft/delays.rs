@@ -14,7 +14,8 @@
 use std::time::Duration;
 
 use raftkv_base::Moment;
-use raftkv_base::limits::PATIENCE_MAX;
+
+use crate::limits::PATIENCE_MAX;
 
 /// A delay may repeat, and be longer.
 const DELAY_FACTOR: u32 = 3;

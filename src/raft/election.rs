@@ -20,11 +20,11 @@ use std::fmt;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{CAMPAIGN_STAGGER, PATIENCE_MAX};
 use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
 use super::transfer::CampaignReason;
 use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
+use crate::limits::{CAMPAIGN_STAGGER, PATIENCE_MAX};
 
 /// A candidate that has lost a vote waits for up to this many round trips.
 const BACKOFF_ROUND_TRIPS_MAX: u32 = 4;

@@ -40,10 +40,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::LEASE_ROUNDS_MAX;
 use raftkv_base::{LogIndex, Member, Moment, NodeId};
 
 use super::{Raft, RoleState, quorum};
+use crate::limits::LEASE_ROUNDS_MAX;
 
 /// The lease settings of a node. They may differ between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

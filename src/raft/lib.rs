@@ -88,6 +88,8 @@ mod install;
 mod invariants;
 pub mod io;
 mod leader_lease;
+#[doc(hidden)]
+pub mod limits;
 mod log;
 mod membership;
 pub mod message;

@@ -35,11 +35,11 @@
 //! of forwarded writes, so that the follower can apply them before it acknowledges them. Older versions ignore it.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::READ_QUESTION_ASKS_MAX;
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::reads::Reader;
 use super::{Body, Message, Outputs, Raft, ReadId, ReadReady, RoleState};
+use crate::limits::READ_QUESTION_ASKS_MAX;
 
 /// The token of a commit notice. The tokens of requests begin in the lower half of the range.
 const NOTICE_TOKEN: u64 = u64::MAX;

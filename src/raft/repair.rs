@@ -52,11 +52,12 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{REFILL_ENTRIES_MAX, REFILL_WAITING_MAX};
+use raftkv_base::limits::REFILL_ENTRIES_MAX;
 use raftkv_base::{Entry, EntryId, EntryKind, InstanceId, LogIndex, Member, Members, Moment, NodeId, Space, Term};
 
 use super::log::cut;
 use super::{Body, LogDamage, MissingEntry, Outputs, Raft, RoleState, quorum};
+use crate::limits::REFILL_WAITING_MAX;
 
 /// The time in which other nodes can send a missing entry before a snapshot replaces it.
 const REPLACE_PATIENCE: Duration = Duration::from_secs(5);

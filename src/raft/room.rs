@@ -21,10 +21,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use raftkv_base::limits::HAND_OVER_PAUSE;
 use raftkv_base::{Member, Moment, NodeId, Space};
 
 use super::{LeaderState, Outputs, Raft, RoleState, quorum};
+use crate::limits::HAND_OVER_PAUSE;
 
 impl Raft {
     /// The space for requests of clients while this node leads. With `Low`, it accepts nothing that makes the data

@@ -31,6 +31,8 @@ mod commands;
 mod connection;
 mod glob;
 mod host;
+#[doc(hidden)]
+pub mod limits;
 mod pubsub;
 mod resp;
 mod scripting;

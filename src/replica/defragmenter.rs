@@ -14,12 +14,12 @@
 
 use std::time::Duration;
 
-use raftkv_base::limits::HOLES_BYTES_MIN;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_kv::Defragmentation;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
+use crate::limits::HOLES_BYTES_MIN;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::MemoryUse;
 

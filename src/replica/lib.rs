@@ -40,6 +40,8 @@ mod effects;
 mod forwarding;
 mod health;
 pub mod jobs;
+#[doc(hidden)]
+pub mod limits;
 pub mod log_pages;
 mod members;
 #[cfg(feature = "mutants")]

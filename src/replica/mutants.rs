@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use raftkv_api::{CommandKind, Leader, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::STAMP_INTERVAL_MAX;
 use raftkv_base::{LogIndex, Revision, Term, whole_ms};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
+use crate::limits::STAMP_INTERVAL_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::writes::pending::PendingWrites;

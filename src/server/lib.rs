@@ -10,4 +10,6 @@
 //! A node that joins a cluster also has the thread `join`, until the cluster has taken it in. A cluster of one node has a thread
 //! `peer check` for each address in `--peer` and `--join`.
 
+#[doc(hidden)]
+pub mod limits;
 pub mod node;

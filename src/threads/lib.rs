@@ -8,6 +8,8 @@
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
 
 mod inbox;
+#[doc(hidden)]
+pub mod limits;
 mod sleeper;
 mod spin;
 pub mod wake_cost;

@@ -10,8 +10,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use raftkv_base::limits::{SPIN_MAX, SPIN_WAKES};
-
+use crate::limits::{SPIN_MAX, SPIN_WAKES};
 use crate::{Spin, inbox};
 
 /// If a wake takes no longer than this, threads sleep at once.

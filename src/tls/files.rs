@@ -6,9 +6,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::TLS_FILE_BYTES_MAX;
 
 use super::pem::{Block, pem_blocks, pem_text};
+use crate::limits::TLS_FILE_BYTES_MAX;
 
 /// Why certificates can't be used. The sentence names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

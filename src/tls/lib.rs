@@ -24,6 +24,8 @@ mod certificates;
 mod contents;
 mod files;
 mod lifetime;
+#[doc(hidden)]
+pub mod limits;
 mod pem;
 mod reasons;
 mod revocations;

@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftkv_base::counted;
-use raftkv_base::limits::CERTIFICATE_WARNING;
+
+use crate::limits::CERTIFICATE_WARNING;
 
 /// The warning covers at most this fraction of a lifetime. cert-manager renews when a third is left, which is earlier.
 const WARNING_SHARES: u32 = 4;

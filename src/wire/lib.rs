@@ -19,6 +19,8 @@
 
 mod hello;
 pub mod input;
+#[doc(hidden)]
+pub mod limits;
 mod line;
 mod peer;
 pub mod protocol;

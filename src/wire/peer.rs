@@ -14,12 +14,11 @@ use raftkv_api::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_pr
 use raftkv_api::protobuf::{client, convert, generated as proto, slow};
 use raftkv_api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX,
-};
+use raftkv_base::limits::{APPEND_BYTES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX};
 use raftkv_base::{InstanceId, LogIndex, NodeId, Space, Term};
 use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
+use crate::limits::APPEND_ENTRIES_MAX;
 use crate::subscribers::CountReport;
 
 // raft limits an append by its bytes, and counts a fixed overhead for each entry. So the number of entries stays below

@@ -23,6 +23,8 @@ pub mod consensus;
 pub mod end;
 pub mod event_sink;
 pub mod host;
+#[doc(hidden)]
+pub mod limits;
 pub mod logging;
 pub mod passwords;
 pub mod recovered_state;

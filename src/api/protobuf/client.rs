@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 use raftkv_base::NodeId;
 use raftkv_base::limits::{
-    CHANGE_PAGE_CHANGES_MAX, ENVELOPE_OPERATIONS_MAX, FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX,
-    RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WATCH_SET_CALL_WATCHES_MAX, WRITES_MAX,
+    CHANGE_PAGE_CHANGES_MAX, ENVELOPE_OPERATIONS_MAX, FRAME_BYTES_MAX, RESULT_KEYS_MAX, SCAN_VISITS_MAX,
+    TRANSACTION_KEYS_MAX, WATCH_SET_CALL_WATCHES_MAX, WRITES_MAX,
 };
 
 use super::fields::{Bound, check_counts, fields};
@@ -16,6 +16,7 @@ use super::frame::{BadFrame, put_frame, put_frame_of, take_decoded};
 use super::generated::raft_message::Type;
 use super::generated::{self as proto};
 use super::{convert, fast, legacy};
+use crate::limits::{LATENCY_STAGES_MAX, REPORT_LINES_MAX, STATUS_PEERS_MAX};
 use crate::{
     Error, ErrorCode, IfNotLeading, Leader, RUN_WRITES_MAX, Reply, Request, SLOW_REQUESTS_MAX, TIMELINE_SPANS_MAX,
     TRACE_TIMELINES_MAX,

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
-use raftkv_base::limits::HTTP_CONNECTIONS_MAX;
 use raftkv_http::HttpSettings;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::descriptors::effective_connections;
@@ -10,6 +9,7 @@ use raftkv_server::node::start::{Node, NodeError, listen};
 use raftkv_tls::TlsMode;
 
 use super::args::{CONNECTIONS, number};
+use crate::limits::HTTP_CONNECTIONS_MAX;
 
 /// The HTTP port may take this part of the open files, even if the other port needs them.
 const PARTS_OF_DESCRIPTORS: usize = 6;

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::io;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::{ClusterId, Term, mebibytes};
 use raftkv_raft::Recovered;
 
@@ -12,6 +11,7 @@ use super::names::Names;
 use super::{Recovery, RecoveryReport};
 use crate::disk::{Disk, is_full};
 use crate::error::{Damage, OpenError};
+use crate::limits::DISK_LOW_WATER_BYTES;
 use crate::map::{LogMap, LogOrigin};
 use crate::mark::Mark;
 use crate::prepare::prepare_at_once;

@@ -1,13 +1,13 @@
 //! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
 
 use bytes::Bytes;
-use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use raftkv_kv::{AuxiliaryCursor, Frozen};
 
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, about_chunk, put_item, put_record, record_bytes,
     seal_chunk,
 };
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::sector::BLOCK_BYTES;
 
 /// A state of which the next chunks are still to be made. Each chunk frees its records.

@@ -49,7 +49,7 @@ pub use load::{Loading, LoadingStep};
 use names::snapshot_name;
 use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
+use raftkv_base::limits::SNAPSHOT_PART_BYTES;
 use raftkv_base::{EntryId, LogIndex, NodeId};
 use raftkv_kv::Frozen;
 pub use raftkv_kv::LoadedState;
@@ -69,6 +69,7 @@ use super::map::LogMap;
 use super::obsolete::ObsoleteFiles;
 use super::segment::{WAL_DIR, segment_name};
 use super::window::unreadable;
+use crate::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOTS_MAX};
 
 pub const SNAPSHOT_DIR: &str = "snapshot";
 

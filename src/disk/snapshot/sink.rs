@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 use raftkv_api::RecordParts;
-use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 
 use super::format::{CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, put_item, put_record, record_bytes, seal_chunk};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
 
 /// Writes every chunk except the first one. The first chunk holds the digest, which the caller knows only at the end.
 pub struct ChunkSink<W> {

@@ -17,7 +17,7 @@ use std::fmt::Write;
 
 use answers::JsonWriter;
 use raftkv_base::Moment;
-use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
+use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
     Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, Dialect, ETCD_VERSION, Method,
@@ -31,6 +31,7 @@ use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use super::request::{HttpRequest, HttpVersion};
 use super::response::{HttpProgress, HttpResponse, ResponseSink};
 use super::routes::HttpStep;
+use crate::limits::{GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 
 const JSON: &str = "application/json";
 /// The longest answer that is gathered for its `Content-Length`. Base64 and names enlarge it.

@@ -4,8 +4,9 @@ use std::io::Read;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
-use raftkv_base::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
+
+use crate::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
 /// A longer message needs reserved memory, and a larger window. HTTP/2 renews a window only after half of it is used.
 const SMALL_MESSAGE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;

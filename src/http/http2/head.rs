@@ -4,12 +4,12 @@
 
 use std::mem::take;
 
-use raftkv_base::limits::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
 use raftkv_http2::StreamId;
 
 use super::plain::PlainStream;
 use super::responder::Responder;
 use crate::grpc::GrpcHead;
+use crate::limits::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
 use crate::request::{HeaderList, HttpRequest, HttpVersion};
 use crate::response::HttpError;
 

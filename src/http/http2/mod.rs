@@ -24,9 +24,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
-use raftkv_base::limits::{
-    GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
-};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use raftkv_shared::status::NodeCondition;
@@ -37,6 +34,9 @@ use streams::{OpenStreams, Stream};
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site, has_memory};
+use crate::limits::{
+    GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
+};
 
 /// A connection runs this many calls, or writes this much, before the next one has its turn.
 const TURN_CALLS_MAX: usize = 256;

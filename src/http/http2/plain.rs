@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_api::Answer;
 use raftkv_base::Moment;
-use raftkv_base::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
 use raftkv_http2::Header;
 
 use super::responder::{StreamTurn, TrafficClass};
 use crate::etcd_node::EtcdNode;
 use crate::exchange::HttpExchange;
+use crate::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
 use crate::port::PAUSE;
 use crate::request::{HttpRequest, within_limit};
 use crate::response::{HttpError, HttpProgress, HttpResponse, ResponseSink};

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use raftkv_base::limits::GRPC_CONNECTION_BYTES_MAX;
 use raftkv_http2::{Connection, Header, StreamId, Streams};
 
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
 use super::table::StreamTable;
 use super::turns::{Quantum, Round};
+use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
 /// An estimate of the memory of a stream in the library, and in the table here.
 const STREAM_OVERHEAD_BYTES: usize = 768;

@@ -30,7 +30,7 @@ mod versions;
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_api::{KeyRange, Record, RecordParts};
-use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRIM_VERSIONS_MAX};
+use raftkv_base::limits::TRANSACTION_KEYS_MAX;
 use raftkv_base::{ChunkedQueue, Revision};
 
 use self::labels::{Label, Labels};
@@ -39,6 +39,7 @@ pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
 use super::expiry::tables::KeyExpiry;
 use super::stored::{StoredRecord, Version};
+use crate::limits::TRIM_VERSIONS_MAX;
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;

@@ -1,9 +1,10 @@
 //! Transactions, scans and trims do a bounded amount of work.
 
 use raftkv_api::{Attribute, Comparison, Instruction, KeyRange, Routine, RoutineCondition};
-use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
+use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::*;
+use crate::limits::TRIM_VERSIONS_MAX;
 use crate::{RoutineError, TransactionError};
 
 fn key(number: usize) -> String {

@@ -2,7 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use raftkv_base::limits::TURN_HANDSHAKES_MAX;
+use crate::limits::TURN_HANDSHAKES_MAX;
 
 /// Reading, writing and the pages of watchers each get the whole of [`crate::NetLimits::turn_client_bytes_max`].
 #[derive(Debug)]

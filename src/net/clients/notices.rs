@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use raftkv_api::CloseReason;
 use raftkv_api::access::Need;
-use raftkv_base::limits::{SMALL_CLIENT_BYTES, TURN_READ_COST_BYTES};
+use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_redis::{Delivery, Notice};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, LoopId};
@@ -16,6 +16,7 @@ use raftkv_shared::events::{ConnectionId, LoopId};
 use crate::clients::budget::TurnBudget;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
+use crate::limits::TURN_READ_COST_BYTES;
 use crate::{Memory, OrderedClient};
 
 /// The notices that wait because the publishers are faster than this thread.

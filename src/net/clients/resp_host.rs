@@ -12,13 +12,13 @@ use raftkv_api::access::{Caller, Need, Right};
 use raftkv_api::redis::Cursor;
 use raftkv_api::{KeyRange, Request};
 use raftkv_base::Random;
-use raftkv_base::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 use raftkv_shared::SharedState;
 
 use crate::clients::bounded_cache::BoundedCache;
+use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 
 /// The parts of its node that a [`RespHost`] uses.
 #[derive(Debug, Default)]

@@ -15,11 +15,11 @@ use std::time::Instant;
 
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
 use raftkv_tls::{Anonymous, TlsMode, TlsSession, Trust};
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
+use crate::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
 use crate::tls::UnauthenticatedSlot;
 
 const HANDSHAKE_RECORD: u8 = 0x16;

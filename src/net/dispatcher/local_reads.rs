@@ -17,13 +17,14 @@
 use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
 use raftkv_base::Moment;
-use raftkv_base::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
+use raftkv_base::limits::TURN_SCANS_MAX;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::reply_cost_bytes;
 use raftkv_shared::reads::{CallerView, Unconfirmed};
 
 use crate::conversation::simple_gets::AnsweredGets;
 use crate::dispatcher::read_rounds::Confirmation;
+use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 use crate::{Conversation, PendingRequest};
 
 /// A batch ends after this many keys, because consensus can't apply entries meanwhile.

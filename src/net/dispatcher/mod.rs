@@ -43,7 +43,6 @@ use std::sync::Arc;
 use raftkv_api::access::Caller;
 use raftkv_api::{Answer, CloseReason, Error, ErrorCode, Reply, Request, Subject};
 use raftkv_base::Moment;
-use raftkv_base::limits::TURN_READ_COST_BYTES;
 use raftkv_metrics::NetCounters;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
@@ -54,6 +53,7 @@ use crate::clients::in_flight::is_large;
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::read_rounds::{Confirmation, ReadRounds};
 use crate::dispatcher::tickets::{CallAddress, Tickets};
+use crate::limits::TURN_READ_COST_BYTES;
 use crate::{
     Admission, BudgetShare, CallTag, ConfirmedReads, Memory, OrderedClient, OtherSide, Outgoing, PendingRequest,
     ReadBatch, UnreadAnswer,

@@ -3,10 +3,10 @@
 
 use std::time::Instant;
 
-use raftkv_base::limits::PEER_CREDIT_RETRY;
 use raftkv_shared::events::{ConnectionId, PeerCredit};
 
 use crate::connections::ConnectionTable;
+use crate::limits::PEER_CREDIT_RETRY;
 
 pub struct InboundCredit {
     credit: PeerCredit,

@@ -21,8 +21,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftkv_base::limits::{RIVAL_MEMORY, RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
+use raftkv_base::limits::RIVAL_MEMORY;
 use raftkv_base::{InstanceId, NodeId};
+
+use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
 
 /// The beginning of every message about two processes. A refused node recognizes the reason by it.
 const OPENING: &str = "two processes run as node ";

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftkv_api::Command;
-use raftkv_base::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 use raftkv_shared::events::ToNet;
 use smallvec::smallvec;
 
 use super::*;
+use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 
 /// A node with the state `k = old`. It holds a lease while `clock` shows less than 100.
 fn with_lease(clock: fn() -> Moment) -> (Node, Arc<SharedState>) {

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
-use raftkv_base::limits::{POLL_WAIT_MAX, TURN_HANDSHAKES_MAX};
+use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_shared::events::{Deliver, FromNet, Origin, PeerCredit, ToNet};
 use raftkv_tls::{Certificates, TlsFiles, TlsMode};
 use raftkv_wire::{Hello, HelloReply, PeerFrame};
@@ -11,6 +11,7 @@ use super::links::{heartbeat, identity};
 use super::watchers::put;
 use super::*;
 use crate::connections::connection::ConnectionRole;
+use crate::limits::TURN_HANDSHAKES_MAX;
 
 const CLIENTS: usize = 20;
 

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use raftkv_api::redis::{Cursor, Resume};
 use raftkv_api::{Instruction, KeyRange, Order, RoutineCondition, Scan};
-use raftkv_base::limits::{REDIS_LEVEL, RESP_SCAN_KEYS_MAX};
+use raftkv_base::limits::REDIS_LEVEL;
 
 use super::databases::{across, key_in, over_range, parse_number};
 use super::plan::{AnswerShape, PlanResult};
 use crate::glob::Glob;
+use crate::limits::RESP_SCAN_KEYS_MAX;
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword, shown};
 

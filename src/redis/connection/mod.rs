@@ -31,7 +31,6 @@ use raftkv_api::access::Home;
 use raftkv_api::{
     CloseReason, ErrorCode, Expiry, Instruction, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
 };
-use raftkv_base::limits::RESP_REPORT_WORDS_MAX;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Next, Pacing, PendingAnswers, Protocol, UserState};
 use raftkv_wire::subscribers::TopicKind;
 use smallvec::SmallVec;
@@ -47,6 +46,7 @@ use crate::commands::databases::Scope;
 use crate::commands::plan::{AnswerShape, CommandPlan};
 use crate::commands::table::{self, Handler, ReportInput, ReportWriter};
 use crate::host::{RespHost, UserHost};
+use crate::limits::RESP_REPORT_WORDS_MAX;
 use crate::resp::value::{self, RespValue, RespVersion};
 use crate::resp::words::{self, RespCall, WordReader};
 use crate::resp::{inline, simple};

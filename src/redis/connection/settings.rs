@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use raftkv_api::CloseReason;
-use raftkv_base::limits::RESP_NAME_BYTES_MAX;
 
 use super::{HandlerResult, Next, Resp};
 use crate::commands::table::unknown_subcommand;
+use crate::limits::RESP_NAME_BYTES_MAX;
 use crate::resp::value::RespValue;
 use crate::resp::words::keyword;
 

@@ -11,13 +11,14 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv_api::decimal::parse_integer;
-use raftkv_base::limits::{NUMBER_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_WORDS_MAX};
+use raftkv_base::limits::{NUMBER_BYTES_MAX, RESP_WORDS_MAX};
 use smallvec::SmallVec;
 
 use super::value::RespValue;
 use crate::commands::databases::Scope;
 use crate::connection::deletion::{DELETION_BYTES_MAX, DELETION_WORDS_MAX, is_deletion};
 use crate::host::PlanHost;
+use crate::limits::RESP_COMMAND_BYTES_MAX;
 
 #[derive(Debug, Default)]
 pub struct WordReader {

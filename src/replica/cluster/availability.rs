@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use raftkv_api::Reply;
-use raftkv_base::limits::{ELECTION_TAKES_MAX, LEADER_AWAITED_MAX};
+use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
 use crate::cluster::ClusterState;
+use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 
 pub const NOBODY_IS_SOUND: &str = "every voter has lost the end of its log, and the last acknowledged writes may be lost: \

@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{Answer, Leader, Reply};
-use raftkv_base::limits::SILENCE_REPORT_AFTER;
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, Role, SpaceShortage, Term};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
 use crate::cluster::levels::Levels;
 use crate::cluster::peers::Peers;
 use crate::effects::Effects;
+use crate::limits::SILENCE_REPORT_AFTER;
 
 /// The stage of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,6 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, ErrorCode, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::LEADER_AWAITED_MAX;
 use raftkv_base::{Moment, NodeId, Random, Term};
 use raftkv_shared::events::ToNet;
 
@@ -28,6 +27,7 @@ use crate::cluster::availability::{expects_leader, no_leader_reply};
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::pending::{PendingForward, PendingForwards};
 use crate::forwarding::queue::{HeldForward, HeldRequest, LeaderlessQueue};
+use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
 

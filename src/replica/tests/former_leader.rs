@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use raftkv_api::{ErrorCode, Outcome, Reply};
-use raftkv_base::limits::LEADER_AWAITED_MAX;
 use raftkv_base::{LogIndex, Revision};
 use raftkv_raft::{Body, Check};
 use raftkv_shared::events::{FromNet, ToNet};
 
 use super::forwarded;
 use crate::Effects;
+use crate::limits::LEADER_AWAITED_MAX;
 use crate::testing::{Rig, node, put};
 
 fn hear_leader_3(rig: &mut Rig) -> Effects {

@@ -89,7 +89,7 @@ fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
     let mut rig = Rig::start(0);
     rig.win([(2, false), (3, false)]);
     rig.ask(create());
-    rig.now = rig.now + limits::LEADER_AWAITED_MAX;
+    rig.now = rig.now + crate::limits::LEADER_AWAITED_MAX;
     assert_eq!(code(replies(&rig.turn(|_, _, _| {}))[0].1), Some(ErrorCode::Busy));
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     assert_eq!(code(replies(&rig.ask(create()))[0].1), Some(ErrorCode::NoSpace));

@@ -6,11 +6,11 @@
 //! The same entry keeps the time in an idle log. Without it, a restart would begin all lifetimes again.
 
 use raftkv_api::CommandKind;
-use raftkv_base::limits::{STAMP_INTERVAL_MAX, STAMP_INTERVAL_MIN};
 use raftkv_base::{LogIndex, Moment, Term, whole_ms};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
+use crate::limits::{STAMP_INTERVAL_MAX, STAMP_INTERVAL_MIN};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 

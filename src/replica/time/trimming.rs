@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use raftkv_api::CommandKind;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    DATA_REPORT_INTERVAL, DATA_WARNING_PERCENT, HISTORY_AGE, HISTORY_BYTES, HISTORY_DATA_PERCENT, TICK_TRIMS_MAX,
-};
+use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES, HISTORY_DATA_PERCENT};
 use raftkv_base::{Moment, Revision, Term, mebibytes};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
+use crate::limits::{DATA_WARNING_PERCENT, TICK_TRIMS_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::writes::budget::DataBudget;

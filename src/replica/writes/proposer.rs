@@ -17,8 +17,8 @@ use std::ops::ControlFlow;
 use raftkv_api::{CapacityLimit, Command, CommandKind, EntryTimes, Envelope, ErrorCode, LeaseCommand, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, LEADER_AWAITED_MAX, REDIS_LEVEL, ROUTINES_LEVEL,
-    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX,
+    TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{LogIndex, Moment, SessionId, Space, Term};
 use raftkv_raft::ProposeRefused;
@@ -27,6 +27,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, why_below_level};
 use crate::effects::{Effects, Recipient};
+use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;

@@ -32,7 +32,7 @@ use std::time::Duration;
 use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
-use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL};
+use raftkv_base::limits::FETCH_BYTES_MAX;
 use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, SpaceShortage};
 use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
@@ -51,6 +51,7 @@ use super::end::{End, ShutdownHandle};
 use super::host::memory::MemoryWatch;
 use super::wal::WalEvent;
 use crate::event_sink::{Channels, EventSink};
+use crate::limits::PROBLEMS_REPORT_INTERVAL;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::background";

@@ -9,7 +9,6 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use raftkv_api::ScrubStatus;
-use raftkv_base::limits::{SCRUB_PAUSE_MAX, SCRUB_ROOM_RETRY, SCRUB_STEP_BYTES, SUSPICION_REST_FACTOR};
 use raftkv_base::{Moment, counted, mebibytes};
 use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};
 use raftkv_raft::DiskEvent;
@@ -18,6 +17,7 @@ use super::snapshotting::Snapshotter;
 use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
+use crate::limits::{SCRUB_PAUSE_MAX, SCRUB_ROOM_RETRY, SCRUB_STEP_BYTES, SUSPICION_REST_FACTOR};
 use crate::wal::WalEvent;
 
 /// Users' log filters rely on this name.

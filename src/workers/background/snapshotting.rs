@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::SCRUB_STEP_BYTES;
 use raftkv_base::{EntryId, LogIndex, Moment, brief, mebibytes};
 use raftkv_disk::{Pace, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
 use raftkv_kv::Frozen;
@@ -23,6 +22,7 @@ use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
+use crate::limits::SCRUB_STEP_BYTES;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
+use raftkv_base::limits::TURN_REQUESTS_MAX;
 use raftkv_base::{Entry, Moment, NodeId, PersistSeq, SpaceShortage};
 use raftkv_disk::LoadedState;
 use raftkv_metrics::{ConsensusMeter, Stages};
@@ -35,6 +35,7 @@ use self::tracer::Tracer;
 use super::end::{End, ShutdownHandle};
 use super::logging::journal::OperatorLog;
 use crate::event_sink::{Channels, EventSink};
+use crate::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX};
 
 /// The inbox of the consensus thread.
 #[derive(Debug)]

@@ -8,13 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use raftkv_base::Moment;
-use raftkv_base::limits::{
-    DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT,
-};
 use raftkv_replica::MemoryUse;
 
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
+use crate::limits::{DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT};
 
 /// The default limit on the data of a node with this memory.
 pub fn data_share(memory_bytes: u64) -> u64 {

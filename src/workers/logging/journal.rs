@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use log::Level;
-use raftkv_base::limits::{DATA_REPORT_INTERVAL, NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
+use raftkv_base::limits::DATA_REPORT_INTERVAL;
 use raftkv_base::{Member, Moment, NodeId, Role};
 use raftkv_raft::RoleChange;
 use raftkv_replica::{Effects, Replica, describe_silence};
 use raftkv_shared::events::FromNet;
 
 use super::link_lines::LinkLines;
+use crate::limits::{NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::logging::journal";

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_base::limits::{LINK_LINES_MAX, WARNING_PAUSE};
+use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_base::{Moment, NodeId};
+
+use crate::limits::LINK_LINES_MAX;
 
 /// One [`PeerLines`] for each peer.
 #[derive(Default)]

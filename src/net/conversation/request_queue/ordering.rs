@@ -2,10 +2,11 @@
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
+use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_wire::protocol::{AnswerLength, Pacing};
 
 use super::{RequestState, Slot};
+use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, Memory, PendingRequest, RequestQueue};
 
 impl RequestQueue {

@@ -9,12 +9,12 @@
 use bytes::BytesMut;
 use raftkv_api::{IfNotLeading, Operation, Reply, Request, SimpleWrite, WriteRun};
 use raftkv_base::Step;
-use raftkv_base::limits::RESP_MERGED_SETS_MAX;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
 
 use super::{RequestState, Slot};
 use crate::dispatcher::runs;
 use crate::dispatcher::runs::Joined;
+use crate::limits::RESP_MERGED_SETS_MAX;
 use crate::{Admission, RequestQueue};
 
 impl RequestQueue {

@@ -22,14 +22,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    LINK_FLAPS_MAX, LINK_STEADY_AFTER, MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL,
-};
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::{ClusterId, Member};
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 use raftkv_shared::events::ConnectionId;
 
+use crate::limits::{LINK_FLAPS_MAX, LINK_STEADY_AFTER};
 use crate::peers::duplicates::ProcessIdentity;
 use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
 

@@ -11,7 +11,7 @@ use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::{Random, Revision};
 
 use super::{Store, node_id, put_done, value};
-use crate::limits::Memory;
+use crate::settings::Memory;
 use crate::{Admission, Conversation, NetLimits, OtherSide, PendingRequest};
 
 struct Talk {

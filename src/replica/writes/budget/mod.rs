@@ -26,15 +26,16 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
-    WATCH_SETS_BYTES_MAX, WATCH_SETS_BYTES_MIN, WATCH_SETS_DATA_PERCENT,
-};
+use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
 use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
 
 use crate::cluster::ClusterState;
 use crate::defragmenter::Defragmenter;
 use crate::effects::Effects;
+use crate::limits::{
+    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
+    WATCH_SETS_BYTES_MAX, WATCH_SETS_DATA_PERCENT,
+};
 use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Reserved, Room};

@@ -1,8 +1,8 @@
 //! The limit on the open files, and so on the connections, of this process.
 
-use raftkv_base::limits::DESCRIPTORS_RESERVED;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::limits::DESCRIPTORS_RESERVED;
 use crate::node::start::NodeError;
 
 /// macOS refuses a soft limit above `OPEN_MAX` (`sys/syslimits.h`), although its hard limit is higher or unlimited.

@@ -4,12 +4,12 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
-use raftkv_base::limits::LISTEN_BACKLOG;
 use raftkv_client::loopback::{is_local, is_local_host};
 use raftkv_net::NodeTls;
 use raftkv_tls::TlsMode;
 
 use super::NodeError;
+use crate::limits::LISTEN_BACKLOG;
 use crate::node::settings::Settings;
 
 /// Whether `HOST:PORT` resolves only to addresses of this machine that others can't reach.

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftkv_api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
-use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
@@ -28,6 +27,7 @@ use raftkv_replica::jobs::{FrozenState, ImageStart};
 use super::snapshotting::PAUSE_FACTOR;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
+use crate::limits::IMAGES_MAX;
 
 /// Longest pause between two chunks.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,74 @@
+//! The limits and times that decide how a node treats its clients, its peers and its disk.
+//!
+//! Nodes use *format constants* to decode, recover or apply data. A node with other values could refuse data that the
+//! other nodes accept, so a change needs a new format version. Only the levels of the peer protocol may differ between
+//! the nodes of a cluster.
+//!
+//! The other constants protect memory, bound how long one task can delay the others, or set timeouts. Some of them are
+//! settings, and the values here are their defaults. In the comments, "Reached:" introduces what happens at a limit.
+//!
+//! Some comments also tell what other values cost. These ratios were measured as `bench/README.md` describes. They are
+//! rates of 64 writing clients unless a comment says otherwise.
+
+// A program with only the client has all these constants too. So this module includes the files of the other crates.
+#[path = "api/limits.rs"]
+mod api;
+#[path = "cli/limits.rs"]
+mod cli;
+#[path = "client/limits.rs"]
+mod client;
+#[path = "disk/limits.rs"]
+mod disk;
+#[path = "http/limits.rs"]
+mod http;
+#[path = "kv/limits.rs"]
+mod kv;
+#[path = "net/limits.rs"]
+mod net;
+#[path = "raft/limits.rs"]
+mod raft;
+#[path = "redis/limits.rs"]
+mod redis;
+#[path = "replica/limits.rs"]
+mod replica;
+#[path = "server/limits.rs"]
+mod server;
+#[path = "threads/limits.rs"]
+mod threads;
+#[path = "tls/limits.rs"]
+mod tls;
+#[path = "wire/limits.rs"]
+mod wire;
+#[path = "workers/limits.rs"]
+mod workers;
+
+// No node uses the following constants. They stay for the programs that name them.
+use std::time::Duration;
+
+pub use api::*;
+pub use cli::*;
+pub use client::*;
+pub use disk::*;
+pub use http::*;
+pub use kv::*;
+pub use net::*;
+pub use raft::*;
+pub use raftkv_base::limits::*;
+pub use redis::*;
+pub use replica::*;
+pub use server::*;
+pub use threads::*;
+pub use tls::*;
+pub use wire::*;
+pub use workers::*;
+
+#[doc(hidden)]
+pub const TURN_POLLS_MAX: usize = 256;
+#[doc(hidden)]
+pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
+#[doc(hidden)]
+pub const SHARED_PAGES_BYTES_MAX: usize = 4 * CHANGE_PAGE_BYTES_MAX;
+#[doc(hidden)]
+pub const POLL_COMPANY_CELLS: usize = 4096;
+#[doc(hidden)]
+pub const IMAGE_IDLE_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,117 @@
+//! The limits of the net thread. [`raftkv_base::limits`] has their defaults, and explains what happens at each limit.
+//! Tests set lower limits.
+
+use std::time::Duration;
+
+use raftkv_base::limits;
+
+use crate::limits::{
+    ACCEPT_RETRY, DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DIAL_DEADLINE, FRAME_DEADLINE, HELLO_DEADLINE, JAM_DEADLINE,
+    LINGER_DEADLINE, LINK_QUEUE_BYTES_MAX, LINK_WRITE_DEADLINE, PEER_CREDIT_BYTES_MAX, READ_CHUNK_BYTES,
+    RESERVE_HELLO_DEADLINE, TURN_ACCEPTS_MAX, TURN_CLIENT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX, TURN_CONNECTIONS_MAX,
+    TURN_EVENTS_MAX, TURN_PEER_BYTES_MAX, TURN_READS_MAX, WRITE_DEADLINE,
+};
+
+#[derive(Clone, Debug)]
+pub struct NetLimits {
+    pub connections_max: usize,
+    pub connection_buffered_bytes_max: usize,
+    pub buffered_bytes_max: usize,
+    pub jam_deadline: Duration,
+    pub connection_requests_max: usize,
+    pub requests_max: usize,
+    pub hello_deadline: Duration,
+    pub reserve_hello_deadline: Duration,
+    pub frame_deadline: Duration,
+    pub write_deadline: Duration,
+    pub linger_deadline: Duration,
+    pub page_keys: usize,
+    pub encoded_bytes_target: usize,
+    pub read_chunk_bytes: usize,
+    pub turn_reads_max: usize,
+    pub turn_connections_max: usize,
+    pub turn_client_bytes_max: usize,
+    pub turn_connection_bytes_max: usize,
+    pub turn_peer_bytes_max: usize,
+    pub turn_accepts_max: usize,
+    pub turn_events_max: usize,
+    pub accept_retry: Duration,
+    pub peer_credit_bytes_max: usize,
+    pub link_queue_bytes_max: usize,
+    pub link_write_deadline: Duration,
+    pub dial_deadline: Duration,
+    pub dial_backoff_min: Duration,
+    pub dial_backoff_max: Duration,
+}
+
+/// How full the shared budget for the buffers of all connections is. Clients with small buffers are served longest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Memory {
+    Free,
+    /// At least three quarters are full. The loop reads only from clients that hold at most
+    /// [`limits::SMALL_CLIENT_BYTES`]. An answer that may exceed this size is requested only after the earlier ones
+    /// were written.
+    Scarce,
+    /// At least seven eighths are full. In addition, a read gets `busy` if its answer would take the connection above
+    /// [`limits::SMALL_CLIENT_BYTES`].
+    Short,
+}
+
+impl NetLimits {
+    pub fn memory(&self, buffered_bytes: usize) -> Memory {
+        match buffered_bytes {
+            bytes if bytes < self.scarce_from_bytes() => Memory::Free,
+            bytes if bytes < self.short_from_bytes() => Memory::Scarce,
+            _ => Memory::Short,
+        }
+    }
+
+    pub fn scarce_from_bytes(&self) -> usize {
+        self.buffered_bytes_max / 4 * 3
+    }
+
+    fn short_from_bytes(&self) -> usize {
+        self.buffered_bytes_max / 8 * 7
+    }
+
+    /// The threshold for a client whose buffers hold `bytes`. The loop does not read from this client while the buffers
+    /// of all connections hold at least the returned number of bytes.
+    pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
+        if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
+    }
+}
+
+impl Default for NetLimits {
+    fn default() -> NetLimits {
+        NetLimits {
+            connections_max: limits::CONNECTIONS_MAX,
+            connection_buffered_bytes_max: limits::CONNECTION_BUFFERED_BYTES_MAX,
+            buffered_bytes_max: limits::BUFFERED_BYTES_MAX,
+            jam_deadline: JAM_DEADLINE,
+            connection_requests_max: limits::CONNECTION_REQUESTS_MAX,
+            requests_max: limits::REQUESTS_MAX,
+            hello_deadline: HELLO_DEADLINE,
+            reserve_hello_deadline: RESERVE_HELLO_DEADLINE,
+            frame_deadline: FRAME_DEADLINE,
+            write_deadline: WRITE_DEADLINE,
+            linger_deadline: LINGER_DEADLINE,
+            page_keys: limits::PAGE_KEYS_DEFAULT,
+            encoded_bytes_target: limits::ENCODED_BYTES_TARGET,
+            read_chunk_bytes: READ_CHUNK_BYTES,
+            turn_reads_max: TURN_READS_MAX,
+            turn_connections_max: TURN_CONNECTIONS_MAX,
+            turn_client_bytes_max: TURN_CLIENT_BYTES_MAX,
+            turn_connection_bytes_max: TURN_CONNECTION_BYTES_MAX,
+            turn_peer_bytes_max: TURN_PEER_BYTES_MAX,
+            turn_accepts_max: TURN_ACCEPTS_MAX,
+            turn_events_max: TURN_EVENTS_MAX,
+            accept_retry: ACCEPT_RETRY,
+            peer_credit_bytes_max: PEER_CREDIT_BYTES_MAX,
+            link_queue_bytes_max: LINK_QUEUE_BYTES_MAX,
+            link_write_deadline: LINK_WRITE_DEADLINE,
+            dial_deadline: DIAL_DEADLINE,
+            dial_backoff_min: DIAL_BACKOFF_MIN,
+            dial_backoff_max: DIAL_BACKOFF_MAX,
+        }
+    }
+}
