@@ -42,7 +42,6 @@ mod wire;
 #[path = "workers/limits.rs"]
 mod workers;
 
-// No node uses the following constants. They stay for the programs that name them.
 use std::time::Duration;
 
 pub use api::*;
@@ -62,6 +61,7 @@ pub use tls::*;
 pub use wire::*;
 pub use workers::*;
 
+// No node uses the following constants. They stay for the programs that name them.
 #[doc(hidden)]
 pub const TURN_POLLS_MAX: usize = 256;
 #[doc(hidden)]

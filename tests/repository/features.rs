@@ -18,6 +18,7 @@ const CLIENT: &[&str] = &[
     "prost-derive",
     "quote",
     "raftkv",
+    "raftkv-api",
     "raftkv-base",
     "raftkv-client",
     "raftkv-clock",

@@ -60,7 +60,7 @@ fn the_checked_in_code_is_what_the_proto_file_makes() {
     config.boxed(".raftkv.Command.kind.transaction");
     config.bytes(["."]);
     config.out_dir(out.path()).compile_fds(compile(&["raftkv.proto"], true).file_descriptor_set()).unwrap();
-    assert_checked_in("src/base/protobuf/generated.rs", code_of(out.path(), "raftkv", "raftkv.proto").as_bytes());
+    assert_checked_in("src/api/protobuf/generated.rs", code_of(out.path(), "raftkv", "raftkv.proto").as_bytes());
 }
 
 #[test]

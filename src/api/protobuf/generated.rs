@@ -493,7 +493,7 @@ pub struct NewWatch {
     #[prost(bool, tag = "4")]
     pub with_previous: bool,
 }
-/// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/base/protobuf/routines.rs has the format.
+/// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/api/protobuf/routines.rs has the format.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskRoutine {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1457,7 +1457,7 @@ pub mod peer_frame {
         /// From level 13 on.
         #[prost(message, tag = "5")]
         Note(super::PeerNote),
-        /// From level 14 on. src/wire/protocol/resp/counts.rs describes the bytes.
+        /// From level 14 on. src/wire/subscribers.rs describes the bytes.
         #[prost(bytes, tag = "6")]
         Subscribers(::prost::bytes::Bytes),
     }
@@ -1504,7 +1504,7 @@ pub struct Incidents {
     #[prost(uint64, optional, tag = "4")]
     pub wanted_bytes: ::core::option::Option<u64>,
 }
-/// An interval in which something took long. src/base/incident.rs describes the kinds and their figures.
+/// An interval in which something took long. src/api/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incident {
     #[prost(uint32, tag = "1")]

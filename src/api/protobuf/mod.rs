@@ -22,7 +22,7 @@
 //!
 //! ```text
 //! all messages        bytes <-> generated.rs (prost's structs) <-> convert.rs and others    <-> the program's types
-//! frequent messages   bytes <------------- fast.rs, with the fields in fields.rs -------------> the program's types
+//! frequent messages   bytes <------------- fast/mod.rs, with the fields in fields.rs -------------> the program's types
 //! ```
 //!
 //! The fast path avoids prost's structs. With it, reads have 1.2 times the rate with 16 clients that each keep 32
@@ -41,17 +41,17 @@
 //!    limits, and `tests/fuzz/decoder_memory.rs` tests them.
 //! 4. Add random values of it to `src/base/testing/`, or to `src/wire/testing.rs` for a message of peers. The tests of
 //!    the codec and the fuzz targets use these values.
-//! 5. Add a field of a frequent message to `fast.rs` or `fast/`, too. The comparison with prost fails until then.
-//! 6. Give a new request its row in `src/base/api/description.rs`, and a new variant its view (`src/base/views.rs`).
+//! 5. Add a field of a frequent message to `fast/mod.rs` or `fast/`, too. The comparison with prost fails until then.
+//! 6. Give a new request its row in `src/api/description.rs`, and a new variant its view (`src/api/views.rs`).
 //!
 //! Older versions may run in the same cluster, and as clients:
 //!
 //! - They skip a new field. So a request or message without the field must keep its old meaning.
 //! - A node closes the link to a peer that sends an unknown kind of message, or forwards an unknown request. So raise
 //!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::knows` in
-//!   `src/server/net/peers/links.rs`).
+//!   `src/net/peers/links/mod.rs`).
 //! - A new kind of entry or file reaches members that are down, too. So use it only once the applied feature level allows
-//!   it (`src/server/node/replica/members/levels.rs`).
+//!   it (`src/replica/cluster/levels.rs`).
 //! - Every change to the data of log entries needs a new version in `Command::version`. A node that skipped the new part would
 //!   have another state than the others.
 

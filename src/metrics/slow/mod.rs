@@ -17,7 +17,7 @@
 //! | `attribution`, `sentences` | find the main cause, and describe it |
 //! | `threshold` | the default for "slow" |
 //!
-//! `net/clients/in_flight.rs` makes the sightings, `node/consensus/incidents.rs` notes most incidents, and
+//! `net/clients/in_flight.rs` makes the sightings, `workers/consensus/incidents.rs` notes most incidents, and
 //! `node/background/slow_log` keeps the list.
 
 mod attribution;

@@ -15,7 +15,7 @@ use raftkv_base::{NodeId, Random};
 use crate::{LoopMessage, Mailbox};
 
 /// The mean pause while a peer's process is missing. The process may return without its data, and must hear of its cluster
-/// before it serves a cluster of its own: see `PEERS_AWAITED` in `node/replica/members/wrong_cluster.rs`.
+/// before it serves a cluster of its own: see `PEERS_AWAITED` in `replica/cluster/wrong_cluster.rs`.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause before the next attempt to connect. It doubles each time, from `min` to `max`. The real pause is a random

@@ -1,4 +1,4 @@
-//! The fast path for the answers to frequent requests. The rules of `fast.rs` hold here too.
+//! The fast path for the answers to frequent requests. The rules of `fast/mod.rs` hold here too.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{NodeId, Revision};

@@ -1,6 +1,6 @@
 //! Simple requests in frames and in log entries, read and written where their bytes lie. `base::simple` describes them.
 //!
-//! The rules of `fast.rs` hold here too: the same bytes as prost, and `None` for every other form.
+//! The rules of `fast/mod.rs` hold here too: the same bytes as prost, and `None` for every other form.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::NodeId;

@@ -5,7 +5,7 @@
 //! names of fields for a programmer: see [`Audience`].
 //!
 //! These rules refuse only settings that can't work. Most options of `raftkv node` have narrower ranges in their own
-//! units, and `src/cli/node/args.rs` checks those.
+//! units, and `src/cli/node/args/mod.rs` checks those.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The thread `peer check`. It runs only in a cluster of one node whose options name other nodes, and asks these for their cluster.
 //!
 //! Such a node has no links, because its log names no other members. The replica decides what an answer means
-//! (`replica/members/wrong_cluster.rs`). The thread ends when the cluster gets a second member.
+//! (`replica/cluster/wrong_cluster.rs`). The thread ends when the cluster gets a second member.
 
 use std::io;
 use std::sync::Arc;
