@@ -26,7 +26,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::access::AccessMode;
 use raftkv_api::restored_revision::RevisionFloor;
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
 use raftkv_disk::{
@@ -155,16 +154,36 @@ fn in_new_cluster(
             image.level
         )));
     }
-    let revision = if holds(Guard::RestoredRevisionsNew) { revision } else { Some(image.revision) };
     let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
-    let cluster = if holds(Guard::RestoredClusterNew) { ClusterId(random_u128()?) } else { image.members.1.cluster };
+    let cluster = ClusterId(random_u128()?);
     let own = Member { id: data_dir.node(), instance: Some(data_dir.instance()), address: address.into() };
     let members = Members::of(cluster, vec![own]);
-    Ok(SnapshotAbout {
+    let about = SnapshotAbout {
         revision,
-        readable_from: if holds(Guard::RestoredPastHidden) { revision } else { Revision::ZERO },
+        readable_from: revision,
         digest: Digest::of_state(image.digest, image.revision).at(revision),
         members: (image.members.0, Arc::new(members)),
         ..*image
-    })
+    };
+    #[cfg(feature = "mutants")]
+    let about = mutant_about(about, image);
+    Ok(about)
+}
+
+/// Plants the bugs by which a restored cluster passes for the cluster of the `image`.
+#[cfg(feature = "mutants")]
+fn mutant_about(mut about: SnapshotAbout, image: &SnapshotAbout) -> SnapshotAbout {
+    use raftkv_base::guard::{Guard, holds};
+    if !holds(Guard::RestoredRevisionsNew) {
+        about.revision = image.revision;
+        about.readable_from = image.revision;
+        about.digest = image.digest;
+    }
+    if !holds(Guard::RestoredClusterNew) {
+        Arc::make_mut(&mut about.members.1).cluster = image.members.1.cluster;
+    }
+    if !holds(Guard::RestoredPastHidden) {
+        about.readable_from = Revision::ZERO;
+    }
+    about
 }
