@@ -8,4 +8,5 @@ mod generated_code;
 mod layers;
 mod manual;
 mod mutants;
+mod source_map;
 mod unicode_tables;
