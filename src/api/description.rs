@@ -23,7 +23,7 @@ use crate::{Envelope, Instruction, Operation, Routine, WatchSetCall, WriteRun};
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
-/// What a node must know about a request before it runs it. Making a description takes constant time.
+/// The facts that a node needs before it runs a request. Making a description takes constant time.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Description<'a> {

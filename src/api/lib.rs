@@ -3,6 +3,23 @@
 //! A client sends a [`Request`], and gets a [`Reply`]. Frames, lines, the client library and the embedded cluster all
 //! use these types. This module is pure: it uses no clock, thread or socket.
 
+// | module | content |
+// |---|---|
+// | `request`, `error`, `views` | requests, replies and error codes; exhaustive views of the released enums |
+// | `description`, `check`, `limits` | the properties of each request, and its limits |
+// | `command`, `transaction`, `routine` | the writes in the log |
+// | `simple`, `run` | small requests for one key; joined writes |
+// | `record`, `range`, `paged_scan`, `expiry` | stored keys, ranges, scans and lifetimes |
+// | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
+// | `access`, `members` | users and rights; the cluster's members |
+// | `image`, `log`, `restored_revision` | backups and restores |
+// | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
+// | `latency`, `slow`, `incident`, `timeline` | the timing of requests |
+// | `redis` | calls of scripts, and the cursors of scans |
+// | `protobuf`, `packing` | the encodings |
+// | `decimal`, `into_bytes`, `prefetch` | conversions, and a hint to the processor |
+// | `testing` | random values for tests |
+
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The values in routines and in the annex of a snapshot, as bytes. Pure.
+//! The values in routines and in the auxiliary state of a snapshot, as bytes. Pure.
 //!
 //! ```text
 //! number   | u64, big-endian |

@@ -110,7 +110,7 @@ pub enum Order {
     Descending = 1,
 }
 
-/// What a scan returns. The numbers are part of the disk and wire formats.
+/// The kind of a scan's result. The numbers are part of the disk and wire formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScanContent {

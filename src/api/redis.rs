@@ -1,4 +1,4 @@
-//! What the nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
+//! The messages that nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
 //!
 //! ```text
 //! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | base |

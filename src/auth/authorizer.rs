@@ -61,7 +61,7 @@ impl Access {
         Authorizer { mode: self.mode(), caller, rights, leases, fast_path }
     }
 
-    /// A judge for rights that no user has.
+    /// An authorizer for rights that no user has.
     pub(crate) fn judge_with<'a>(&'a self, rights: &'a Rights) -> Authorizer<'a> {
         Authorizer { rights: Some(rights), ..self.authorizer(Caller::ANONYMOUS, &NoLeases) }
     }
@@ -97,7 +97,7 @@ impl<'a> Authorizer<'a> {
         }
     }
 
-    /// Whether each request [may bypass consensus](Judge::passes_unseen).
+    /// Whether each request [may bypass consensus](Authorizer::passes_unseen).
     #[inline]
     pub fn always_bypasses_consensus(&self) -> bool {
         self.fast_path == FastPath::All

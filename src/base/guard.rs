@@ -1,6 +1,6 @@
 //! Guards that tests can remove, one at a time, to prove that a test notices.
 //!
-//! Each guard is a rule that prevents lost data, wrong answers, or a stranger who takes a node down. Production code
+//! Each guard is a rule that prevents lost data, wrong answers, or an attacker who takes a node down. Production code
 //! asks [`holds`] where it applies a rule, and skips the rule if a test has removed it. That is possible only in a
 //! build with the feature `mutants`, which only the simulator and `tools/mutants` enable. In other builds [`holds`] is
 //! a constant, and the program contains no guards.
@@ -374,7 +374,7 @@ guards! {
     WatchResumesAfterLast,
     /// A waiting poll moves past the revisions without a change for it, so a trim of those does not end the watch.
     PollFollowsRevision,
-    /// A watcher gets the page of a shared poll only if it lacks every change in that page.
+    /// A watcher gets a shared page only if it lacks every change in that page.
     SharedPageFits,
     /// While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,

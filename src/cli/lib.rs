@@ -29,6 +29,7 @@
 //! | `output` | the form of all answers, tables, progress and new files |
 //! | `when` | reads revisions, durations and dates |
 //! | `exit` | the exit statuses |
+//! | `limits` | the limits of this crate |
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -104,7 +104,7 @@ impl Client {
 
     /// Sends a request that names no key, and that the node answers by itself and at once.
     ///
-    /// An older node can't check a login. Neither can a node that has no leader and doesn't know the user. Both answer strangers.
+    /// An older node can't check a login. Neither can a node that has no leader and doesn't know the user. Both answer anonymous clients.
     pub(super) fn ask_about_node(
         &self,
         address: &str,

@@ -1,6 +1,6 @@
 //! Sends the writes of a script together. Each takes effect once at most, and never after a later one.
 //!
-//! The writes travel as one run (`base::run`), and each has its own number in the client's session. The leader accepts all
+//! The writes travel as one run (`raftkv_api::run`), and each has its own number in the client's session. The leader accepts all
 //! writes of the run or none. So the client can repeat the run like a single write, after a refusal and after a lost answer.
 
 use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};

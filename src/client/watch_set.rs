@@ -23,7 +23,7 @@ const UNUSED_ID: u64 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(u64);
 
-/// What a [`WatchSet`] delivers.
+/// An item that a [`WatchSet`] delivers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {

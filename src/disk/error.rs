@@ -65,7 +65,7 @@ pub struct Damage {
     pub index: Option<LogIndex>,
     /// The damage, as a sentence without a full stop.
     pub what: String,
-    /// What the operator can do if the damage ends a start.
+    /// Advice for the operator if the damage ends a start.
     pub way_out: &'static str,
 }
 

@@ -44,6 +44,7 @@
 //! | `identity`, `lock`, `data_dir` | the owner of the data; the lock of a running node; the directory and its mode |
 //! | `error` | why storage does not open, and why it stops |
 //! | `mutants` | planted bugs, only with the feature `mutants` |
+//! | `limits` | the limits of this crate |
 //!
 //! The wal runs on the `wal` thread. [`SegmentJob`], [`LogReader`], [`Repairer`], [`Scrub`] and [`Snapshots`] run on a
 //! background thread at the same time.

@@ -195,7 +195,7 @@ mod tests {
         fs::write(path.join(TERM_FILE), "1").unwrap();
     }
 
-    /// What a crash leaves after the first `moves` moves of a replacement.
+    /// The files that a crash leaves after the first `moves` moves of a replacement.
     fn interrupted(path: &Path, moves: usize) {
         make(path, 1);
         fs::write(path.join(BACKUP_FILE), "1").unwrap();

@@ -16,6 +16,9 @@
 //! | `etcd_node` | the node, as these calls see it |
 //! | `probes` | health and readiness, also in etcd's forms |
 //! | `monitoring`, `metrics`, `page.html` | the status; the text for Prometheus; the page |
+//! | `limits` | the limits of this crate |
+//! | `json` | answers as JSON |
+//! | `history` | the versions of one key |
 
 mod connection;
 mod etcd_node;

@@ -24,7 +24,7 @@ pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most open streams of a connection. Reached: the client waits with further calls.
 pub const GRPC_STREAMS_MAX: u32 = 16 * 1024;
-/// What a client may send on a stream without asking.
+/// The flow-control window of a client's stream.
 pub const GRPC_STREAM_WINDOW_BYTES: usize = 128 * 1024;
 /// A connection may hold this much of each: unsent bulk reads, other unsent answers, and incomplete large requests.
 /// Reached: further calls of that kind wait.

@@ -327,7 +327,7 @@ unsafe fn bytes_at<'a>(start: *const u8, length: usize) -> &'a [u8] {
     if length == 0 { &[] } else { unsafe { slice::from_raw_parts(start, length) } }
 }
 
-/// What the callbacks need to know about a frame.
+/// The fields of a frame that the callbacks need.
 struct Frame {
     stream: StreamId,
     opens_request: bool,

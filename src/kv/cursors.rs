@@ -1,4 +1,4 @@
-//! The pages of Redis's `SCAN`, whose cursor each node can turn into a key. `base::redis` has its form. Pure.
+//! The pages of Redis's `SCAN`, whose cursor each node can turn into a key. `raftkv_api::redis` has its form. Pure.
 
 use std::ops::Bound;
 

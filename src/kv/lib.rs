@@ -30,6 +30,8 @@
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
+//! | `limits` | the limits of this crate |
+//! | `single_key` | writes of a single key |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -10,7 +10,7 @@
 //!          | 6 too many keys |      | 7 reads too much |      | 8 replaces too much |
 //!          | 9 lease expired | id |      | 10 too many leases |      | 14 quota exceeded | prefix | quota |
 //!          | 11 lease | revision | 0 granted, 1 kept, 2 ended | id, time to live in ms, or number of keys |
-//!          | 12 routine | revision | bytes: the result as in `base::protobuf::routines` |      | 13 | error of a routine |
+//!          | 12 routine | revision | bytes: the result as in `raftkv_api::protobuf::routines` |      | 13 | error of a routine |
 //! error of a routine
 //!          | one of the results 4 to 10 and 14 |      | 20 refused | sentence |      | 21 reads, 22 stores too much |
 //!          | 23 future, 24 compacted, 25 changes compacted | asked revision | current, oldest or first revision |

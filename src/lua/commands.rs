@@ -13,7 +13,7 @@ use crate::numbers::{COMMAND_DIGITS, format_number};
 use crate::to_lua::to_lua;
 use crate::{COMMAND_BYTES_MAX, COMMAND_WORDS_MAX};
 
-/// What a script gets for the error of a command.
+/// The result that a script gets for the error of a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ErrorMode {
     Raise,

@@ -17,7 +17,7 @@
 //! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
 //! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
 //! | `dispatcher` | admission, local reads, runs, and the way to consensus and back, for all protocols. Pure |
-//! | `port`, `tls`, `shared_budget` | what the loops of a port share: settings and counts, TLS rules, budgets |
+//! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `mailbox` | the inbox of a loop |
 //! | `local`, `roster` | the handles for other threads; the members for them |
 //! | `settings` | the limits of a loop, so that tests can lower them |

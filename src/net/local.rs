@@ -1,4 +1,4 @@
-//! What the other threads of a node's process may know about its network.
+//! The handles through which a node's other threads see its network.
 
 use std::sync::Arc;
 

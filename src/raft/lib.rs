@@ -55,6 +55,7 @@
 //! | `changes.rs` | how the members change |
 //! | `invariants.rs` | assertions after every step in debug builds |
 //! | `mutants.rs` | planted bugs, only with the feature `mutants` |
+//! | `limits` | the limits of this crate |
 //!
 //! # Differences from the paper
 //!

@@ -21,6 +21,7 @@
 //! | `glob` | patterns for keys and channels |
 //! | `host` | the services that the node must offer |
 //! | `shared` | the state that the node's threads share; the only module with locks |
+//! | `limits` | the limits of this crate |
 //!
 //! The messages between nodes are in lower crates, beside their codecs. `raftkv_api::redis` has the calls of scripts and the cursors
 //! of scans. `raftkv_wire::subscribers` has the numbers of subscribers.

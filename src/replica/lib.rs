@@ -29,6 +29,8 @@
 //! | `health` | the problems of this node, and its status |
 //! | `defragmenter` | when the node defragments its memory |
 //! | `jobs`, `log_pages`, `script_work` | the work that the replica gives to other threads |
+//! | `limits` | the limits of this crate |
+//! | `testing`, `mutants` | support for tests; planted bugs |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -6,6 +6,7 @@
 //! | `sleeper` | the flag that saves the wake of a thread that is awake |
 //! | `spin` | polling for a short time before a thread sleeps |
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
+//! | `limits` | the limits of this crate |
 
 mod inbox;
 #[doc(hidden)]

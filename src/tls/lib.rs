@@ -18,6 +18,7 @@
 //! | `certificates` | the current reading, which all ports of a process share |
 //! | `session` | encrypts one connection, and behaves like its socket |
 //! | `reasons` | sentences for the errors of rustls |
+//! | `limits` | the limits of this crate |
 
 mod authorities;
 mod certificates;

@@ -17,6 +17,7 @@
 //! | `logging` | the log lines for the operator |
 //! | `host` | facts and limits of the machine and of this process |
 //! | `recovered_state` | loads everything that a stopped node has, for `raftkv recover` |
+//! | `limits` | the limits of this crate |
 
 pub mod background;
 pub mod consensus;

@@ -108,7 +108,7 @@ impl World {
         true
     }
 
-    /// What the node's disk holds before the damage, or more than that.
+    /// An upper bound on the content of the node's disk before the damage.
     fn held_before(&self, at: usize) -> Option<Held> {
         if self.nodes[at].is_up() {
             let durable = &self.checks.shadows[at].durable;

@@ -1,4 +1,4 @@
-//! What happened in a run, as text for people and as a hash, which two runs of one seed must share.
+//! The events of a run, as text for people and as a hash, which two runs of one seed must share.
 //!
 //! The hash covers the time, the node and the kind of each event, and one number. The text is written only if somebody
 //! reads it: a seed that fails runs again with the text enabled.

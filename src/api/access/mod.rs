@@ -82,7 +82,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What a client logs in with.
+/// The credentials of a client's login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Credentials {

@@ -1,4 +1,4 @@
-//! The rights that each request needs. `raftkv_auth::Judge::decide` compares them with the caller's rights.
+//! The rights that each request needs. `raftkv_auth::Authorizer::decide` compares them with the caller's rights.
 //!
 //! No match here has a wildcard arm, so a new request, command, action or instruction does not compile without a row. A need
 //! holds for all branches, whichever would run. A write whose result shows a stored value needs both permissions.

@@ -86,7 +86,7 @@ pub struct Command {
     pub operations: SmallVec<[Operation; 1]>,
 }
 
-/// What a [`Command`] does. Only the first two kinds have operations.
+/// The action of a [`Command`]. Only the first two kinds have operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CommandKind {
     /// Runs the operations at one new revision.

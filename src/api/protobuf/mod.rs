@@ -39,7 +39,7 @@
 //!    `leases.rs`, `watches.rs`, `members.rs` or `reports.rs`.
 //! 3. Limit each repeated field before prost allocates memory for it. The functions that call `check_counts` hold these
 //!    limits, and `tests/fuzz/decoder_memory.rs` tests them.
-//! 4. Add random values of it to `src/base/testing/`, or to `src/wire/testing.rs` for a message of peers. The tests of
+//! 4. Add random values of it to `src/api/testing/`, or to `src/wire/testing.rs` for a message of peers. The tests of
 //!    the codec and the fuzz targets use these values.
 //! 5. Add a field of a frequent message to `fast/mod.rs` or `fast/`, too. The comparison with prost fails until then.
 //! 6. Give a new request its row in `src/api/description.rs`, and a new variant its view (`src/api/views.rs`).

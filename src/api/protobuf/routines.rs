@@ -1,4 +1,4 @@
-//! Routines and their results as bytes, inside frames and log entries. `base::packing` describes the single values.
+//! Routines and their results as bytes, inside frames and log entries. `crate::packing` describes the single values.
 //!
 //! prost could not limit the elements of nested branches before it allocates them, so this codec is written by hand.
 //!
@@ -14,7 +14,7 @@
 //!              | 27 note URL | node | URL |      | 28 count, 29 require read | range |
 //!              | 30 | change |      | 31 | query |                          see `access::codec`
 //!              | 32 begin script |      | 33 publish | channel | message |      | 34 scan on | scan | key |
-//!              | 35 scan on | scan | cursor |      | 36 recall | query |      | 37 survey | prefix |
+//!              | 35 scan on | scan | cursor |      | 36 past | query |        | 37 survey | prefix |
 //!              | 38 delete list | id of the list | number of the part | is the last one, one byte | list of keys |
 //! end          | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |

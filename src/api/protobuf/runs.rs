@@ -1,4 +1,4 @@
-//! Runs of writes and their results, in frames. `base::run` describes runs.
+//! Runs of writes and their results, in frames. `raftkv_api::run` describes runs.
 
 use bytes::Bytes;
 use prost::Message;

@@ -22,7 +22,7 @@ use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 #[derive(Clone, PartialEq, Eq)]
 pub struct Record(ThinArc<RecordLayout, u8>);
 
-/// What a record consists of.
+/// The parts of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordParts<'a> {
     pub key: &'a [u8],

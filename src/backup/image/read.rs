@@ -148,6 +148,6 @@ impl<R: Read> ImageReader<R> {
 
 enum ImagePart<'a> {
     Record(RecordParts<'a>),
-    /// An item of the annex.
+    /// An item of the auxiliary state.
     Item(&'a [u8]),
 }

@@ -35,7 +35,7 @@ pub enum Next {
     End,
 }
 
-/// What follows a line.
+/// The state of the input after a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     LineEnd,

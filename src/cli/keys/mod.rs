@@ -6,6 +6,7 @@
 //! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
 //! | `export`, `import` | keys and values as text |
 //! | `batched_writes` | sends consecutive writes together, for scripts and imports |
+//! | `trace` | the timelines of `--trace` |
 
 pub(crate) mod batched_writes;
 pub(crate) mod export;

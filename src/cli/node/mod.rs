@@ -7,6 +7,7 @@
 //! | `config` | the options from variables and a file; `raftkv config` |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
+//! | `huge_pages` | huge pages while a large snapshot loads |
 
 pub(crate) mod access_args;
 pub mod args;

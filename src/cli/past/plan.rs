@@ -10,7 +10,7 @@
 //!
 //! record   | length u32 | crc32 u32 | content |
 //! head     | 0 | id of the cluster | home | revision |          the first record
-//! step     | 1 | key | is present, one byte | option: state |   see `base::past`
+//! step     | 1 | key | is present, one byte | option: state |   see `raftkv_api::past`
 //! end      | 2 | number of steps | keys without a step |        the last record
 //! ```
 //!

@@ -37,7 +37,7 @@ const READS_BYTES_MAX: usize = 64 * 1024;
 /// Among other writes, this many consecutive `PUT` and `DELETE` are worth the round trip for a list of their own.
 const LIST_WRITES_MIN: usize = 32;
 
-/// What happens after a line with an error.
+/// The reaction to a line with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
     GoOn,
@@ -366,7 +366,7 @@ impl Item {
         matches!(self.asked, PendingLine::Wrong(_))
     }
 
-    /// What is left of this read after its first `page`.
+    /// The rest of this read after its first `page`.
     fn rest_after(&self, page: &Outcome) -> Option<RemainingPages> {
         match (&self.asked, page) {
             (PendingLine::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {

@@ -28,7 +28,7 @@ fn id(id: u32) -> NodeId {
     NodeId::new(id).unwrap()
 }
 
-/// What a scripted server does with one request.
+/// A scripted server's reaction to one request.
 enum Act {
     Answer(Result<Outcome, api::Error>),
     /// Answers with another id than that of the request.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// What a node does with the first run.
+/// A node's reaction to the first run.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Refuse(ErrorCode),

@@ -1,4 +1,4 @@
-//! What each segment of the log holds, in the order of writing.
+//! The content of each segment of the log, in the order of writing.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -70,7 +70,7 @@ impl DiskOperation {
     ];
 }
 
-/// What happens to a sector that was written but not synced when the power fails.
+/// The outcome for a sector that was written but not synced when the power fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Lost,

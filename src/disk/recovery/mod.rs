@@ -40,7 +40,7 @@ use super::wal::WalSettings;
 use super::walk::{LogEnd, Walk, WalkStep};
 use super::window::Window;
 
-/// What recovery found and did, for the operator's log.
+/// The findings and actions of recovery, for the operator's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// The directory held no log, and recovery created one.

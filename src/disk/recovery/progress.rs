@@ -7,7 +7,7 @@ use raftkv_base::LogIndex;
 use crate::sector::SectorPlace;
 use crate::walk::WalkedBatch;
 
-/// What a start has read so far.
+/// The progress of the reading at a start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadSoFar {
     /// The number of the current segment, counted from 1, and the number of all segments.

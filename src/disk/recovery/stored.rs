@@ -13,7 +13,7 @@ use crate::reader::LogReader;
 use crate::snapshot::{LoadedState, SNAPSHOT_DIR};
 use crate::wal::WalSettings;
 
-/// What a stopped node has stored.
+/// The stored data of a stopped node.
 pub struct StoredLog {
     /// The state of the newest sound snapshot. `None`: there is none, and the log goes back to the first entry.
     pub state: Option<LoadedState>,

@@ -79,7 +79,7 @@ impl ChunkMaker {
         self.records
     }
 
-    /// Appends the next items of the annex. Returns false if there are none.
+    /// Appends the next items of the auxiliary state. Returns false if there are none.
     fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
         self.state.auxiliary_items(&mut self.annex, |item| {
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;

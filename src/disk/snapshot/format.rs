@@ -24,7 +24,7 @@
 //!   | digest u64 | records u64 | index of the members u64 | members, as in a Members entry |
 //! kind 2, records in ascending order of their keys:
 //!   | key length u16 | value length u32 | create revision u64 | mod revision u64 | version u64 | key | value | ...
-//! kind 4, after the records, from format 4 on: the annex (`kv/auxiliary.rs`). An image has only its leases and lifetimes:
+//! kind 4, after the records, from format 4 on: the auxiliary state (`kv/auxiliary.rs`). An image has only its leases and lifetimes:
 //!   | length u32 | item | ...
 //! kind 3, the last chunk: | records u64 |
 //! ```
@@ -212,7 +212,7 @@ pub enum ChunkContent {
     End { records: u64 },
 }
 
-/// The payload of a chunk of the annex.
+/// The payload of a chunk of the auxiliary state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuxiliaryItems(Vec<u8>);
 

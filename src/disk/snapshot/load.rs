@@ -91,7 +91,7 @@ impl Chunks {
     }
 }
 
-/// Threads that decode the records. The results need no bound, because they hold the state itself. The chunks of the annex
+/// Threads that decode the records. The results need no bound, because they hold the state itself. The chunks of the auxiliary state
 /// would be a second copy, so the caller reads them one by one.
 struct Decoders {
     results: Receiver<NumberedChunk>,

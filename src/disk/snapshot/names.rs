@@ -25,7 +25,7 @@ pub(super) fn snapshot_name(head: &Head) -> String {
     format!("{SNAPSHOT_DIR}/{:016x}-{:016x}{counted_from}{ENDING}", index.0, term.0)
 }
 
-/// What the name of a file says about the snapshot.
+/// The facts about a snapshot in its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NamedSnapshot {
     pub index: LogIndex,

@@ -1,4 +1,4 @@
-//! Writes the chunks of a state that is not in memory. The caller passes all records in order, and then the annex.
+//! Writes the chunks of a state that is not in memory. The caller passes all records in order, and then the auxiliary state.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! What a node answers without a leader.
+//! The answers of a node without a leader.
 
 use super::node::Follower;
 use super::{put, serializable_count};

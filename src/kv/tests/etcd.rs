@@ -1,4 +1,4 @@
-//! What the store does for etcd's clients: long deletes, counts, leases of past versions, compactions, and outages.
+//! The store's features for etcd's clients: long deletes, counts, leases of past versions, compactions, and outages.
 
 use bytes::Bytes;
 use raftkv_api::protobuf::LoggedCommand;

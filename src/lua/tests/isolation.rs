@@ -1,4 +1,4 @@
-//! What a script cannot reach, and the published flaws of Lua.
+//! The isolation of scripts, and the published flaws of Lua.
 
 use super::*;
 

@@ -36,7 +36,7 @@ const LINK_DELAY_MIN: Duration = Duration::from_millis(25);
 /// Even a slow machine handles 10 MB a second. A large entry explains no longer time.
 const LARGE_BYTE_NS_MAX: u64 = 100;
 
-/// What one node knows about the time of a request.
+/// One node's evidence about the time of a request.
 #[derive(Clone, Debug)]
 pub struct Evidence {
     pub id: NodeId,

@@ -18,7 +18,7 @@
 //! | `threshold` | the default for "slow" |
 //!
 //! `net/clients/in_flight.rs` makes the sightings, `workers/consensus/incidents.rs` notes most incidents, and
-//! `node/background/slow_log` keeps the list.
+//! `workers/background/slow_log` keeps the list.
 
 mod attribution;
 mod recorder;

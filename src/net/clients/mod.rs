@@ -74,7 +74,7 @@ pub enum LoopPhase {
     Stopping,
 }
 
-/// What a connection needs after the write of a turn.
+/// The next step for a connection after the write of a turn.
 #[derive(Clone, Copy, Debug)]
 pub enum NextStep {
     /// Nothing before its next event.

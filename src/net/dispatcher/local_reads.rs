@@ -38,7 +38,7 @@ pub struct ReadBatch {
     pub(super) replies: Vec<Reply>,
 }
 
-/// What a confirmed batch has done.
+/// The work that a confirmed batch has done.
 #[derive(Debug, Default)]
 pub struct ConfirmedReads {
     /// The reads that needed no slot.

@@ -21,7 +21,7 @@ use crate::scripting::runner::FIXED;
 
 const COMPILE_ERROR: &[u8] = b"-ERR Error compiling";
 
-/// What a call changes at the connection's node, after it has run.
+/// The change that a call makes at the connection's node, after it has run.
 #[derive(Debug, Default)]
 pub struct PendingCall {
     is_transaction: bool,

@@ -1,4 +1,4 @@
-//! What a node says while it gets its data from another one.
+//! A node's reports while it gets its data from another one.
 
 use bytes::Bytes;
 use raftkv_base::{LogIndex, Term};

@@ -1,4 +1,4 @@
-//! What a node says about its problems: in its status, and in the errors for clients.
+//! A node's reports of its problems: in its status, and in the errors for clients.
 
 use std::sync::Arc;
 use std::time::Duration;

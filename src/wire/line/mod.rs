@@ -18,6 +18,7 @@
 //! | `visible.rs` | which characters a reader sees, by the tables in `unicode.rs` |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
+//! | `simple` | finds the simple requests |
 
 mod answers;
 mod commands;

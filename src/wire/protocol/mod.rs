@@ -211,7 +211,7 @@ pub enum AnswerLength {
     Parts,
 }
 
-/// What follows after [`Protocol::answer`].
+/// The next step after [`Protocol::answer`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum AnswerRemainder {
     /// The answer is complete.

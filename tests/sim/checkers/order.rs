@@ -6,7 +6,7 @@ use super::{Verdict, ensure};
 
 const PROPERTY: &str = "order within a connection";
 
-/// What the client has seen on one connection.
+/// The client's observations on one connection.
 #[derive(Clone, Debug, Default)]
 pub struct Order {
     answered: u64,

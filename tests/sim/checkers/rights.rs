@@ -58,7 +58,7 @@ pub struct Rights {
     eras: Vec<Era>,
     /// The last era whose change root knows to be done.
     pub acknowledged: usize,
-    /// What a client logs in with, for each credential that root has asked for.
+    /// The login data for each credential that root has asked for.
     pub issued: Vec<(Credential, Credentials)>,
     /// The leases and sessions that their clients know, each with the id of its user.
     pub leases: BTreeMap<LeaseId, u64>,

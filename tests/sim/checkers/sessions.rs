@@ -18,7 +18,7 @@ pub struct SessionModel {
     done: BTreeMap<(SessionId, u64), (LogIndex, Answer)>,
 }
 
-/// What the model did with a committed write.
+/// The model's outcome for a committed write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handling {
     Executed,

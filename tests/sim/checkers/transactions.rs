@@ -79,7 +79,7 @@ pub struct CommitPlace {
     pub installed: LogIndex,
 }
 
-/// What one committed copy of a request did in the model.
+/// The effect of one committed copy of a request in the model.
 #[derive(Clone, Copy, Debug)]
 pub struct Effect {
     pub place: CommitPlace,

@@ -39,7 +39,7 @@ pub enum Speech {
     Lines,
 }
 
-/// What a client may ask now.
+/// The requests that a client may send now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wants {
     Anything,
@@ -93,7 +93,7 @@ pub struct Conn {
     to_client_due: Time,
 }
 
-/// What travels on a client's connection.
+/// A message on a client's connection.
 #[derive(Debug)]
 pub enum Parcel {
     Opened,

@@ -67,7 +67,7 @@ fn joining(list: &MemberList, new: NodeId) -> Result<&MemberStatus, Ended> {
     Err(Ended { exit: Exit::Refused, why })
 }
 
-/// What the new node is waiting for.
+/// The reason why the new node still waits.
 fn state(client: &Client, member: &MemberStatus, commit: LogIndex) -> String {
     let MemberStatus { id, address, problem, matched, .. } = member;
     let behind = counted(commit.0.saturating_sub(matched.0), "entry", "entries");

@@ -104,7 +104,7 @@ pub enum Supervision {
     WatchdogKilled,
 }
 
-/// What happens to the processes that the command has left.
+/// The treatment of the processes that the command has left.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Helpers {
     Kill,

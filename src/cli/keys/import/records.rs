@@ -131,7 +131,7 @@ impl Input {
         self.lines.number()
     }
 
-    /// What follows the current part.
+    /// The input after the current part.
     pub fn ending(&self) -> Ending {
         self.lines.ending()
     }

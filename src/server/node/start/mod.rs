@@ -7,6 +7,8 @@
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
 //! | `warnings` | the warnings about options that contradict the log |
+//! | `descriptors` | the limit on open files |
+//! | `loops` | the event loops, and the way from consensus to them |
 
 pub(crate) mod certificate_reload;
 pub mod descriptors;
