@@ -25,6 +25,8 @@ use crate::range_index::{COMPARED_RANGES_MAX, RangeIndex};
 const RESTORED_RANGES_MAX: usize = 64;
 /// A change that matches more ranges takes them out of the index.
 const KEPT_MATCHES_MAX: usize = 8;
+/// The further changes of an entry take each matching range out of the index. So a large delete matches each range only once.
+const KEEPING_CHANGES_MAX: usize = 512;
 
 /// Names the watch engine of an event loop, or of an embedded client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -189,13 +191,16 @@ impl SetIndex {
         if view.revision() == before {
             return false;
         }
-        let Some(changes) = view.changes_after(before) else {
+        let Some(mut changes) = view.changes_after(before) else {
             self.on_gap(before);
             return false;
         };
         let mut has_taken = false;
-        for change in changes {
+        for change in changes.by_ref().take(KEEPING_CHANGES_MAX) {
             has_taken |= self.on_change(change.key, change.revision);
+        }
+        for change in changes {
+            has_taken |= self.take_ranges(change.key, change.revision);
         }
         has_taken
     }
@@ -209,8 +214,7 @@ impl SetIndex {
         let mut matches = SmallVec::<[SetId; KEPT_MATCHES_MAX]>::new();
         let compared = self.ranges.for_each_matching(key, |id| matches.push(id));
         if matches.len() > KEPT_MATCHES_MAX || compared > COMPARED_RANGES_MAX {
-            self.take_ranges(key, revision);
-            return true;
+            return self.take_ranges(key, revision);
         }
         for id in matches {
             let Some(set) = self.sets.get_mut(&id) else { continue };
@@ -220,13 +224,17 @@ impl SetIndex {
         false
     }
 
-    fn take_ranges(&mut self, key: &[u8], revision: Revision) {
+    /// Returns whether it has taken a range.
+    fn take_ranges(&mut self, key: &[u8], revision: Revision) -> bool {
+        let mut has_taken = false;
         self.ranges.take_matching(key, |range, id, times| {
             let Some(set) = self.sets.get_mut(&id) else { return };
             *set.taken.entry(range.clone()).or_default() += times;
             set.quiet_after = None;
             self.engines.signal(id, set, revision);
+            has_taken = true;
         });
+        has_taken
     }
 
     /// Any key may have changed after the revision `before`.

@@ -116,7 +116,7 @@ impl WatchEngine {
                     self.polls.add(origin, PollKind::Single(poll), set, until);
                 }
             }
-            Request::WatchSet(call) if call.is_poll() => {
+            Request::WatchSet(call) if call.is_poll() && self.may_poll_here(&origin, &call) => {
                 self.add_set_poll(now + call.wait.min(POLL_WAIT_MAX), origin, call)
             }
             Request::WatchSet(call) => {
@@ -127,6 +127,12 @@ impl WatchEngine {
             }
             _ => unreachable!("the caller has asked `takes`"),
         }
+    }
+
+    /// A client without a login must learn of that, and not of its missing set.
+    fn may_poll_here(&self, origin: &Origin, call: &WatchSetCall) -> bool {
+        self.connection_sets.id_of(origin, call.number).is_ok()
+            || self.shared.served.enforce(origin.requester.caller, call).is_ok()
     }
 
     fn add_set_poll(&mut self, until: Moment, origin: Origin, call: Box<WatchSetCall>) {

@@ -53,6 +53,14 @@ struct SharedPage {
 }
 
 impl SharedPage {
+    /// A search that has found nothing up to its revision would find nothing up to the `present` one.
+    fn copy_at(&self, present: Revision) -> (Revision, ChangePage) {
+        if self.page.changes.is_empty() && self.page.next > self.revision {
+            return (present, ChangePage::new(Vec::new(), present.next(), Bytes::new()));
+        }
+        (self.revision, self.page.clone())
+    }
+
     fn answers(&self, poll: &WatchPoll, set: SetId, quiet_after: Revision) -> bool {
         let options = |poll: &WatchPoll| [poll.watch.with_previous, poll.with_leases, poll.only_signals];
         self.set == set
@@ -122,11 +130,12 @@ impl SingleWatches {
     ) -> Result<(Revision, ChangePage), Error> {
         let (view, poll) = (permit.view(), permit.read());
         if let Some(shared) = self.last_page.as_ref().filter(|shared| shared.answers(poll, set, quiet_after)) {
-            return Ok((shared.revision, shared.page.clone()));
+            return Ok(shared.copy_at(view.revision()));
         }
+        let visits_before = *visits;
         let revision = view.revision();
         let mut page = view.changes_up_to(poll, quiet_after, visits).map_err(revision_error)?;
-        if !page.changes.is_empty() && self.sets[&set].polls > 1 {
+        if *visits > visits_before && self.sets[&set].polls > 1 {
             let encodings = page.share();
             let shared = SharedPage { set, poll: poll.clone(), quiet_after, revision, page: page.clone(), encodings };
             self.earlier_encodings.extend(self.last_page.replace(shared).map(|earlier| earlier.encodings));

@@ -255,3 +255,27 @@ fn a_set_changes_only_after_its_confirmation_and_frees_its_memory_with_its_engin
     assert_eq!(rig.shared.watch_index.lock().sets_bytes(), 0);
     assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
 }
+
+/// Three searches would use up the visits of a batch.
+#[test]
+fn equal_polls_pass_the_changes_of_other_keys_with_one_search() {
+    let mut rig = Rig::new();
+    (0..SCAN_VISITS_MAX / 2).for_each(|_| rig.put("other"));
+    (0..10).for_each(|client| rig.poll(client, "k", 2));
+    assert!(rig.serve(WatchBudget { polls_max: 1, ..UNLIMITED }).is_empty());
+    rig.put("other");
+    rig.poll(10, "first", 1);
+    assert_eq!(Vec::from_iter(rig.pages().into_iter().map(|(client, ..)| client)), [10]);
+}
+
+#[test]
+fn a_large_entry_takes_a_matching_range_out_of_the_index_and_loses_no_change() {
+    let mut rig = Rig::new();
+    rig.watch(0, Watch::prefix("k"), 2, POLL_WAIT_MAX);
+    assert_eq!(rig.pages(), []);
+    let operations = (0..600).map(|number| Operation::Put { key: format!("k{number}").into(), value: "v".into() });
+    rig.apply(Command { operations: operations.collect(), ..Command::default() });
+    assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
+    rig.put("k");
+    assert_eq!(rig.pages(), [(0, [vec![2; 600], vec![3]].concat(), 4)]);
+}

@@ -155,3 +155,12 @@ fn a_follower_with_certificates_asks_its_leader_before_it_refuses_a_stranger() {
         assert_eq!(codes(&rig.ask(put())), at_once);
     }
 }
+
+#[test]
+fn the_poll_of_a_missing_set_needs_a_login_first() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history(), 4);
+    let poll = raftkv_api::WatchSetCall { number: 1, ..Default::default() };
+    assert_eq!(codes(&rig.ask(Request::WatchSet(Box::new(poll)))), [Some(ErrorCode::LoginRequired)]);
+}
