@@ -269,7 +269,7 @@ impl WatchEngine {
         let mut answer = |origin, result| answers.push((origin, Reply { result, leader: leader.clone() }));
         self.refused.drain(..).for_each(|(origin, error)| answer(origin, Err(error)));
         if let Some((origin, call)) = self.confirmed.pop_front() {
-            answer(origin, self.change_set(&origin, call, view));
+            answer(origin, self.change_set(&origin, &call, view));
         }
         if mode == WatchMode::CatchingUp {
             return self.postpone_polls(now, consensus);
@@ -332,13 +332,13 @@ impl WatchEngine {
         }
     }
 
-    fn change_set(&mut self, origin: &Origin, call: Box<WatchSetCall>, view: View<'_>) -> Result<Outcome, Error> {
+    fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Result<Outcome, Error> {
         // A parked poll would miss the changes of the new watches. It skips first, because an older watch must not skip with it.
         self.polls.end_wait(origin.address);
         let set = self.connection_sets.id_of(origin, call.number)?;
         self.polls.wake(set, |poll| skip_to(poll, view.revision().next(), &mut self.connection_sets));
         // The rules may have changed since the confirmation.
-        let permit = Permit::new(view, origin.requester.caller, &*call)?;
+        let permit = Permit::new(view, origin.requester.caller, call)?;
         self.connection_sets.change(origin, &permit).inspect_err(|error| {
             if matches!(error.code, ErrorCode::Busy | ErrorCode::TooManyKeys) {
                 self.shared.refusals.count(CapacityLimit::Watches);

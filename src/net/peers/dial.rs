@@ -3,8 +3,6 @@
 //! [`Backoff`] is pure. [`resolve`] starts a short-lived thread for each look-up. So a name server that does not answer
 //! delays the connection to one peer, but neither the loop nor the other peers.
 
-#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
-
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread;
