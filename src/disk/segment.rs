@@ -13,7 +13,7 @@
 //! ```
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use raftkv_base::limits::LOG_FORMAT_VERSION;
 
@@ -140,7 +140,8 @@ fn check_header(header: &[u8], name: &str, sequence: u64, length: u64) -> Result
 #[repr(align(4096))]
 struct Zeros([u8; ZERO_CHUNK_BYTES]);
 
-static ZEROS: Zeros = Zeros([0; ZERO_CHUNK_BYTES]);
+/// They lie on the heap, because a constant would take its whole size in the program's file.
+static ZEROS: LazyLock<Box<Zeros>> = LazyLock::new(|| Box::new(Zeros([0; ZERO_CHUNK_BYTES])));
 
 /// Writes zeros from `start`, which may lie within a block, to `end`. The caller makes them durable.
 pub(super) fn write_zeros(file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
