@@ -97,7 +97,7 @@ impl<'a> Authorizer<'a> {
         }
     }
 
-    /// Whether each request [may bypass consensus](Authorizer::passes_unseen).
+    /// Whether each request [may bypass consensus](Authorizer::may_bypass_consensus).
     #[inline]
     pub fn always_bypasses_consensus(&self) -> bool {
         self.fast_path == FastPath::All

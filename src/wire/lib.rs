@@ -12,7 +12,7 @@
 //! connection and these protocols. `input` keeps the received bytes until a frame is complete.
 //!
 //! All input is untrusted. A decoder never panics, and never takes more memory than a small multiple of the bytes that
-//! have arrived. Bytes that are no message give a [`BadFrame`](raftkv_api::protobuf::BadFrame), which closes the connection. A request that is refused
+//! have arrived. Bytes that are no message give a [`BadFrame`], which closes the connection. A request that is refused
 //! gets an answer, and the connection stays.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]

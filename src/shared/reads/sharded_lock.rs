@@ -38,7 +38,7 @@ pub struct ShardedLock<T> {
 pub struct ShardKey(u8);
 
 impl ShardKey {
-    /// The calling thread reads through this shard from now on. It must read no other [`ShardedLock`].
+    /// The calling thread reads through this shard from now on. It must read no other `ShardedLock`.
     pub fn use_on_this_thread(self) {
         OWN_SHARD.set(Some(self.0));
     }

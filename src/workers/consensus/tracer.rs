@@ -91,7 +91,7 @@ impl Tracer {
     pub fn on_peer(&mut self, now: Moment, event: &FromNet) {
         match event {
             FromNet::Told { from, note: PeerNote::Trace { id } } => {
-                drop(self.begin(TracedRequest::Peer(*from, *id), now, now))
+                self.begin(TracedRequest::Peer(*from, *id), now, now);
             }
             FromNet::Told { from, note: PeerNote::Traced { id, timeline } } => {
                 self.open.iter_mut().for_each(|trace| trace.on_traced((*from, *id), timeline));

@@ -8,7 +8,7 @@
 //!
 //! The course of a round, and the bug that it finds:
 //!
-//! - `Rivals`: a node votes while it reaches one half. It dies before the vote is durable, and comes back while it
+//! - `DoubleVote`: a node votes while it reaches one half. It dies before the vote is durable, and comes back while it
 //!   reaches the other half. Finds a node that promises something before its disk has it.
 //! - `FigureEight`: a leader's entries reach one other node. Another leader replaces them on the first leader only.
 //!   Then the node that still has them leads. Finds a write that is reported as replaced but comes back, and an entry
@@ -42,7 +42,7 @@ const LIVES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drill {
-    Rivals,
+    DoubleVote,
     FigureEight,
     LateForward,
     HastyForwarder,
@@ -53,7 +53,7 @@ pub enum Drill {
 
 impl Drill {
     pub const ALL: [Drill; 7] = [
-        Drill::Rivals,
+        Drill::DoubleVote,
         Drill::FigureEight,
         Drill::LateForward,
         Drill::HastyForwarder,
@@ -173,7 +173,7 @@ impl World {
         }
         let short = self.random.within(20 * MILLI, 300 * MILLI);
         match drill {
-            Drill::Rivals => {
+            Drill::DoubleVote => {
                 self.course.cast = others;
                 self.course.cast.insert(self.random.index(self.plan.nodes), leader);
                 let (between, seen, unseen) = self.rivals();
@@ -276,7 +276,7 @@ impl World {
 
     /// If node `at` must die while it makes its current vote durable, this returns how much longer that write takes.
     pub fn dies_voting_in_drill(&self, at: usize) -> Option<Time> {
-        let is_due = self.plan.drill == Some(Drill::Rivals) && self.course.stage == 1 && self.faults_are_on;
+        let is_due = self.plan.drill == Some(Drill::DoubleVote) && self.course.stage == 1 && self.faults_are_on;
         (is_due && self.course.cast[0] == at).then_some(60 * MILLI)
     }
 

@@ -12,7 +12,7 @@
 //! A copy costs memory for each key that changes while the copy exists. So the number of images has a limit, and a
 //! client releases an image that it no longer reads. Time alone ends no image: a reader may pause, connect again, or
 //! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way. An
-//! image that has been idle for [`ABANDONED_AFTER`] also gives way if the copies take much memory.
+//! image that has been idle for `ABANDONED_AFTER` also gives way if the copies take much memory.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
