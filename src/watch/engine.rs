@@ -26,6 +26,7 @@ use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
 use crate::connection_sets::{ConnectionSets, Polled};
 use crate::polls::{Poll, PollId, PollKind, Polls};
+use crate::shared_pages::{SearchedSet, SharedPages};
 use crate::single::SingleWatches;
 
 /// The pause before the engine looks again at a state that it could not read.
@@ -56,6 +57,7 @@ pub struct WatchEngine {
     shared: Arc<SharedState>,
     polls: Polls,
     singles: SingleWatches,
+    pages: SharedPages,
     connection_sets: ConnectionSets,
     /// The calls of sets that consensus has, by their address and sequence.
     unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
@@ -77,6 +79,7 @@ impl WatchEngine {
             shared,
             polls: Polls::default(),
             singles: SingleWatches::default(),
+            pages: SharedPages::default(),
             unconfirmed: BTreeMap::new(),
             confirmed: VecDeque::new(),
             refused: Vec::new(),
@@ -113,7 +116,7 @@ impl WatchEngine {
                     self.polls.add(origin, PollKind::Signal(poll), set, until);
                 } else {
                     let set = self.singles.join(&poll.watch.range, &self.shared.watch_index);
-                    self.polls.add(origin, PollKind::Single(poll), set, until);
+                    self.polls.add(origin, PollKind::Single(poll, self.pages.last_number()), set, until);
                 }
             }
             Request::WatchSet(call) if call.is_poll() && self.may_poll_here(&origin, &call) => {
@@ -213,7 +216,7 @@ impl WatchEngine {
     }
 
     fn has_memory_to_free(&self) -> bool {
-        self.connection_sets.has_closed() || self.singles.has_shared_page()
+        self.connection_sets.has_closed() || !self.pages.is_empty()
     }
 
     /// The time at which [`WatchEngine::serve`] has work without a further event.
@@ -221,7 +224,7 @@ impl WatchEngine {
         self.retry_at.or_else(|| self.polls.deadline().into_iter().chain(self.singles.deadline()).min())
     }
 
-    /// Does one batch of work, and appends its answers. Encode them before the next call, which frees their shared encodings.
+    /// Does one batch of work, and appends its answers. Encode them before the next call, which may free their shared encodings.
     pub fn serve(
         &mut self,
         now: Moment,
@@ -250,9 +253,8 @@ impl WatchEngine {
 
     fn free_memory(&mut self, now: Moment) {
         self.singles.free_idle(now);
-        self.singles.free_earlier_encodings();
-        if !self.polls.has_due() {
-            self.singles.free_shared_page();
+        if !self.polls.has_due() || self.pages.is_full() {
+            self.pages.clear();
         }
         self.connection_sets.free_some();
     }
@@ -310,6 +312,8 @@ impl WatchEngine {
             self.polls.wake(set, |poll| skip_to(poll, first, &mut self.connection_sets));
         }
         if signals.ends_all_waits {
+            // A snapshot may have replaced the state.
+            self.pages.clear();
             self.polls.end_all_waits();
         }
         status
@@ -327,7 +331,7 @@ impl WatchEngine {
     }
 
     fn leave_set(&mut self, now: Moment, poll: &Poll) {
-        if let PollKind::Single(_) = poll.kind {
+        if let PollKind::Single(..) = poll.kind {
             self.singles.leave(now, poll.set);
         }
     }
@@ -357,9 +361,14 @@ impl WatchEngine {
         let may_park = poll.may_wait() && quiet_after.is_some();
         let quiet_after = quiet_after.unwrap_or(present);
         let result = match &poll.kind {
-            PollKind::Single(asked) => {
+            PollKind::Single(asked, arrival) => {
                 let Ok(permit) = Permit::new(view, caller, &**asked) else { return Verdict::AskConsensus };
-                match self.singles.page(&permit, poll.set, quiet_after, visits) {
+                // A client's compaction refuses a new poll even if the index knows that it misses nothing.
+                let is_compacted = !poll.has_waited() && asked.watch.from < view.compacted();
+                let quiet_after = if is_compacted { present } else { quiet_after };
+                let set =
+                    SearchedSet { id: poll.set, quiet_after, has_other_polls: self.singles.polls_of(poll.set) > 1 };
+                match self.pages.page(&permit, *arrival, set, visits) {
                     Ok((_, page)) if may_park && page.changes.is_empty() && page.next > present => {
                         return Verdict::Park;
                     }
@@ -401,7 +410,7 @@ fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut Connection
         return;
     }
     match &mut poll.kind {
-        PollKind::Single(asked) | PollKind::Signal(asked) => {
+        PollKind::Single(asked, _) | PollKind::Signal(asked) => {
             if asked.watch.from < Some(revision) {
                 asked.watch.from = Some(revision);
                 asked.from_key = Bytes::new();

@@ -20,7 +20,8 @@
 //! |---|---|
 //! | `engine` | takes polls and signals, and decides which poll gets an answer |
 //! | `polls` | the table of the polls in one engine, with their deadlines |
-//! | `single` | sets of one, for single watches in lines, frames and HTTP; equal watches share a set and its page |
+//! | `single` | sets of one, for single watches in lines, frames and HTTP |
+//! | `shared_pages` | the pages of single watches; equal polls share one |
 //! | `set`, `groups` | a set of many watches, and its search of the history |
 //! | `connection_sets` | the set of a connection in frames, and its pages |
 //!
@@ -33,6 +34,7 @@ mod engine;
 mod groups;
 mod polls;
 mod set;
+mod shared_pages;
 mod single;
 #[cfg(test)]
 mod tests;

@@ -16,13 +16,15 @@ use raftkv_api::{Request, SetId, WatchPoll, WatchSetCall};
 use raftkv_base::Moment;
 use raftkv_shared::events::{Origin, ReplyAddress};
 
+use crate::shared_pages::PageNumber;
+
 /// A place in the table.
 pub type PollId = u32;
 
 #[derive(Debug)]
 pub enum PollKind {
-    /// For a single watch.
-    Single(Box<WatchPoll>),
+    /// For a single watch, with the number of the last shared page at its arrival.
+    Single(Box<WatchPoll>, PageNumber),
     /// For the set of its connection.
     ConnectionSet(Box<WatchSetCall>),
     /// For a set whose owner reads the history itself.
@@ -32,7 +34,7 @@ pub enum PollKind {
 impl PollKind {
     pub fn into_request(self) -> Request {
         match self {
-            PollKind::Single(poll) | PollKind::Signal(poll) => Request::Changes(poll),
+            PollKind::Single(poll, _) | PollKind::Signal(poll) => Request::Changes(poll),
             PollKind::ConnectionSet(call) => Request::WatchSet(call),
         }
     }

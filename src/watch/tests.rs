@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{
-    ChangePage, Command, CommandKind, ErrorCode, Operation, Outcome, PageForm, Reply, Request, Watch, WatchCursor,
-    WatchPoll, WatchSetCall,
+    ChangePage, Command, CommandKind, ErrorCode, Instruction, Operation, Outcome, PageForm, Reply, Request, Routine,
+    Watch, WatchCursor, WatchPoll, WatchSetCall,
 };
-use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
+use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin};
@@ -148,12 +148,13 @@ fn a_watcher_gets_no_change_that_it_has_already() {
 }
 
 #[test]
-fn a_watcher_that_waits_for_its_batch_gets_the_changes_since() {
+fn only_a_poll_that_is_older_than_a_page_shares_it_after_a_further_change() {
     let mut rig = Rig::with_watchers(2);
     rig.put("k");
     assert_eq!(rig.serve(WatchBudget { polls_max: 1, ..UNLIMITED }).len(), 1);
     rig.put("k");
-    assert_eq!(rig.pages(), [(1, vec![2, 3], 4)]);
+    rig.poll(2, "k", 2);
+    assert_eq!(rig.pages(), [(1, vec![2], 3), (2, vec![2, 3], 4)]);
 }
 
 /// A search of either stretch would use up the visits of a page.
@@ -256,12 +257,12 @@ fn a_set_changes_only_after_its_confirmation_and_frees_its_memory_with_its_engin
     assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
 }
 
-/// Three searches would use up the visits of a batch.
+/// The polls alternate between two keys. A search for each would use up the visits of a batch.
 #[test]
 fn equal_polls_pass_the_changes_of_other_keys_with_one_search() {
     let mut rig = Rig::new();
     (0..SCAN_VISITS_MAX / 2).for_each(|_| rig.put("other"));
-    (0..10).for_each(|client| rig.poll(client, "k", 2));
+    (0..10).for_each(|client| rig.poll(client, ["k", "l"][client as usize % 2], 2));
     assert!(rig.serve(WatchBudget { polls_max: 1, ..UNLIMITED }).is_empty());
     rig.put("other");
     rig.poll(10, "first", 1);
@@ -278,4 +279,16 @@ fn a_large_entry_takes_a_matching_range_out_of_the_index_and_loses_no_change() {
     assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
     rig.put("k");
     assert_eq!(rig.pages(), [(0, [vec![2; 600], vec![3]].concat(), 4)]);
+}
+
+#[test]
+fn a_compaction_refuses_a_new_poll_although_another_watcher_of_its_keys_goes_on() {
+    let mut rig = Rig::with_watchers(1);
+    rig.shared.served.write().store.on_level(ETCD_LEVEL);
+    (0..4).for_each(|_| rig.put("other"));
+    rig.apply(CommandKind::Routine(Routine::new(Instruction::Compact(Revision(5))).into()).into());
+    rig.apply(CommandKind::Trim { oldest: Revision(4) }.into());
+    rig.poll(1, "k", 2);
+    let [(refused, reply)] = &rig.serve(UNLIMITED)[..] else { panic!("the other watcher waits") };
+    assert_eq!((*refused, reply.result.as_ref().unwrap_err().code), (origin(1), ErrorCode::RevisionCompacted));
 }
