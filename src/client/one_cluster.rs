@@ -34,8 +34,8 @@ impl Client {
             return Ok(());
         }
         let answers = self.ask_unexplained(address, status, failed, patience);
-        let is_rival = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
-        let Some((other_address, other)) = answers.into_iter().find(is_rival) else {
+        let competes = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
+        let Some((other_address, other)) = answers.into_iter().find(competes) else {
             self.checked_cluster = formed_cluster(status);
             return Ok(());
         };

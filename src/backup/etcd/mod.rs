@@ -229,7 +229,7 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
     }
 
     fn add_item(&mut self, item: &[u8]) -> io::Result<()> {
-        self.digest.add_backup_item(item).expect("the item has the form of the annex");
+        self.digest.add_backup_item(item).expect("the item is a valid auxiliary item");
         self.chunks.add_item(item)
     }
 

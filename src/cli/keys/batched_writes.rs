@@ -14,13 +14,13 @@ const BYTES_MIN: usize = 16 * 1024;
 
 /// The size of the next list.
 #[derive(Debug)]
-pub struct Writes {
+pub struct BatchedWrites {
     bytes_max: usize,
 }
 
-impl Writes {
-    pub fn new() -> Writes {
-        Writes { bytes_max: BATCH_BYTES_MAX }
+impl BatchedWrites {
+    pub fn new() -> BatchedWrites {
+        BatchedWrites { bytes_max: BATCH_BYTES_MAX }
     }
 
     /// Most bytes of the next list, as [`Operation::cost_bytes`] counts them. A single larger write is a list, too.

@@ -49,7 +49,7 @@ pub struct PlanHead {
 
 /// Gives one key its old state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct RevertStep {
     pub key: Bytes,
     /// Whether the key exists at the plan's revision.
     pub is_present: bool,
@@ -66,7 +66,7 @@ pub struct PlanProgress {
 
 enum Record {
     Head(PlanHead),
-    Step(Step),
+    RevertStep(RevertStep),
     End { steps: u64, left_out: u64 },
 }
 
@@ -92,7 +92,7 @@ impl Record {
             Record::Head(PlanHead { space, revision }) => {
                 out.tag(0).sized(space.cluster.as_bytes()).sized(&space.home.0).number(revision.0)
             }
-            Record::Step(Step { key, is_present, old }) => {
+            Record::RevertStep(RevertStep { key, is_present, old }) => {
                 out.tag(1).sized(key).tag((*is_present).into()).option(old.as_ref(), KeyState::pack)
             }
             Record::End { steps, left_out } => out.tag(2).number(*steps).number(*left_out),
@@ -108,9 +108,11 @@ impl Record {
                     KeySpace { cluster: str::from_utf8(from.sized()?).ok()?.to_string(), home: Home(from.bytes()?) };
                 Record::Head(PlanHead { space, revision: from.revision()? })
             }
-            1 => {
-                Record::Step(Step { key: from.bytes()?, is_present: from.flag()?, old: from.option(KeyState::unpack)? })
-            }
+            1 => Record::RevertStep(RevertStep {
+                key: from.bytes()?,
+                is_present: from.flag()?,
+                old: from.option(KeyState::unpack)?,
+            }),
             2 => Record::End { steps: from.number()?, left_out: from.number()? },
             _ => return None,
         };
@@ -141,9 +143,9 @@ impl PlanWriter {
         writer.write(&Record::Head(head)).map(|()| writer)
     }
 
-    pub fn push(&mut self, step: Step) -> Result<(), Failure> {
+    pub fn push(&mut self, step: RevertStep) -> Result<(), Failure> {
         self.steps += 1;
-        self.write(&Record::Step(step))
+        self.write(&Record::RevertStep(step))
     }
 
     /// Makes the plan durable under its name. `left_out` keys differ, and have no step.
@@ -197,7 +199,7 @@ impl RevertPlan {
                 undone_at = Some(file.stream_position()?);
             }
             match read_record(&mut file)? {
-                Record::Step(_) => steps += 1,
+                Record::RevertStep(_) => steps += 1,
                 Record::End { steps: stated, left_out } if stated == steps => break left_out,
                 Record::Head(_) | Record::End { .. } => return Err(damaged()),
             }
@@ -214,13 +216,13 @@ impl RevertPlan {
         })
     }
 
-    pub fn next_step(&mut self) -> Result<Option<Step>, Failure> {
+    pub fn next_step(&mut self) -> Result<Option<RevertStep>, Failure> {
         if self.unread == 0 {
             return Ok(None);
         }
         self.unread -= 1;
         match read_record(&mut self.file).map_err(|error| unusable(&self.path, error))? {
-            Record::Step(step) => Ok(Some(step)),
+            Record::RevertStep(step) => Ok(Some(step)),
             Record::Head(_) | Record::End { .. } => Err(unusable(&self.path, damaged())),
         }
     }
@@ -268,9 +270,12 @@ mod tests {
 
     use super::*;
 
-    fn steps() -> [Step; 2] {
+    fn steps() -> [RevertStep; 2] {
         let old = Some(KeyState { value: "v".into(), end: PastExpiry::Lease(LeaseId(5)) });
-        [Step { key: "a".into(), is_present: false, old }, Step { key: "b".into(), is_present: true, old: None }]
+        [
+            RevertStep { key: "a".into(), is_present: false, old },
+            RevertStep { key: "b".into(), is_present: true, old: None },
+        ]
     }
 
     fn write(path: &Path) -> Vec<u8> {

@@ -15,7 +15,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::COMMAND_OVERHEAD_BYTES;
 use raftkv_client::{Client, Error};
 
-use super::plan::Step;
+use super::plan::RevertStep;
 use super::{present_keys, run, unexpected};
 
 /// A batch ends with the step that reaches one of these bounds. Other clients wait for about 1 ms behind it.
@@ -47,7 +47,7 @@ impl Obstacle {
     }
 }
 
-impl Step {
+impl RevertStep {
     /// The most bytes that the step takes in a batch.
     pub fn cost_bytes(&self) -> usize {
         2 * self.key.len() + self.old.as_ref().map_or(0, |old| old.value.len()) + 3 * COMMAND_OVERHEAD_BYTES
@@ -87,19 +87,27 @@ impl StepSender<'_> {
     }
 
     /// Adds the steps without effect to `hindered`. After an error, any of the steps may have taken effect.
-    pub fn send_batch<'s>(&mut self, steps: &'s [Step], hindered: &mut Vec<(&'s Step, Obstacle)>) -> Result<(), Error> {
+    pub fn send_batch<'s>(
+        &mut self,
+        steps: &'s [RevertStep],
+        hindered: &mut Vec<(&'s RevertStep, Obstacle)>,
+    ) -> Result<(), Error> {
         // Hours may have passed since the plan was made. A put with a past deadline would delete the present value.
         let now_ms = match steps.iter().find(|step| step.deadline_ms().is_some()) {
             Some(step) => present_keys(self.client, KeyRange::key(&step.key))?.cluster_time_ms,
             None => 0,
         };
-        let is_over = |step: &&Step| step.deadline_ms().is_some_and(|deadline_ms| deadline_ms <= now_ms);
-        let (over, timely): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(is_over);
+        let is_over = |step: &&RevertStep| step.deadline_ms().is_some_and(|deadline_ms| deadline_ms <= now_ms);
+        let (over, timely): (Vec<&RevertStep>, Vec<&RevertStep>) = steps.iter().partition(is_over);
         hindered.extend(over.into_iter().map(|step| (step, Obstacle::LifetimeOver)));
         self.send(&timely, hindered)
     }
 
-    fn send<'s>(&mut self, steps: &[&'s Step], hindered: &mut Vec<(&'s Step, Obstacle)>) -> Result<(), Error> {
+    fn send<'s>(
+        &mut self,
+        steps: &[&'s RevertStep],
+        hindered: &mut Vec<(&'s RevertStep, Obstacle)>,
+    ) -> Result<(), Error> {
         if steps.is_empty() {
             return Ok(());
         }
@@ -111,7 +119,7 @@ impl StepSender<'_> {
         if results.len() != steps.len() {
             return Err(unexpected());
         }
-        let unmet: Vec<&Step> =
+        let unmet: Vec<&RevertStep> =
             steps.iter().zip(results).filter(|(_, result)| !result.has_held()).map(|(step, _)| *step).collect();
         if self.history_reaches_plan && result.oldest > self.planned {
             self.history_reaches_plan = false;
@@ -125,7 +133,7 @@ impl StepSender<'_> {
         Ok(())
     }
 
-    fn call(&mut self, steps: &[&Step]) -> Result<RoutineResult, Error> {
+    fn call(&mut self, steps: &[&RevertStep]) -> Result<RoutineResult, Error> {
         let batch = Instruction::all(
             steps.iter().map(|step| Instruction::when(vec![self.condition(step)], vec![step.write()])).collect(),
         );
@@ -138,7 +146,7 @@ impl StepSender<'_> {
         run(self.client, batch)
     }
 
-    fn condition(&self, step: &Step) -> RoutineCondition {
+    fn condition(&self, step: &RevertStep) -> RoutineCondition {
         if step.is_present || self.history_reaches_plan {
             RoutineCondition::Unchanged { key: step.key.clone(), since: self.planned }
         } else {
@@ -149,9 +157,9 @@ impl StepSender<'_> {
     /// One step can fail its whole batch. Halving the batch finds that step.
     fn on_refusal<'s>(
         &mut self,
-        steps: &[&'s Step],
+        steps: &[&'s RevertStep],
         error: Error,
-        hindered: &mut Vec<(&'s Step, Obstacle)>,
+        hindered: &mut Vec<(&'s RevertStep, Obstacle)>,
     ) -> Result<(), Error> {
         let is_foreign = error.is(ErrorCode::PermissionDenied) && steps.iter().any(|step| step.has_lease());
         match steps {
@@ -176,7 +184,7 @@ impl StepSender<'_> {
     }
 
     /// Whether the key has its old value and its old end. An earlier attempt may have written them.
-    fn is_done(&mut self, step: &Step) -> Result<bool, Error> {
+    fn is_done(&mut self, step: &RevertStep) -> Result<bool, Error> {
         let found = present_keys(self.client, KeyRange::key(&step.key))?.differences.pop();
         Ok(found.and_then(|found| found.new) == step.old)
     }

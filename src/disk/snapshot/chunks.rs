@@ -16,7 +16,7 @@ pub struct ChunkMaker {
     state: Frozen,
     /// Only records with this prefix get into the chunks.
     prefix: Bytes,
-    annex: AuxiliaryCursor,
+    cursor: AuxiliaryCursor,
     /// The number of chunks so far.
     chunks: u32,
     /// The number of records in them.
@@ -32,7 +32,7 @@ impl ChunkMaker {
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
     pub fn with_prefix(mut state: Frozen, prefix: Bytes) -> ChunkMaker {
         state.begin_taking(&prefix);
-        ChunkMaker { state, prefix, annex: AuxiliaryCursor::default(), chunks: 0, records: 0, is_complete: false }
+        ChunkMaker { state, prefix, cursor: AuxiliaryCursor::default(), chunks: 0, records: 0, is_complete: false }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -81,7 +81,7 @@ impl ChunkMaker {
 
     /// Appends the next items of the auxiliary state. Returns false if there are none.
     fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
-        self.state.auxiliary_items(&mut self.annex, |item| {
+        self.state.auxiliary_items(&mut self.cursor, |item| {
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;
             let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= SNAPSHOT_CHUNK_BYTES;
             if fits {

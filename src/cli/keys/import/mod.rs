@@ -41,7 +41,7 @@ use serde_json::json;
 
 use self::reader::Rules;
 use self::records::{InputPosition, Next, Put, RECORD_BYTES_MAX, Records};
-use super::batched_writes::Writes;
+use super::batched_writes::BatchedWrites;
 use crate::arguments::client::TransferArgs;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::{Progress, Waiting};
@@ -131,7 +131,7 @@ pub fn run(args: ImportArgs) -> Exit {
     let mut import = Import {
         client: args.servers.client(&interrupt),
         interrupt: &interrupt,
-        writes: Writes::new(),
+        writes: BatchedWrites::new(),
         group: Group::default(),
         keys: 0,
         last_line: args.skip,
@@ -166,7 +166,7 @@ fn rules(args: &ImportArgs) -> Rules {
 struct Import<'a> {
     client: Client,
     interrupt: &'a Interrupt,
-    writes: Writes,
+    writes: BatchedWrites,
     group: Group,
     /// How many writes have taken effect.
     keys: u64,

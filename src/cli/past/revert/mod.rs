@@ -14,7 +14,7 @@ use raftkv_client::Client;
 
 use self::report::{Listed, RevertReport};
 use super::comparison::{KeySpace, OldState, StateComparison};
-use super::plan::{PlanHead, PlanWriter, RevertPlan, Step};
+use super::plan::{PlanHead, PlanWriter, RevertPlan, RevertStep};
 use super::steps::{BATCH_BYTES_MAX, BATCH_STEPS_MAX, Obstacle, StepSender};
 use super::{Failure, named_keys, run_interruptible};
 use crate::Exit;
@@ -127,7 +127,7 @@ fn plan(
     client: &mut Client,
     comparison: &mut StateComparison,
     report: &mut RevertReport,
-    mut keep: impl FnMut(Step) -> Result<(), Failure>,
+    mut keep: impl FnMut(RevertStep) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut leases = BTreeMap::new();
     while let Some(difference) = comparison.next(client)? {
@@ -136,7 +136,7 @@ fn plan(
             continue;
         }
         report.step(&difference);
-        keep(Step { is_present: difference.new.is_some(), key: difference.key, old: difference.old })?;
+        keep(RevertStep { is_present: difference.new.is_some(), key: difference.key, old: difference.old })?;
     }
     Ok(())
 }
@@ -220,7 +220,7 @@ fn send_all(plan: &mut RevertPlan, client: &mut Client, report: &mut RevertRepor
     Ok(())
 }
 
-fn next_batch(plan: &mut RevertPlan) -> Result<Vec<Step>, Failure> {
+fn next_batch(plan: &mut RevertPlan) -> Result<Vec<RevertStep>, Failure> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while batch.len() < BATCH_STEPS_MAX
         && bytes < BATCH_BYTES_MAX
