@@ -292,3 +292,16 @@ fn a_compaction_refuses_a_new_poll_although_another_watcher_of_its_keys_goes_on(
     let [(refused, reply)] = &rig.serve(UNLIMITED)[..] else { panic!("the other watcher waits") };
     assert_eq!((*refused, reply.result.as_ref().unwrap_err().code), (origin(1), ErrorCode::RevisionCompacted));
 }
+
+#[test]
+fn shared_pages_that_fill_their_memory_are_dropped_and_read_again() {
+    let mut rig = Rig::new();
+    (0..9).for_each(|_| rig.apply(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() }.into()));
+    (0..).zip((2..=10).chain([2])).for_each(|(client, from)| rig.poll(client, "k", from));
+    let mut out = BytesMut::new();
+    for encoding in b'0'..=b'9' {
+        let [(_, reply)] = &rig.serve(WatchBudget { polls_max: 1, ..UNLIMITED })[..] else { panic!("one answer fits") };
+        page_of(reply).write_as(PageForm::Lines, &mut out, |out| out.extend_from_slice(&[encoding]));
+    }
+    assert_eq!(out, "0123456789", "the last poll must not find the page of the first one");
+}

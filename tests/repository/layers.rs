@@ -110,3 +110,16 @@ fn only_the_known_files_allow_unsafe_code() {
     });
     assert_eq!(files, UNSAFE_FILES.map(PathBuf::from).into());
 }
+
+#[test]
+fn a_crate_uses_only_the_crates_above_it_in_the_map() {
+    let map = read("src/README.md");
+    let names: Vec<&str> =
+        map.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once("` |")?.0)).collect();
+    assert!(names.len() > 20, "the table was not read: {names:?}");
+    for (row, name) in names.iter().enumerate() {
+        for used in dependencies(name).iter().filter_map(|package| package.strip_prefix("raftkv-")) {
+            assert!(names[..row].contains(&used), "{name} uses {used}");
+        }
+    }
+}

@@ -164,3 +164,17 @@ fn the_poll_of_a_missing_set_needs_a_login_first() {
     let poll = raftkv_api::WatchSetCall { number: 1, ..Default::default() };
     assert_eq!(codes(&rig.ask(Request::WatchSet(Box::new(poll)))), [Some(ErrorCode::LoginRequired)]);
 }
+
+#[test]
+fn a_trial_of_the_rules_counts_each_waiting_poll_that_lacks_a_right() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    let mut entries = history();
+    let trial = Routine::new(AccessChange::SetMode(AccessMode::Trial).into());
+    entries[2] = entry_of(4, CommandKind::Routine(Arc::new(trial)).into());
+    rig.append(2, 2, (1, 1), entries, 4);
+    for count in 1..=2 {
+        rig.ask(waiting_poll());
+        assert_eq!(rig.shared.access_counters.trial_refusals.load(std::sync::atomic::Ordering::Relaxed), count);
+    }
+}
