@@ -1,4 +1,5 @@
-//! Gives the leases more time after an outage, in which their holders could not renew them.
+//! Gives the leases more time after an outage, in which their holders could not renew them. This file decides when. The
+//! amount is a format constant: see `kv/expiry/mod.rs`.
 //!
 //! | outage | event | next state |
 //! |---|---|---|
