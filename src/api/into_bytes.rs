@@ -12,7 +12,7 @@ use crate::Value;
 /// Owned bytes move without a copy. Borrowed bytes are copied, so the reference may have any lifetime.
 ///
 /// ```
-/// # use raftkv_base as raftkv;
+/// # mod raftkv { pub use raftkv_api as api; }
 /// # use raftkv::api::IntoBytes;
 /// # use bytes::Bytes;
 /// # fn put(key: impl IntoBytes, value: impl IntoBytes) -> (Bytes, Bytes) { (key.into_bytes(), value.into_bytes()) }
