@@ -27,7 +27,7 @@ use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
-use crate::keys::batched_writes::Writes;
+use crate::keys::batched_writes::BatchedWrites;
 use crate::output::complain;
 
 /// Most reads in progress, and the most memory of their requests. These few requests always fit the buffers of the
@@ -56,7 +56,7 @@ pub fn run(
         interpreter,
         out,
         group: Group::new(on_error),
-        writes: Writes::new(),
+        writes: BatchedWrites::new(),
         writer: ScriptWriter::default(),
         reads_max: READS_MAX,
         refusal: None,
@@ -97,7 +97,7 @@ struct Script<'a> {
     interpreter: &'a mut PromptInterpreter,
     out: &'a mut dyn Write,
     group: Group,
-    writes: Writes,
+    writes: BatchedWrites,
     writer: ScriptWriter,
     /// Most reads in progress. A node answers the reads after a refused or incomplete one in vain, so their number adapts.
     reads_max: usize,
