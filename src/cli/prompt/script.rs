@@ -306,7 +306,7 @@ impl Group {
         Group { items: VecDeque::new(), kind: None, bytes: 0, items_max }
     }
 
-    fn has_room(&self, kind: Option<BatchKind>, bytes: usize, writes: &Writes) -> bool {
+    fn has_room(&self, kind: Option<BatchKind>, bytes: usize, writes: &BatchedWrites) -> bool {
         let (items_max, bytes_max) = match self.kind.or(kind) {
             Some(BatchKind::Reads(_)) => (READS_MAX.min(self.items_max), READS_BYTES_MAX),
             Some(BatchKind::Writes) | None => (self.items_max, writes.bytes_max()),
