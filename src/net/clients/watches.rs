@@ -1,7 +1,8 @@
 //! Runs the loop's watch engine, and writes its pages. Runs on each event loop.
 //!
 //! The pages of a turn follow the answers to all other requests, and have a budget of their own. So a write that wakes
-//! thousands of watchers delays other clients by one budget at most.
+//! thousands of watchers delays other clients by one budget at most. The loop reads the pages before it writes those answers, so
+//! that an event follows the acknowledgement of its write without a gap.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ pub struct LoopWatches {
     engine: WatchEngine,
     /// The moment zero of `engine`.
     began: Instant,
-    /// Empty between two batches.
+    /// The pages that this turn has read and not written yet.
     answers: Vec<(Origin, Reply)>,
 }
 
@@ -64,19 +65,22 @@ impl Clients {
     }
 
     #[inline]
-    pub fn serve_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        if self.watches.engine.is_active() {
-            self.write_pages(table, consensus);
+    pub fn read_pages(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
+        if !self.watches.engine.is_active() {
+            return;
         }
-    }
-
-    #[inline(never)]
-    fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let now = Moment::ZERO + (table.now() - self.watches.began);
         let budget =
             WatchBudget { polls_max: self.limits.turn_connections_max, bytes_max: self.limits.turn_client_bytes_max };
+        self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
+    }
+
+    #[inline]
+    pub fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        if self.watches.answers.is_empty() {
+            return;
+        }
         let mut answers = std::mem::take(&mut self.watches.answers);
-        self.watches.engine.serve(now, budget, &mut answers, consensus);
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
             // The watcher is finished at once, unless it has its place on the list already.
@@ -93,6 +97,7 @@ impl Clients {
     pub(super) fn write_last_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.watches.engine.stop();
         while self.watches.has_work() {
+            self.read_pages(table, consensus);
             self.write_pages(table, consensus);
         }
     }

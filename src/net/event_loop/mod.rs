@@ -11,8 +11,9 @@
 //!            clients: read and deliver                                       bounded for all clients together
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
+//!            watchers: read their pages from the history                     bounded
 //!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
-//!            watchers: read and write their pages                            bounded
+//!            watchers: write these pages
 //!            close the largest clients, if the buffers were nearly full for too long
 //!            wake consensus, if anything was delivered since
 //!            make connections ready that waited for memory or credit, if there is enough now
@@ -148,8 +149,9 @@ impl Net {
         self.clients.serve_subscribers(&mut self.table);
         self.end_batch();
         self.close_overdue();
+        self.clients.read_pages(&self.table, &mut *self.consensus);
         self.finish_clients();
-        self.clients.serve_watchers(&mut self.table, &mut *self.consensus);
+        self.clients.write_pages(&mut self.table, &mut *self.consensus);
         if self.table.was_scarce_for_long() {
             self.clients.evict_largest(&mut self.table);
         }
