@@ -16,8 +16,10 @@ use raftkv_shared::watch_index::WatchIndex;
 
 use crate::set::{SetMember, WatchSet, Watches, watch_bytes};
 
-/// Most watches that one turn judges, ends or frees for one set.
+/// Most watches that one page judges or ends.
 const TURN_WATCHES_MAX: usize = 256;
+/// Most watches that one turn adds or frees. A write of another client waits for several turns.
+pub(crate) const TURN_INDEXED_WATCHES_MAX: usize = 32;
 /// Most groups of lagging watches in a set. The removal of a watch visits each group.
 const LAGGING_GROUPS_MAX: usize = 64;
 /// So many bytes of a page count as one visit.
@@ -40,6 +42,8 @@ struct OpenSet {
     /// See [`WatchSetCall::number`].
     number: u64,
     set: WatchSet<SetWatch>,
+    /// The watches of the last change that are not in `set` yet. Their memory is reserved.
+    additions: std::vec::IntoIter<(i64, SetWatch)>,
     /// The number of changes of the users, and the first watch that their rules have not judged yet.
     judging: (u64, Option<i64>),
     /// The watches that the history has left behind. They end before the next search.
@@ -95,6 +99,7 @@ impl ConnectionSets {
             caller: origin.requester.caller,
             number: 0,
             set: WatchSet::new(&self.index),
+            additions: Vec::new().into_iter(),
             judging: (0, None),
             compacted: Vec::new(),
             is_unfinished: false,
@@ -103,13 +108,17 @@ impl ConnectionSets {
     }
 
     pub fn close(&mut self, address: ReplyAddress) {
-        self.closed.extend(self.open.remove(&address).map(|open| open.set).filter(|set| !set.watches().is_empty()));
+        let Some(open) = self.open.remove(&address) else { return };
+        self.index.lock().release_bytes(open.additions_bytes());
+        if !open.set.watches().is_empty() {
+            self.closed.push(open.set);
+        }
     }
 
     pub fn free_some(&mut self) {
         let Some(set) = self.closed.last_mut() else { return };
         let bytes_before = set.bytes();
-        for id in Vec::from_iter(set.watches().keys().copied().take(TURN_WATCHES_MAX)) {
+        for id in Vec::from_iter(set.watches().keys().copied().take(TURN_INDEXED_WATCHES_MAX)) {
             set.remove(id);
         }
         self.index.lock().release_bytes(bytes_before - set.bytes());
@@ -129,7 +138,8 @@ impl ConnectionSets {
         self.open.get_mut(&address).filter(|open| open.set.id() == id)
     }
 
-    /// Adds and removes watches. The call is confirmed, and has passed [`ConnectionSets::id_of`].
+    /// Removes watches, and queues the new ones for [`ConnectionSets::add_some`]. The call is confirmed, and has passed
+    /// [`ConnectionSets::id_of`]. The set's previous change is complete.
     pub fn change(&mut self, origin: &Origin, permit: &Permit<'_, WatchSetCall>) -> Result<(), Error> {
         let (view, call) = (permit.view(), permit.read());
         let open = self.open.get_mut(&origin.address).ok_or_else(no_such_set)?;
@@ -140,10 +150,26 @@ impl ConnectionSets {
             let message = format!("the watches of this node take their {budget_mib} MiB; ask another node");
             return Err(Error::new(ErrorCode::Busy, message));
         }
-        let reserved_bytes = open.set.bytes() + added_bytes;
+        let bytes_before = open.set.bytes();
         open.change(call, view);
-        self.index.lock().release_bytes(reserved_bytes - open.set.bytes());
+        self.index.lock().release_bytes(bytes_before - open.set.bytes());
         Ok(())
+    }
+
+    /// Adds up to `watches_max` queued watches. Returns whether the set's change is complete.
+    pub fn add_some(&mut self, address: ReplyAddress, watches_max: usize) -> bool {
+        let Some(open) = self.open.get_mut(&address).filter(|open| open.additions.len() > 0) else { return true };
+        let mut reserved_bytes = open.set.bytes();
+        for (id, watch) in open.additions.by_ref().take(watches_max) {
+            reserved_bytes += watch_bytes(&watch.range);
+            open.set.add(id, watch);
+        }
+        self.index.lock().release_bytes(reserved_bytes - open.set.bytes());
+        if open.additions.len() > 0 {
+            return false;
+        }
+        open.additions = Vec::new().into_iter();
+        true
     }
 
     /// The present watches of this set have no event before `revision`.
@@ -163,6 +189,7 @@ impl ConnectionSets {
         visits: &mut usize,
     ) -> Result<Polled, Error> {
         let open = self.find(address, id).ok_or_else(no_such_set)?;
+        assert_eq!(open.additions.len(), 0, "a search would pass the events of the missing watches");
         if quiet_after <= open.set.complete_revision() {
             open.set.skip_to(permit.view().revision().next());
         }
@@ -184,11 +211,16 @@ impl ConnectionSets {
 impl Drop for ConnectionSets {
     fn drop(&mut self) {
         let sets = self.open.values().map(|open| &open.set).chain(&self.closed);
-        self.index.lock().release_bytes(sets.map(WatchSet::bytes).sum());
+        let additions = self.open.values().map(OpenSet::additions_bytes);
+        self.index.lock().release_bytes(sets.map(WatchSet::bytes).chain(additions).sum());
     }
 }
 
 impl OpenSet {
+    fn additions_bytes(&self) -> usize {
+        self.additions.as_slice().iter().map(|(_, watch)| watch_bytes(&watch.range)).sum()
+    }
+
     fn check_limits(&self, call: &WatchSetCall, view: View<'_>) -> Result<(), Error> {
         let is_old = |(_, watch): &(u64, Watch)| watch.from.is_some_and(|from| from <= view.revision());
         if self.set.lagging_groups() >= LAGGING_GROUPS_MAX && call.add.iter().any(is_old) {
@@ -215,11 +247,11 @@ impl OpenSet {
             self.judging = (view.access().changes(), None);
         }
         self.set.restart_if_empty(view.revision());
-        for (id, watch) in &call.add {
+        let additions = call.add.iter().map(|(id, watch)| {
             let from = watch.from.unwrap_or(view.revision().next()).max(Revision(1));
-            let watch = SetWatch { range: watch.range.clone(), from, with_previous: watch.with_previous };
-            self.set.add(id.cast_signed(), watch);
-        }
+            (id.cast_signed(), SetWatch { range: watch.range.clone(), from, with_previous: watch.with_previous })
+        });
+        self.additions = Vec::from_iter(additions).into_iter();
     }
 
     fn poll(&mut self, view: View<'_>, visits: &mut usize) -> Result<Polled, Error> {

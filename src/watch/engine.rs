@@ -24,7 +24,7 @@ use raftkv_shared::events::{Deliver, FromNet, Origin, ReplyAddress, result_cost_
 use raftkv_shared::reads::Permit;
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
-use crate::connection_sets::{ConnectionSets, Polled};
+use crate::connection_sets::{ConnectionSets, Polled, TURN_INDEXED_WATCHES_MAX};
 use crate::polls::{Poll, PollId, PollKind, Polls};
 use crate::shared_pages::{SearchedSet, SharedPages};
 use crate::single::SingleWatches;
@@ -63,6 +63,8 @@ pub struct WatchEngine {
     unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
     /// The changes of sets that consensus has confirmed.
     confirmed: VecDeque<(Origin, Box<WatchSetCall>)>,
+    /// The change that still adds its watches, with its answer.
+    changing: Option<(Origin, Result<Outcome, Error>)>,
     refused: Vec<(Origin, Error)>,
     has_signals: bool,
     /// The state could not be read. All work waits until this time.
@@ -82,6 +84,7 @@ impl WatchEngine {
             pages: SharedPages::default(),
             unconfirmed: BTreeMap::new(),
             confirmed: VecDeque::new(),
+            changing: None,
             refused: Vec::new(),
             has_signals: false,
             retry_at: None,
@@ -212,7 +215,8 @@ impl WatchEngine {
     }
 
     fn needs_state(&self) -> bool {
-        self.has_signals || self.polls.has_due() || !self.confirmed.is_empty() || !self.refused.is_empty()
+        let has_changes = !self.confirmed.is_empty() || self.changing.is_some();
+        self.has_signals || self.polls.has_due() || has_changes || !self.refused.is_empty()
     }
 
     fn has_memory_to_free(&self) -> bool {
@@ -270,8 +274,8 @@ impl WatchEngine {
         let WatchStatus { mode, leader, .. } = self.take_signals();
         let mut answer = |origin, result| answers.push((origin, Reply { result, leader: leader.clone() }));
         self.refused.drain(..).for_each(|(origin, error)| answer(origin, Err(error)));
-        if let Some((origin, call)) = self.confirmed.pop_front() {
-            answer(origin, self.change_set(&origin, &call, view));
+        if let Some((origin, result)) = self.advance_change(view) {
+            answer(origin, result);
         }
         if mode == WatchMode::CatchingUp {
             return self.postpone_polls(now, consensus);
@@ -336,6 +340,15 @@ impl WatchEngine {
         }
     }
 
+    /// Does a bounded part of the oldest change of a set. Returns the answer of a complete change.
+    fn advance_change(&mut self, view: View<'_>) -> Option<(Origin, Result<Outcome, Error>)> {
+        if self.changing.is_none() {
+            let (origin, call) = self.confirmed.pop_front()?;
+            self.changing = Some((origin, self.change_set(&origin, &call, view)));
+        }
+        self.changing.take_if(|(origin, _)| self.connection_sets.add_some(origin.address, TURN_INDEXED_WATCHES_MAX))
+    }
+
     fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Result<Outcome, Error> {
         // A parked poll would miss the changes of the new watches. It skips first, because an older watch must not skip with it.
         self.polls.end_wait(origin.address);
@@ -355,6 +368,10 @@ impl WatchEngine {
         let poll = self.polls.get_mut(id);
         if mode == WatchMode::Unreadable || (mode == WatchMode::Closed && !poll.has_waited()) {
             return Verdict::AskConsensus;
+        }
+        if self.changing.is_some() {
+            // The client may poll without awaiting the answer to its change. The search must see the whole change.
+            self.connection_sets.add_some(poll.origin.address, usize::MAX);
         }
         let (caller, present) = (poll.origin.requester.caller, view.revision());
         let quiet_after = self.shared.watch_index.lock().follow(poll.set, present, self.id);

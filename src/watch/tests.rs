@@ -14,6 +14,7 @@ use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin};
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
+use crate::connection_sets::TURN_INDEXED_WATCHES_MAX;
 use crate::single::IDLE_SETS_MAX;
 use crate::{WatchBudget, WatchEngine};
 
@@ -255,6 +256,46 @@ fn a_set_changes_only_after_its_confirmation_and_frees_its_memory_with_its_engin
     drop(rig.engine);
     assert_eq!(rig.shared.watch_index.lock().sets_bytes(), 0);
     assert!(!rig.shared.watch_index.lock().is_watched(b"k"));
+}
+
+/// Client 0 adds the watches of three turns, and one turn has passed. Only the last watch has the key `last`.
+fn rig_within_a_large_change() -> Rig {
+    let mut rig = Rig::new();
+    let keys = (1..3 * TURN_INDEXED_WATCHES_MAX).map(|number| number.to_string()).chain(["last".to_string()]);
+    let call = WatchSetCall { add: (0..).zip(keys.map(Watch::key)).collect(), ..WatchSetCall::default() };
+    rig.submit(0, Request::WatchSet(Box::new(call)));
+    let result = Ok(Outcome::WatchSet { revision: Revision(1), page: Box::default() });
+    assert!(rig.engine.takes_reply(&origin(0), &Reply { result, leader: None }));
+    assert!(rig.serve(UNLIMITED).is_empty() && rig.engine.has_work());
+    assert!(!rig.shared.watch_index.lock().is_watched(b"last"));
+    rig
+}
+
+#[test]
+fn a_large_change_of_a_set_takes_several_turns_and_misses_no_event() {
+    for turns_before_poll in 0..=2 {
+        let mut rig = rig_within_a_large_change();
+        rig.put("last");
+        let mut answers = Vec::from_iter((0..turns_before_poll).flat_map(|_| rig.serve(UNLIMITED)));
+        rig.submit(0, Request::WatchSet(Box::new(WatchSetCall { number: 1, ..WatchSetCall::default() })));
+        while rig.engine.has_work() {
+            answers.extend(rig.serve(UNLIMITED));
+        }
+        let mut revisions_and_events = Vec::from_iter(answers.iter().map(|(_, reply)| {
+            let Ok(Outcome::WatchSet { revision, page }) = &reply.result else { panic!("{reply:?}") };
+            (revision.0, page.events.len())
+        }));
+        revisions_and_events.sort();
+        assert_eq!(revisions_and_events, [(1, 0), (2, 1)], "{turns_before_poll}");
+    }
+}
+
+#[test]
+fn a_connection_that_closes_within_a_change_frees_all_its_memory() {
+    let mut rig = rig_within_a_large_change();
+    rig.engine.close(origin(0).address);
+    assert_eq!(rig.serve(UNLIMITED).len(), 1);
+    assert_eq!(rig.shared.watch_index.lock().sets_bytes(), 0);
 }
 
 /// The polls alternate between two keys. A search for each would use up the visits of a batch.
