@@ -37,6 +37,8 @@ mod server;
 mod threads;
 #[path = "tls/limits.rs"]
 mod tls;
+#[path = "watch/limits.rs"]
+mod watch;
 #[path = "wire/limits.rs"]
 mod wire;
 #[path = "workers/limits.rs"]
@@ -58,6 +60,7 @@ pub use replica::*;
 pub use server::*;
 pub use threads::*;
 pub use tls::*;
+pub use watch::*;
 pub use wire::*;
 pub use workers::*;
 
@@ -66,8 +69,6 @@ pub use workers::*;
 pub const TURN_POLLS_MAX: usize = 256;
 #[doc(hidden)]
 pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
-#[doc(hidden)]
-pub const SHARED_PAGES_BYTES_MAX: usize = 4 * CHANGE_PAGE_BYTES_MAX;
 #[doc(hidden)]
 pub const POLL_COMPANY_CELLS: usize = 4096;
 #[doc(hidden)]

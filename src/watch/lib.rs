@@ -32,6 +32,7 @@
 mod connection_sets;
 mod engine;
 mod groups;
+mod limits;
 mod polls;
 mod set;
 mod shared_pages;

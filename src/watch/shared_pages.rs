@@ -11,11 +11,10 @@ use bytes::Bytes;
 use raftkv_api::{Change, ChangePage, Error, PageEncodings, SetId, WatchPoll};
 use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::CHANGE_PAGE_BYTES_MAX;
 use raftkv_shared::reads::{Permit, revision_error};
 
-/// Reached: the next batch drops all pages, and their polls search again.
-const PAGES_BYTES_MAX: usize = 4 * CHANGE_PAGE_BYTES_MAX;
+use crate::limits::SHARED_PAGES_BYTES_MAX;
+
 /// The memory of a page without its changes.
 const PAGE_OVERHEAD_BYTES: usize = 1024;
 
@@ -86,7 +85,7 @@ impl SharedPages {
     }
 
     pub fn is_full(&self) -> bool {
-        self.bytes >= PAGES_BYTES_MAX
+        self.bytes >= SHARED_PAGES_BYTES_MAX
     }
 
     pub fn clear(&mut self) {

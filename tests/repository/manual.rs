@@ -79,6 +79,10 @@ fn the_table_of_limits_is_the_limits() {
         ("keys that expire in one revision", count(limits::EXPIRED_KEYS_MAX)),
         ("name of a lock or an election", bytes(limits::LOCK_NAME_BYTES_MAX as u64)),
         ("time that a watch's poll in a frame waits for a change", seconds(limits::POLL_WAIT_MAX)),
+        (
+            "pages that one thread keeps for the [watchers of the same keys](watches.md#many-watchers-of-the-same-keys)",
+            bytes(limits::SHARED_PAGES_BYTES_MAX as u64),
+        ),
         ("watches in one [set](watches.md#many-watches-on-one-connection)", count(limits::WATCH_SET_WATCHES_MAX)),
         ("watches in all sets of a node", bytes(limits::WATCH_SETS_BYTES_MAX as u64)),
         ("keys in one answer", count(limits::RESULT_KEYS_MAX)),
