@@ -221,7 +221,7 @@ guards! {
     /// The possible damage is marked before a repair begins.
     MarkFirst,
     /// A node with another data directory does not count in quorums under its old id.
-    StrangerUncounted,
+    OtherInstanceUncounted,
     /// A node that has lost the list of the members does not stand for election.
     MembersKnown,
     /// A log that has disappeared is not treated like a new one.

@@ -149,7 +149,7 @@ impl Membership {
     /// Whether the log assigns `id` to another data directory than `instance`.
     pub fn is_foreign_instance(&self, id: NodeId, instance: InstanceId) -> bool {
         let recorded = self.history.last().and_then(|(_, members)| members.get(id));
-        recorded.is_some_and(|member| member.instance != Some(instance)) && holds(Guard::StrangerUncounted)
+        recorded.is_some_and(|member| member.instance != Some(instance)) && holds(Guard::OtherInstanceUncounted)
     }
 
     /// Whether this node has a vote according to the latest entry. Learners, and nodes with an unknown directory, follow
@@ -165,7 +165,7 @@ impl Membership {
         let is_own = |member: &Member| {
             member.id == self.id
                 && (member.instance.is_none_or(|instance| instance == self.instance)
-                    || !holds(Guard::StrangerUncounted))
+                    || !holds(Guard::OtherInstanceUncounted))
         };
         let later = self.history.iter().filter(|(index, _)| *index > commit).map(|(_, members)| members);
         let mut known = iter::once(self.committed(commit)).chain(later);

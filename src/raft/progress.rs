@@ -114,7 +114,7 @@ impl Progress {
 
     /// Whether the peer counts in quorums: its data directory must be the one in the log.
     pub fn counts(&self, member: &Member) -> bool {
-        self.instance.is_some() && (self.instance == member.instance || !holds(Guard::StrangerUncounted))
+        self.instance.is_some() && (self.instance == member.instance || !holds(Guard::OtherInstanceUncounted))
     }
 
     /// Entries in flight may be lost. Asks the peer whether it has them before anything else is sent. The leader has

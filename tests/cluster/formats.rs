@@ -334,8 +334,8 @@ fn as_user(cluster: &Processes, round: u64) -> Client {
 fn check_users(cluster: &Processes) {
     let by_token =
         |digits: String| cluster.client().with_credentials(Credentials::token(format!("rkv_{}", digits.repeat(32))));
-    let stranger = Client::new(cluster.addresses(), Default::default()).get("home1/a-plain");
-    assert!(stranger.unwrap_err().is(ErrorCode::LoginRequired));
+    let anonymous = Client::new(cluster.addresses(), Default::default()).get("home1/a-plain");
+    assert!(anonymous.unwrap_err().is(ErrorCode::LoginRequired));
     for round in 1..=3 {
         let mut user = as_user(cluster, round);
         let keys = Vec::from_iter(user.list_all("a", None, None).flat_map(|page| page.unwrap().keys));

@@ -219,14 +219,14 @@ fn a_restored_node_whose_options_name_the_running_old_cluster_stops() {
 }
 
 #[test]
-fn a_stranger_that_dials_a_cluster_with_data_does_not_stop_it() {
+fn a_non_member_that_dials_a_cluster_with_data_does_not_stop_it() {
     let healthy = Processes::start(1);
     healthy.client().put("k", "v").unwrap();
-    let mut strangers = Processes::start(2);
-    strangers.converge();
-    (1..=2).for_each(|node| strangers.kill(node));
-    strangers.ports[0] = healthy.ports[0];
-    strangers.spawn(2);
+    let mut non_members = Processes::start(2);
+    non_members.converge();
+    (1..=2).for_each(|node| non_members.kill(node));
+    non_members.ports[0] = healthy.ports[0];
+    non_members.spawn(2);
     assert_undisturbed(&healthy, 0);
 }
 

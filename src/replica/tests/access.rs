@@ -146,7 +146,7 @@ fn two_changes_cannot_remove_the_last_logins_of_root_together_unless_it_has_a_ce
 }
 
 #[test]
-fn a_follower_with_certificates_asks_its_leader_before_it_refuses_a_stranger() {
+fn a_follower_with_certificates_asks_its_leader_before_it_refuses_an_anonymous_client() {
     for (certifies_peers, at_once) in [(false, vec![Some(ErrorCode::LoginRequired)]), (true, vec![])] {
         let mut rig = Rig::start(0);
         rig.replica = rig.replica.guarded(AccessSettings { certifies_peers, ..AccessSettings::default() });

@@ -7,28 +7,28 @@ use super::*;
 #[test]
 fn the_manual_takes_a_cluster_from_open_to_protected() {
     let cluster = Processes::start(3);
-    let (stranger, root) = (Shell::anonymous(&cluster), Shell::of(&cluster, "root"));
+    let (anonymous, root) = (Shell::anonymous(&cluster), Shell::of(&cluster, "root"));
     let (ada, shop) = (Shell::of(&cluster, "ada"), Shell::of(&cluster, "shop"));
-    assert!(stranger.succeed("auth status").contains("is off"));
-    stranger.fail("auth enable", 1, "raftkv user add root --role root");
-    stranger.add_user("root --role root");
-    stranger.succeed("role add billing");
-    stranger.succeed("role grant billing readwrite --prefix invoices/");
-    stranger.succeed("role grant billing read --from prices/a --before prices/n");
-    stranger.add_user("ada --role billing");
-    stranger.add_user("shop --home shop/");
-    stranger.succeed("quota set shop/ --bytes 100MiB --keys 2");
-    stranger.succeed("user add prometheus --role monitor --no-password");
-    let token = stranger.succeed("user token add prometheus scraper");
+    assert!(anonymous.succeed("auth status").contains("is off"));
+    anonymous.fail("auth enable", 1, "raftkv user add root --role root");
+    anonymous.add_user("root --role root");
+    anonymous.succeed("role add billing");
+    anonymous.succeed("role grant billing readwrite --prefix invoices/");
+    anonymous.succeed("role grant billing read --from prices/a --before prices/n");
+    anonymous.add_user("ada --role billing");
+    anonymous.add_user("shop --home shop/");
+    anonymous.succeed("quota set shop/ --bytes 100MiB --keys 2");
+    anonymous.succeed("user add prometheus --role monitor --no-password");
+    let token = anonymous.succeed("user token add prometheus scraper");
     let token_file = file(&cluster, "token", &token);
 
-    stranger.succeed("auth enable --trial");
-    stranger.succeed("put other 1");
+    anonymous.succeed("auth enable --trial");
+    anonymous.succeed("put other 1");
     root.succeed("auth enable");
     await_on(&cluster);
-    assert_eq!(stranger.succeed("auth status --json"), "{\"mode\":\"on\"}\n");
-    stranger.fail("get other", 1, "--user NAME");
-    stranger.fail("status --wait", 1, "login_required");
+    assert_eq!(anonymous.succeed("auth status --json"), "{\"mode\":\"on\"}\n");
+    anonymous.fail("get other", 1, "--user NAME");
+    anonymous.fail("status --wait", 1, "login_required");
 
     ada.succeed("put invoices/7 paid");
     ada.fail("put prices/b 1", 1, "permission_denied");
@@ -51,7 +51,7 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
     let status = ada.run("status --json", "");
     assert!(status.status.success() && text(&status.stderr).contains("role monitor"), "{}", said(&status));
     assert_eq!(serde_json::from_slice::<Value>(&status.stdout).unwrap()["nodes"][0]["digest"], Value::Null);
-    assert!(stranger.succeed(&format!("status --token-file {token_file}")).contains("DISK FREE"));
+    assert!(anonymous.succeed(&format!("status --token-file {token_file}")).contains("DISK FREE"));
 
     root.succeed("user token remove prometheus scraper");
     Shell::anonymous(&cluster).with("RAFTKV_TOKEN", &token).fail("get a", 1, "login_failed");
@@ -69,7 +69,7 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
 #[test]
 fn a_mistake_gets_its_cause_and_shows_no_secret() {
     let cluster = Processes::start(1);
-    let (root, stranger) = (protect(&cluster), Shell::anonymous(&cluster));
+    let (root, anonymous) = (protect(&cluster), Shell::anonymous(&cluster));
     let new_password = |content: &str| format!("user add x --new-password-file {}", file(&cluster, "new", content));
     root.fail(&new_password("\n"), 2, "empty");
     root.fail(&new_password(&MARK.repeat(9)), 2, "the limit is 72");
@@ -83,9 +83,9 @@ fn a_mistake_gets_its_cause_and_shows_no_secret() {
     root.fail("role grant r read", 2, "required");
     root.fail("role grant r all k", 2, "readwrite");
     root.fail("quota set p --bytes 10M", 2, "100MB or 1.5GiB");
-    stranger.fail(&format!("get a --user root --password={MARK}"), 2, "no argument takes a password");
-    stranger.fail(&format!("get a --user root:{MARK}"), 2, "only the name");
-    stranger.fail(&format!("get a --user root --password-file {MARK}"), 2, "can't be read");
+    anonymous.fail(&format!("get a --user root --password={MARK}"), 2, "no argument takes a password");
+    anonymous.fail(&format!("get a --user root:{MARK}"), 2, "only the name");
+    anonymous.fail(&format!("get a --user root --password-file {MARK}"), 2, "can't be read");
     Shell::anonymous(&cluster).with("RAFTKV_PASSWORD", MARK).fail("get a", 2, "--user");
     Shell::anonymous(&cluster).with("RAFTKV_TOKEN", MARK).fail("get a", 2, "holds no token");
     Shell::of(&cluster, "root").with("RAFTKV_PASSWORD", MARK).fail("put a 1", 1, "login_failed");
@@ -93,7 +93,7 @@ fn a_mistake_gets_its_cause_and_shows_no_secret() {
     let password = password_of("root");
     let wide: Vec<u8> = format!("\u{feff}{password}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [password.clone().into_bytes(), format!("\u{feff}{password}\r\n").into_bytes(), wide] {
-        stranger.succeed(&format!("get a --user root --password-file {}", file(&cluster, "password", content)));
+        anonymous.succeed(&format!("get a --user root --password-file {}", file(&cluster, "password", content)));
     }
 }
 
@@ -120,7 +120,7 @@ fn a_token_file_comes_before_the_user_in_a_variable() {
 }
 
 #[test]
-fn each_command_refuses_a_stranger_in_the_same_words() {
+fn each_command_refuses_an_anonymous_client_in_the_same_words() {
     let cluster = Processes::start(1);
     protect(&cluster);
     let refusal = |line: &str| text(&Shell::anonymous(&cluster).run(line, "").stderr).to_string();

@@ -12,6 +12,6 @@ mod probes;
 mod resumption;
 mod revocation;
 mod slow;
-mod strangers;
 mod tls;
 mod tls_clients;
+mod unauthenticated;

@@ -203,24 +203,24 @@ fn an_acknowledgement_of_what_was_never_sent_commits_nothing() {
 }
 
 #[test]
-fn a_stranger_neither_votes_nor_counts() {
+fn a_non_member_neither_votes_nor_counts() {
     let mut cluster = formed(3);
-    let stranger = |body, term| Message { instance: InstanceId(999), ..message(2, 1, term, body) };
+    let non_member = |body, term| Message { instance: InstanceId(999), ..message(2, 1, term, body) };
     cluster.propose(id(1), "a");
     cluster.persist(id(1));
-    give(&mut cluster, stranger(Body::AppendAccepted { matched: LogIndex(2), round: 0 }, 1));
+    give(&mut cluster, non_member(Body::AppendAccepted { matched: LogIndex(2), round: 0 }, 1));
     assert_eq!(state(&cluster, id(1)).2, LogIndex(1), "an acknowledgement from another directory counted");
     cluster.read(id(1), 1);
     give(
         &mut cluster,
-        stranger(
+        non_member(
             Body::HeartbeatReply { round: 1, digest: None, space: Space::Plenty, promise_ms: 0, memory: Space::Plenty },
             1,
         ),
     );
     assert!(!cluster.events.contains("read 1 at"), "an echo from another directory counted");
     let vote = Body::Vote { last_index: LogIndex(9), last_term: Term(9), transfer: true };
-    give(&mut cluster, stranger(vote, 9));
+    give(&mut cluster, non_member(vote, 9));
     assert_eq!(state(&cluster, id(1)).0, Term(1), "a vote request from another directory raised the term");
 }
 

@@ -194,12 +194,12 @@ impl Run {
 
     /// A new node starts, removed nodes are told, or the leaders begin changes.
     fn change_members(&mut self) {
-        let strangers: Vec<NodeId> = (1..=self.size).map(id).filter(|id| !self.cluster.may_be_member(*id)).collect();
+        let non_members: Vec<NodeId> = (1..=self.size).map(id).filter(|id| !self.cluster.may_be_member(*id)).collect();
         match self.random.below(10) {
-            0..2 => self.pick(&strangers).into_iter().for_each(|node| self.cluster.join(node)),
+            0..2 => self.pick(&non_members).into_iter().for_each(|node| self.cluster.join(node)),
             2 => {
                 let Some((at, _)) = self.cluster.members() else { return };
-                strangers.into_iter().for_each(|node| self.cluster.step(node, Input::Removed { at }));
+                non_members.into_iter().for_each(|node| self.cluster.step(node, Input::Removed { at }));
             }
             _ => {
                 for leader in self.cluster.leaders() {

@@ -300,19 +300,19 @@ impl World {
         let Some(net) = self.net(at) else { return };
         net.me.cluster = Some(cluster);
         let me = net.me.clone();
-        let strangers: Vec<WireId> = net
+        let non_members: Vec<WireId> = net
             .inbound
             .iter()
             .filter(|(id, inbound)| me.another_cluster(**id, inbound.cluster).is_some())
             .map(|(_, inbound)| inbound.wire)
             .collect();
-        net.inbound.retain(|_, inbound| !strangers.contains(&inbound.wire));
+        net.inbound.retain(|_, inbound| !non_members.contains(&inbound.wire));
         let others = net.links.iter().filter_map(|(id, link)| Some((*id, me.another_cluster(*id, link.cluster)?)));
         for (id, why) in others.collect::<Vec<_>>() {
             self.lose_link(at, id, &why);
         }
         self.checks.roster.on_directory(me.instance, true);
-        for wire in strangers {
+        for wire in non_members {
             self.schedule(MILLI, Event::WireGone { wire, why: "it closed the connection" });
         }
     }

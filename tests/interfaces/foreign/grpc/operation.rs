@@ -120,10 +120,10 @@ fn connect_without_certificate(site: &Site) -> (Original, GrpcClient) {
 #[test]
 fn a_client_without_a_certificate_gets_only_the_health() {
     let site = Site::prepare(1).secured().start(PATIENT);
-    let (_openssl, mut stranger) = connect_without_certificate(&site);
-    assert_eq!(health(&mut stranger), ServingStatus::Serving);
+    let (_openssl, mut anonymous) = connect_without_certificate(&site);
+    assert_eq!(health(&mut anonymous), ServingStatus::Serving);
     for path in Method::all().map(Method::path).filter(|path| *path != HEALTH) {
-        assert_eq!(stranger.refusal(path, &put_of("a", "v")).0, 16, "{path}");
+        assert_eq!(anonymous.refusal(path, &put_of("a", "v")).0, 16, "{path}");
     }
     assert_eq!(site.cluster.client().get("a").unwrap(), None);
 }

@@ -143,7 +143,7 @@ impl Guarded {
     fn reset(&mut self, node: usize) {
         self.change(AccessChange::SetMode(AccessMode::Off));
         let mut anonymous = self.anonymous(node);
-        // A follower refuses strangers until it has applied the change.
+        // A follower refuses anonymous clients until it has applied the change.
         anonymous.call::<()>("/etcdserverpb.Auth/AuthStatus", &());
         let _ =
             anonymous.try_call::<()>("/etcdserverpb.Lease/LeaseGrant", &LeaseGrantRequest { id: OLD_LEASE, ttl: 3600 });
@@ -195,12 +195,12 @@ fn each_method_needs_exactly_its_rights_at_the_leader_and_at_a_follower() {
         for method in Method::all() {
             let case = case_of(name_of(method));
             // As in etcd, locks and elections lose this code.
-            let stranger = (None, if method.path().starts_with("/v3") { 2 } else { USER_IS_EMPTY });
+            let anonymous = (None, if method.path().starts_with("/v3") { 2 } else { USER_IS_EMPTY });
             let callers = match case.least {
                 Least::Anonymous => vec![(None, case.code)],
-                Least::AnyUser => vec![stranger, (Some("nobody"), case.code)],
+                Least::AnyUser => vec![anonymous, (Some("nobody"), case.code)],
                 Least::User(enough, too_few) => {
-                    vec![stranger, (Some("nobody"), DENIED), (Some(too_few), DENIED), (Some(enough), case.code)]
+                    vec![anonymous, (Some("nobody"), DENIED), (Some(too_few), DENIED), (Some(enough), case.code)]
                 }
             };
             for (user, expected) in callers {

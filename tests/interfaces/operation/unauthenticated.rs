@@ -148,17 +148,17 @@ fn a_handshake_that_never_ends_loses_its_slot() {
 }
 
 #[test]
-fn a_stranger_can_send_only_a_little() {
+fn an_anonymous_client_can_send_only_a_little() {
     let site = Site::prepare(1).secured().start(&[]);
     let _ = connect(&site.cluster.address(1)).write_all(&[&[0, 0xff, 0, 0][..], &[8; 100_000]].concat());
     site.cluster.await_log(1, "too much without a certificate", 1);
 }
 
 #[test]
-fn the_strangers_of_one_address_take_only_their_share() {
+fn the_unauthenticated_clients_of_one_address_take_only_their_share() {
     let site = Site::prepare(1).secured().start(&["--connections-max", "16"]);
     let address: SocketAddr = site.cluster.address(1).parse().unwrap();
-    let stranger = |_| {
+    let anonymous = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket
             .bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into())
@@ -166,12 +166,12 @@ fn the_strangers_of_one_address_take_only_their_share() {
             .unwrap();
         socket
     };
-    let strangers: Vec<_> = (0..16).map(stranger).collect();
+    let anonymous_clients: Vec<_> = (0..16).map(anonymous).collect();
     site.cluster.await_log(1, "its address has 8 connections", 1);
     let mut known = Vec::new();
     for _ in 0..8 {
         known.push(site.talk_as("certs/client", &address.to_string()));
         known.last_mut().unwrap().say("PING").hear("PONG");
     }
-    drop(strangers);
+    drop(anonymous_clients);
 }
