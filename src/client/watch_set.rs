@@ -211,6 +211,11 @@ impl WatchSet {
 
     fn change(&mut self, call: &WatchSetCall) -> Result<(), Error> {
         let request = Request::WatchSet(Box::new(call.clone()));
+        if call.number == 0 {
+            request.check().map_err(Error::Refused)?;
+            // The greeting names the leader, and the call then moves there. A later move would lose the whole set.
+            self.client.connect()?;
+        }
         let outcome = self.client.call(&request)?;
         let (revision, _) = self.page_in(&request, outcome)?;
         if call.number == 0 {

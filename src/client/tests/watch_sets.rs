@@ -1,4 +1,4 @@
-//! A set of watches on a node that fails without closing its connection.
+//! The node that a set of watches chooses.
 
 use raftkv_api::{Watch, WatchSetPage};
 
@@ -7,6 +7,15 @@ use super::*;
 fn page(revision: u64, ended: Vec<(u64, api::Error)>) -> Act {
     let page = WatchSetPage { events: Vec::new(), is_unfinished: false, complete: Revision(revision), ended };
     Act::Answer(Ok(Outcome::WatchSet { revision: Revision(revision), page: Box::new(page) }))
+}
+
+#[test]
+fn a_set_moves_to_the_leader_before_it_sends_its_watches() {
+    let leader = Server::start(2, |_, _| page(1, Vec::new()));
+    let leader = leader.clone().led_by(&leader);
+    let follower = Server::start(1, |_, _| page(1, Vec::new())).led_by(&leader);
+    client(&[&follower.address], 5000).watch_set().add(Watch::key("k")).unwrap();
+    assert_eq!((follower.asked(), leader.asked()), (0, 1));
 }
 
 /// The stalled node answers polls from its old state, but it can't confirm any other request.

@@ -34,10 +34,6 @@ pub fn measure(on: &Running, programs: &Programs, common: &Common) -> io::Result
     for load in [closed("write, 1 client", 1, 1, 0.0, &[]), closed("write, 64 clients", 64, 1, 0.0, &[])] {
         text += &row(&format!("{IDLE_WATCHES} idle watches: {}, p99 us", load.name), common.rounds, |variant| {
             let mut sets = open_sets(on, variant * IDLE_WATCHES, idle_watch)?;
-            // A set that began at a follower moves to the leader with its first poll. It is idle only after that.
-            for set in &mut sets {
-                set.next_within(Duration::ZERO).map_err(io::Error::other)?;
-            }
             std::thread::scope(|scope| {
                 let wait = common.duration() + Duration::from_secs(1);
                 let polls = Vec::from_iter(sets.iter_mut().map(|set| scope.spawn(move || set.next_within(wait))));
