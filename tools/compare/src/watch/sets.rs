@@ -17,6 +17,8 @@ use crate::workload::{self, VALUE_BYTES, closed};
 const CONNECTIONS: usize = 100;
 const EVENT_WATCHES: usize = 10_000;
 const IDLE_WATCHES: usize = 100_000;
+/// The key of the other cases still has their closed watchers on lines, which a node notices only at the next event.
+const KEY: &str = "watched-by-sets";
 const EVENTS: usize = 50;
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -65,7 +67,7 @@ fn open_sets(on: &Running, watches: usize, watch: fn(usize) -> Watch) -> io::Res
 
 /// One thread reads each set. The next put follows when all watches have their event.
 fn event_delays_us(on: &Running) -> io::Result<Vec<f64>> {
-    let (mut sets, mut writer) = (open_sets(on, EVENT_WATCHES, |_| Watch::key("watched"))?, on.client());
+    let (mut sets, mut writer) = (open_sets(on, EVENT_WATCHES, |_| Watch::key(KEY))?, on.client());
     let all_have_it = Barrier::new(CONNECTIONS + 1);
     let receive = |set: &mut WatchSet| {
         let is_whole =
@@ -81,7 +83,7 @@ fn event_delays_us(on: &Running) -> io::Result<Vec<f64>> {
             // The readers' next polls reach the node meanwhile.
             std::thread::sleep(Duration::from_millis(50));
             let sent = Instant::now();
-            let sent = writer.put("watched", vec![b'v'; VALUE_BYTES]).map(|_| sent);
+            let sent = writer.put(KEY, vec![b'v'; VALUE_BYTES]).map(|_| sent);
             all_have_it.wait();
             sent
         };
