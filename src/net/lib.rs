@@ -16,7 +16,7 @@
 //! | `peers` | the links to peers, and the messages from them |
 //! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
 //! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
-//! | `dispatcher` | admission, local reads, runs, and the way to consensus and back, for all protocols. Pure |
+//! | `dispatcher` | admission in fair shares, local reads, runs, and the way to consensus and back, for all protocols. Pure |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `mailbox` | the inbox of a loop |
 //! | `local`, `roster` | the handles for other threads; the members for them |
@@ -69,12 +69,14 @@ pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedPr
 pub use clients::resp_host::{HostParts, resp_host};
 pub use conversation::request_queue::{PendingRequest, RequestQueue};
 pub use conversation::{Conversation, OtherSide};
+pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
 pub use dispatcher::context::{PortState, Remote, RequestContext};
 pub use dispatcher::local_reads::{ConfirmedReads, ReadBatch};
 pub use dispatcher::ordered_client::OrderedClient;
 pub use dispatcher::outgoing::Outgoing;
-pub use dispatcher::{Dispatcher, Recipients};
+pub use dispatcher::recipients::Recipients;
+pub use dispatcher::waiting::WaitingRequests;
 /// The name of [`Conversation`] in the released versions.
 pub type Session = Conversation;
 pub use event_loop::Net;

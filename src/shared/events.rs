@@ -14,6 +14,7 @@ use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term
 use raftkv_raft::Message;
 use raftkv_redis::Notice;
 
+pub use crate::charge::{Charge, Lane};
 use crate::watch_index::EngineId;
 
 /// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed
@@ -22,6 +23,13 @@ use crate::watch_index::EngineId;
 pub struct ConnectionId {
     pub slot: u32,
     pub generation: u32,
+}
+
+impl ConnectionId {
+    #[inline]
+    pub fn number(self) -> u64 {
+        u64::from(self.generation) << 32 | u64::from(self.slot)
+    }
 }
 
 /// Identifies one request of multiplexed connections within its event loop. Its slot is reused like that of a connection.
@@ -75,7 +83,7 @@ impl ReplyAddress {
     }
 }
 
-const _: () = assert!(size_of::<Origin>() <= 56, "each layer copies the origin of each request");
+const _: () = assert!(size_of::<Origin>() <= 64, "each layer copies the origin of each request");
 
 /// The address for a request's answer, and the request's place among the requests with that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,6 +96,7 @@ pub struct Origin {
     pub admitted: u32,
     pub requester: Requester,
     pub in_flight: InFlightId,
+    pub charge: Charge,
 }
 
 /// The place of a request among those that its loop watches for slowness, and whether its client traces it.
@@ -156,12 +165,13 @@ impl Origin {
             admitted: 1,
             requester: Requester::ANONYMOUS,
             in_flight: InFlightId::NONE,
+            charge: Charge::NONE,
         }
     }
 
     /// The start of a range over the earlier requests of the same connection.
     pub fn first_of_connection(self) -> Origin {
-        Origin { sequence: 0, in_flight: InFlightId::NONE, ..self }
+        Origin { sequence: 0, in_flight: InFlightId::NONE, charge: Charge::NONE, ..self }
     }
 }
 

@@ -2,16 +2,19 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`events`] | the events between consensus and the event loops |
+//! | [`events`], `charge` | the events between consensus and the event loops |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
+//! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`counters`] | the counts of refusals and logins |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
+mod charge;
 pub mod counters;
 pub mod events;
+pub mod fair_queue;
 pub mod range_index;
 pub mod reads;
 pub mod status;

@@ -17,6 +17,8 @@ pub struct NodeStatus {
     is_stopping: AtomicBool,
     /// The time in nanoseconds since which this node knows no leader, or 0.
     leaderless_since: AtomicU64,
+    /// The cluster time, in whole seconds.
+    cluster_second: AtomicU64,
     /// The time of the last poll of a continuous backup, and its lag then.
     backup_lag: Mutex<Option<(Moment, Duration)>>,
     pub conditions: NodeConditions,
@@ -32,6 +34,20 @@ impl NodeStatus {
 
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    pub fn publish_cluster_time(&self, time_ms: u64) {
+        let second = time_ms / 1000;
+        // Each stamp sets a follower's clock back a little. That must not begin the same second twice.
+        if !(second..=second + 1).contains(&self.cluster_second()) {
+            self.cluster_second.store(second, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    pub fn cluster_second(&self) -> u64 {
+        self.cluster_second.load(Ordering::Relaxed)
     }
 
     /// The inbox of a reader orders this store before the answers of the turn.

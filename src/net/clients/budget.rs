@@ -20,6 +20,15 @@ impl TurnBudget {
         self.spent_bytes = 0;
     }
 
+    /// Leaves only one of this many `parts` of the budget.
+    pub fn renew_part(&mut self, parts: usize) {
+        self.spent_bytes = self.bytes_max - self.bytes_max.div_ceil(parts);
+    }
+
+    pub fn spent_bytes(&self) -> usize {
+        self.spent_bytes
+    }
+
     pub fn spend(&mut self, bytes: usize) {
         self.spent_bytes += bytes;
     }

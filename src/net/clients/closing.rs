@@ -87,7 +87,9 @@ impl Clients {
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
         // No close frees the buffers of peers. If these counted, even idle clients would be closed.
         let peers_bytes = table.memory().buffered_bytes() - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        let target_bytes = self.limits.scarce_from_bytes() / 4 * 3;
+        // The waiting requests leave by themselves.
+        let waiting_bytes = self.dispatcher.waiting().bytes();
+        let target_bytes = waiting_bytes + self.limits.scarce_from_bytes() / 4 * 3;
         let total_before = table.memory().total_bytes();
         let mut closed = 0;
         for (_, id) in holders {

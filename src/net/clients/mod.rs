@@ -41,6 +41,7 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::NetCounters;
 use raftkv_redis::Notice;
 use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, Origin, reply_cost_bytes};
+use raftkv_shared::fair_queue::Flow;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
@@ -93,6 +94,7 @@ pub struct Clients {
     tls: TlsPolicy,
     port: ClientPort,
     phase: LoopPhase,
+    clock: fn() -> Moment,
     dispatcher: Dispatcher,
     meter: RequestMeter,
     budget: TurnBudget,
@@ -115,6 +117,7 @@ impl Clients {
             tls: handles.tls.clone(),
             port,
             phase: LoopPhase::Running,
+            clock: handles.clock,
             dispatcher: Dispatcher::new(loop_id, Arc::clone(shared), counters, limits.requests_max),
             meter: RequestMeter::new(loop_id, handles),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
@@ -141,6 +144,10 @@ impl Clients {
 
     pub fn admission(&self) -> &Admission {
         self.dispatcher.admission()
+    }
+
+    pub fn flow_of(&mut self, id: ConnectionId, connection: &OpenConnection) -> Flow {
+        self.dispatcher.flow_of(connection.requester(), id)
     }
 
     pub fn budget(&mut self) -> &mut TurnBudget {
@@ -212,7 +219,8 @@ impl Clients {
             if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
                 self.budget.spend_handshake();
             }
-            match connection.read(&mut self.chunk) {
+            let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max());
+            match connection.read(&mut self.chunk[..bytes_max]) {
                 Ok(None) => return,
                 Ok(Some(length)) => {
                     self.budget.spend(length);
@@ -311,6 +319,7 @@ impl Clients {
     /// Delivers everything that the dispatcher has, also the requests that several connections share.
     #[inline]
     pub fn end_batch(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        self.dispatcher.admit_waiting(self.clock, &mut TableRecipients { table, ready: Moment::ZERO });
         self.dispatcher.end_batch();
         if self.dispatcher.has_outgoing() {
             self.deliver(table, consensus);
@@ -324,8 +333,11 @@ impl Clients {
         let mut own_replies = Vec::new();
         self.meter.begin_batch();
         for mut outgoing in self.dispatcher.take_outgoing() {
-            if let Outgoing::Event { event: FromNet::Request { origin, request, handed_on, .. }, client: Some(id) } =
-                &mut outgoing
+            if let Outgoing::Event {
+                event: FromNet::Request { origin, request, handed_on, .. },
+                client: Some(id),
+                ..
+            } = &mut outgoing
             {
                 let mut connection = table.get_mut(*id);
                 if has_secret(request)

@@ -96,8 +96,9 @@ impl OrderedPort {
         }
         let has_answered = !self.pending.is_empty() && self.read_by_lease(connection, dispatcher, budget, now);
         if let Some(client) = connection.ordered() {
-            dispatcher.submit(client, &mut self.pending);
+            dispatcher.submit(client, &mut self.pending, &self.clock);
         }
+        budget.spend(dispatcher.take_work_bytes());
         match other_side {
             Ok(OtherSide::Client) => Ok(has_answered),
             Ok(OtherSide::Peer(hello)) => Err(Interruption::Hello(hello)),

@@ -5,6 +5,7 @@ use raftkv_base::Moment;
 use raftkv_shared::events::ConnectionId;
 
 use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
 use crate::{CallTag, Memory, OrderedClient, Recipients, UnreadAnswer};
 
 pub struct TableRecipients<'a> {
@@ -28,6 +29,12 @@ impl Recipients for TableRecipients<'_> {
         if let Some(connection) = self.table.get_mut(id) {
             connection.unwritten.add(self.ready, requests);
             self.table.touch(id);
+        }
+    }
+
+    fn on_resumed(&mut self, id: ConnectionId) {
+        if self.table.get(id).is_some_and(OpenConnection::has_wanted_input) {
+            self.table.make_ready(id);
         }
     }
 

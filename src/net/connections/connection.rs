@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
 use raftkv_api::CloseReason;
+use raftkv_api::access::Caller;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, Moment, NodeId, Step};
 use raftkv_metrics::Unwritten;
+use raftkv_shared::events::Requester;
 
 use crate::clients::multiplexed::MultiplexedClient;
 use crate::connections::earliest;
@@ -35,6 +37,10 @@ pub struct OpenConnection {
     pub(super) is_ready: bool,
     /// The connection is on the touched list of its work queue.
     pub(super) is_touched: bool,
+    /// The connection is in the fair queue of deferred clients.
+    pub(super) is_deferred: bool,
+    /// The cost of its last service from that queue.
+    pub(super) service_cost: u64,
 
     /// This client waits until the buffers of all connections hold fewer bytes than this.
     pub(super) waits_below_bytes: Option<usize>,
@@ -108,6 +114,8 @@ impl OpenConnection {
             input_ended: false,
             is_ready: false,
             is_touched: false,
+            is_deferred: false,
+            service_cost: 0,
 
             waits_below_bytes: None,
             counted_bytes: 0,
@@ -129,6 +137,16 @@ impl OpenConnection {
     #[inline]
     pub fn multiplexed(&mut self) -> Option<&mut MultiplexedClient> {
         if let ConnectionRole::Multiplexed(client) = &mut self.role { Some(client) } else { None }
+    }
+
+    /// The client whose share the work for this connection counts against.
+    pub fn requester(&self) -> Requester {
+        let caller = match &self.role {
+            ConnectionRole::Ordered(client) => client.conversation.caller(),
+            ConnectionRole::Multiplexed(client) => client.caller,
+            _ => Caller::ANONYMOUS,
+        };
+        Requester::new(caller, self.remote.ip())
     }
 
     /// Whether the connection counts towards the limit on client connections.

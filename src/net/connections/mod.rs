@@ -30,6 +30,7 @@ use mio::{Events, Poll, Registry, Token};
 use raftkv_api::CloseReason;
 use raftkv_metrics::NetCounters;
 use raftkv_shared::events::ConnectionId;
+use raftkv_shared::fair_queue::Flow;
 
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::memory_budget::MemoryBudget;
@@ -41,10 +42,13 @@ use crate::{BudgetShare, Memory, NetLimits};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
+/// The system calls for one service of a connection take as long as this many bytes.
+const SERVICE_COST: u64 = 4096;
+
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
 fn token_of(id: ConnectionId) -> Token {
-    Token((id.generation as usize) << 32 | id.slot as usize)
+    Token(id.number() as usize)
 }
 
 pub fn id_of(token: Token) -> ConnectionId {
@@ -267,23 +271,23 @@ impl ConnectionTable {
 
     /// Moves the first connection of the ready list to the touched list. `None`: it has closed.
     #[inline]
-    pub fn next_ready(&mut self, kind: QueueKind) -> Option<(ConnectionId, &OpenConnection)> {
+    pub fn next_ready(&mut self, kind: QueueKind) -> Option<ConnectionId> {
         let id = self.queues.get_mut(kind).ready.pop_front()?;
         let connection = self.slots.get_mut(id)?;
         connection.is_ready = false;
         if !std::mem::replace(&mut connection.is_touched, true) {
             self.queues.of(connection).touched.push_back(id);
         }
-        Some((id, connection))
+        Some(id)
     }
 
     /// Takes the first connection off the touched list. `None`: it has closed.
     #[inline]
-    pub fn next_touched(&mut self, kind: QueueKind) -> Option<(ConnectionId, &OpenConnection)> {
+    pub fn next_touched(&mut self, kind: QueueKind) -> Option<ConnectionId> {
         let id = self.queues.get_mut(kind).touched.pop_front()?;
         let connection = self.slots.get_mut(id)?;
         connection.is_touched = false;
-        Some((id, connection))
+        Some(id)
     }
 
     /// Takes the client at this place off the touched list, ahead of its turn.
@@ -291,6 +295,49 @@ impl ConnectionTable {
         let id = self.queues.get_mut(QueueKind::Clients).touched.remove(place)?;
         self.slots.get_mut(id)?.is_touched = false;
         Some(id)
+    }
+
+    #[inline]
+    pub fn has_deferred(&self) -> bool {
+        !self.queues.deferred.is_empty()
+    }
+
+    /// Moves the clients on the ready list to the fair queue.
+    pub fn defer_ready(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
+        while let Some(id) = self.queues.get_mut(QueueKind::Clients).ready.pop_front() {
+            let Some(connection) = self.slots.get_mut(id) else { continue };
+            connection.is_ready = false;
+            if !std::mem::replace(&mut connection.is_deferred, true) {
+                self.queues.deferred.push(flow_of(id, connection), SERVICE_COST + connection.service_cost, id);
+            }
+        }
+    }
+
+    /// The same for the clients on both lists.
+    pub fn defer_all(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
+        for _ in 0..self.touched_count(QueueKind::Clients) {
+            if let Some(id) = self.next_touched(QueueKind::Clients) {
+                self.make_ready(id);
+            }
+        }
+        self.defer_ready(flow_of);
+    }
+
+    /// The deferred client whose turn has come. It may have closed.
+    pub fn next_deferred(&mut self) -> Option<(Flow, ConnectionId)> {
+        self.queues.deferred.pop()
+    }
+
+    /// The service of a deferred client has had this `cost`.
+    pub fn on_deferred_served(&mut self, flow: Flow, id: ConnectionId, cost: u64) {
+        let mut estimate = 0;
+        if let Some(connection) = self.slots.get_mut(id) {
+            connection.is_deferred = false;
+            estimate = std::mem::replace(&mut connection.service_cost, cost);
+        }
+        if cost > estimate + SERVICE_COST {
+            self.queues.deferred.charge(flow, cost - estimate);
+        }
     }
 
     // ---- memory --------------------------------------------------------------------------------------------

@@ -1,8 +1,10 @@
 //! The lists of connections that have work to do. Net thread.
 //!
 //! Peers have a queue of their own, which goes first in every turn. So a heartbeat or its acknowledgement waits for one
-//! turn's budget of client work at most. The number of clients and requests does not matter. Work beyond a turn's
-//! budget stays on the list of its queue, before all later work.
+//! turn's budget of client work at most. The number of clients and requests does not matter.
+//!
+//! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. Otherwise, the loop *defers* the
+//! remaining clients to a fair queue, and all further clients too, until that queue is empty.
 //!
 //! Events are edge-triggered: the poll does not report a socket again before the socket was emptied. So a socket with
 //! unread input stays on a ready list, and the thread does not sleep while a ready list holds a connection. Connections
@@ -11,6 +13,7 @@
 use std::collections::VecDeque;
 
 use raftkv_shared::events::ConnectionId;
+use raftkv_shared::fair_queue::FairQueue;
 
 use crate::connections::connection::OpenConnection;
 
@@ -21,7 +24,10 @@ pub enum QueueKind {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct WorkQueues([WorkQueue; 2]);
+pub(super) struct WorkQueues {
+    lists: [WorkQueue; 2],
+    pub deferred: FairQueue<ConnectionId>,
+}
 
 /// In each list, the first connection has waited longest.
 #[derive(Debug, Default)]
@@ -35,17 +41,17 @@ pub(super) struct WorkQueue {
 impl WorkQueues {
     #[inline]
     pub fn are_idle(&self) -> bool {
-        self.0.iter().all(|queue| queue.ready.is_empty() && queue.touched.is_empty())
+        self.deferred.is_empty() && self.lists.iter().all(|queue| queue.ready.is_empty() && queue.touched.is_empty())
     }
 
     #[inline]
     pub fn get(&self, kind: QueueKind) -> &WorkQueue {
-        &self.0[kind as usize]
+        &self.lists[kind as usize]
     }
 
     #[inline]
     pub fn get_mut(&mut self, kind: QueueKind) -> &mut WorkQueue {
-        &mut self.0[kind as usize]
+        &mut self.lists[kind as usize]
     }
 
     #[inline]

@@ -8,6 +8,7 @@ use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAct
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::{AnswerLength, Next};
 
+use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{Admission, Conversation};
 
 impl Conversation {
@@ -112,7 +113,7 @@ impl Conversation {
         }
     }
 
-    /// Returns the request if it needs a slot of its own.
+    /// Returns the request if it needs a slot of its own. In a run, a keep-alive would lose its lane.
     #[inline]
     fn join_if_small(
         &mut self,
@@ -120,7 +121,7 @@ impl Conversation {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        if !self.joins_writes || !admission.has_room() {
+        if !self.joins_writes || !admission.has_room() || is_keep_alive(&request) {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)

@@ -60,6 +60,8 @@ pub struct Conversation {
     ending: Option<CloseReason>,
     /// The conversation ends as soon as no request is open or begun.
     is_dismissed: bool,
+    /// Requests of this connection wait for the scheduler.
+    is_input_paused: bool,
     admits_redis: bool,
     /// Every leader knows runs, so consecutive writes become one.
     joins_writes: bool,
@@ -85,6 +87,7 @@ impl Conversation {
             input_ended: false,
             ending: None,
             is_dismissed: false,
+            is_input_paused: false,
             admits_redis: true,
             joins_writes: false,
             unconfirmed_from: None,
@@ -202,6 +205,7 @@ impl Conversation {
         pending: &mut Vec<PendingRequest>,
     ) -> Result<OtherSide, CloseReason> {
         assert!(self.unconfirmed_from.is_none(), "the caller ends its reads first");
+        self.requests.limit_depth(admission.pipeline_depth_max());
         loop {
             if let Some(hello) = self.decode(admission)? {
                 return Ok(OtherSide::Peer(hello));
@@ -229,7 +233,16 @@ impl Conversation {
         // Otherwise both sides would wait until the other one reads.
         let reads_ahead =
             || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
-        !self.input_ended && self.ending.is_none() && (has_room || reads_ahead())
+        !self.input_ended && self.ending.is_none() && ((has_room && !self.is_input_paused) || reads_ahead())
+    }
+
+    /// Leaves further requests in the socket.
+    pub(crate) fn pause_input(&mut self) {
+        self.is_input_paused = true;
+    }
+
+    pub(crate) fn resume_input(&mut self) {
+        self.is_input_paused = false;
     }
 
     fn may_decode(&self) -> bool {

@@ -3,10 +3,11 @@
 use raftkv_api::{CapacityLimit, Request};
 use raftkv_shared::counters::RefusalCounts;
 
+use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{BudgetShare, Memory};
 
-/// Further places, so that an overloaded node still reports its state.
-const MONITORING_RESERVE: usize = 1024;
+/// Further places, so that an overloaded node still reports its state, keeps leases alive and takes logins.
+const RESERVE: usize = 1024;
 
 /// A request counts from its decoding until its answer comes from consensus, even if its connection closes before.
 /// Otherwise a client could start any number of requests by connecting again and again.
@@ -93,11 +94,20 @@ impl Admission {
         self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
+    /// The number of open requests from which an ordered connection decodes no more. It falls as the budget fills, so deep
+    /// pipelines get backpressure, and the last quarter of the budget stays for the first request of each connection.
+    #[inline]
+    pub fn pipeline_depth_max(&self) -> usize {
+        1 + self.own_max.saturating_sub(self.requests_max / 4 + self.limited_requests()) / 4
+    }
+
     /// Counts one more request. Returns false if the limit is reached.
     #[must_use]
     pub fn try_take(&mut self, request: &Request) -> bool {
-        let reserve = if matches!(request, Request::Status | Request::Storage) { MONITORING_RESERVE } else { 0 };
-        let free = self.requests < self.own_max.saturating_add(self.waiting_polls + reserve);
+        let is_reserved =
+            || matches!(request, Request::Status | Request::Storage | Request::Login(_)) || is_keep_alive(request);
+        let free = self.has_room()
+            || (is_reserved() && self.requests < self.own_max.saturating_add(self.waiting_polls + RESERVE));
         if free {
             self.requests += 1;
         } else {

@@ -5,11 +5,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Request};
 use raftkv_base::Moment;
+use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Requester};
 use raftkv_shared::users::UnmatchedCertificate;
 
 use crate::clients::in_flight::is_large;
+use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
+use crate::dispatcher::waiting::CallRequest;
 use crate::{CallTag, Dispatcher, UnreadAnswer};
 
 /// The facts about the port that the protocol of a connection may use.
@@ -47,6 +50,8 @@ pub struct RequestContext<'a> {
     pub has_seen_secret: bool,
     /// A read by lease with a large answer.
     pub(crate) unread: Option<Box<UnreadAnswer>>,
+    /// The last caller for which the connection has worked.
+    pub(crate) caller: Option<Caller>,
     dispatcher: &'a mut Dispatcher,
     connection: ConnectionId,
     clock: &'a dyn Fn() -> Moment,
@@ -62,7 +67,16 @@ impl<'a> RequestContext<'a> {
         clock: &'a dyn Fn() -> Moment,
         remote: Remote<'a>,
     ) -> RequestContext<'a> {
-        RequestContext { port, has_seen_secret: false, unread: None, dispatcher, connection, clock, remote }
+        RequestContext {
+            port,
+            has_seen_secret: false,
+            unread: None,
+            caller: None,
+            dispatcher,
+            connection,
+            clock,
+            remote,
+        }
     }
 
     #[inline]
@@ -85,14 +99,59 @@ impl<'a> RequestContext<'a> {
 
     /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise
     /// [`crate::MultiplexedProtocol::on_answer`] gets it.
+    #[inline]
     pub fn ask(&mut self, tag: CallTag, caller: Caller, request: Request) -> Option<Answer> {
+        self.ask_until(tag, caller, request, None)
+    }
+
+    /// Like [`RequestContext::ask`]. A request whose turn comes after the `deadline` gets `timeout`, and has no effect.
+    pub fn ask_until(
+        &mut self,
+        tag: CallTag,
+        caller: Caller,
+        request: Request,
+        deadline: Option<Moment>,
+    ) -> Option<Answer> {
+        self.note_caller(caller);
         if let Some(reply) = self.dispatcher.read_by_lease(caller, &request, self.clock) {
             if is_large(&reply) {
                 self.unread = UnreadAnswer::of(&request, caller).map(Box::new);
             }
             return Some(reply.result);
         }
-        self.dispatcher.submit_call((self.connection, tag), caller, self.remote.address, request).err().map(Err)
+        let requester = Requester::new(caller, self.remote.address);
+        let call = CallRequest { address: (self.connection, tag), requester, request };
+        self.dispatcher.submit_call(call, deadline, self.clock).err().map(Err)
+    }
+
+    #[inline]
+    fn note_caller(&mut self, caller: Caller) {
+        if caller != Caller::NODE {
+            self.caller = Some(caller);
+        }
+    }
+
+    /// The protocol has itself visited this many keys or versions for `caller`. They count against the connection's share.
+    #[inline]
+    pub fn count_visits(&mut self, caller: Caller, visits: usize) {
+        self.note_caller(caller);
+        self.dispatcher.work_bytes += visits * (SCAN_COST_BYTES / SCAN_VISITS_MAX);
+    }
+
+    /// Whether a request of this call still waits for its turn.
+    pub fn is_queued(&self, call: u32) -> bool {
+        self.dispatcher.waiting.find_call(self.connection, call).is_some()
+    }
+
+    /// Drops the requests of this call that still wait for their turn. They get no answer. Returns their number.
+    pub fn withdraw(&mut self, call: u32) -> usize {
+        self.dispatcher.withdraw_call(self.connection, call)
+    }
+
+    /// Whether the client may get the window for a further large message, which would otherwise only wait in memory.
+    #[inline]
+    pub fn may_receive_large(&self) -> bool {
+        self.dispatcher.waiting.may_receive_large(self.connection)
     }
 
     /// Makes the node answer the waiting poll of this call now.

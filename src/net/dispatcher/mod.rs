@@ -4,8 +4,8 @@
 //! ```text
 //! ordered connection ------> +- a short read under a lease ------------------> answered at once
 //! (lines, frames, RESP)      +- another short read, in a loop of a group ----> read round --+
-//! multiplexed connection --> +- a small write -------------------------------> run ---------+-> take_outgoing
-//! (HTTP, gRPC)               +- any other request ------------------------------------------+
+//! multiplexed connection --> +- a small write -----------> run, and scheduler -------------+-> take_outgoing
+//! (HTTP, gRPC)               +- any other request -------> scheduler ----------------------+
 //!
 //! Recipients <-- on_reply <-- consensus
 //! ```
@@ -16,10 +16,13 @@
 //! | file | content |
 //! |---|---|
 //! | `admission` | counts the requests in progress, and decides whether one more fits |
+//! | `scheduler` | the windows for admitted work, and the fair order of the other work |
+//! | `waiting` | the requests that wait for the scheduler, and the backpressure on their connections |
+//! | `scheduling` | passes each request through the scheduler |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until their confirmation |
 //! | `runs` | joins writes, and splits their answer |
-//! | `outgoing` | the queue to consensus |
+//! | `outgoing`, `recipients` | the way to consensus, and the way back |
 //! | `ordered_client` | the open poll and the held reads of an ordered connection |
 //! | `tickets`, `context` | the open requests of multiplexed connections; the interface for their protocols |
 
@@ -31,60 +34,40 @@ pub(crate) mod local_reads;
 pub(crate) mod ordered_client;
 pub(crate) mod outgoing;
 mod read_rounds;
+pub(crate) mod recipients;
 pub(crate) mod runs;
+pub(crate) mod scheduler;
+mod scheduling;
 #[cfg(test)]
 mod tests;
 mod tickets;
+pub(crate) mod waiting;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Answer, CloseReason, Error, ErrorCode, Reply, Request, Subject};
+use raftkv_api::{CloseReason, Error, ErrorCode, Reply, Request, Subject};
 use raftkv_base::Moment;
 use raftkv_metrics::NetCounters;
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_shared::events::{Charge, ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use raftkv_shared::reads::Unconfirmed;
 use raftkv_shared::users::UnmatchedCertificate;
 
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::read_rounds::{Confirmation, ReadRounds};
+use crate::dispatcher::scheduler::Scheduler;
 use crate::dispatcher::tickets::{CallAddress, Tickets};
+use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
 use crate::limits::TURN_READ_COST_BYTES;
 use crate::{
-    Admission, BudgetShare, CallTag, ConfirmedReads, Memory, OrderedClient, OtherSide, Outgoing, PendingRequest,
-    ReadBatch, UnreadAnswer,
+    Admission, BudgetShare, ConfirmedReads, Memory, OrderedClient, OtherSide, Outgoing, PendingRequest, ReadBatch,
+    Recipients, UnreadAnswer,
 };
 
 const STOPPED: &str = "this node is stopping; ask another one";
-
-/// The connections of a loop, as the receivers of answers. The defaults suit a loop without that kind of connection.
-pub trait Recipients {
-    /// `None`: the connection has ended.
-    fn ordered(&mut self, _id: ConnectionId) -> Option<&mut OrderedClient> {
-        None
-    }
-
-    /// The common name of the connection's verified certificate.
-    fn certificate_name(&self, _id: ConnectionId) -> Option<String> {
-        None
-    }
-
-    /// An ordered connection has got the answers to this many requests from consensus.
-    fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
-
-    /// An ordered connection has got the answers to this many held reads. `large`: the first one that may fill the socket.
-    /// Returns how full the memory budget is now, if the loop has one.
-    fn on_round_ended(&mut self, _id: ConnectionId, _reads: usize, _large: Option<UnreadAnswer>) -> Option<Memory> {
-        None
-    }
-
-    /// Takes the answer for a multiplexed connection, which may have ended.
-    fn on_answer(&mut self, _id: ConnectionId, _tag: CallTag, _answer: Answer) {}
-}
 
 /// The part of a read round that belongs to one connection.
 enum HeldReads {
@@ -97,6 +80,12 @@ pub struct Dispatcher {
     counters: Arc<NetCounters>,
     loop_id: LoopId,
     admission: Admission,
+    scheduler: Scheduler<QueuedWork>,
+    waiting: WaitingRequests,
+    /// See [`Dispatcher::set_work_min`].
+    work_bytes_min: usize,
+    /// See [`Dispatcher::take_work_bytes`].
+    work_bytes: usize,
     /// `None`: consensus answers all reads without a lease.
     rounds: Option<ReadRounds<HeldReads>>,
     tickets: Tickets,
@@ -118,6 +107,10 @@ impl Dispatcher {
             shared,
             counters,
             loop_id,
+            scheduler: Scheduler::default(),
+            waiting: WaitingRequests::default(),
+            work_bytes_min: 0,
+            work_bytes: 0,
             rounds: None,
             tickets: Tickets::new(loop_id),
             certified: BTreeMap::new(),
@@ -235,28 +228,28 @@ impl Dispatcher {
 
     /// Takes the `pending` requests that the lease has not answered. Call it after each [`Dispatcher::advance`].
     #[inline]
-    pub fn submit(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
+    pub fn submit(
+        &mut self,
+        client: &mut OrderedClient,
+        pending: &mut Vec<PendingRequest>,
+        clock: &dyn Fn() -> Moment,
+    ) {
         if let Some(first) = pending.first() {
             if let Some(rounds) = &mut self.rounds
                 && client.try_hold(first, &self.shared)
             {
                 rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
             } else {
-                self.send(client, pending);
+                self.send(client, pending, clock);
             }
         }
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
     }
 
-    fn send(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
-        for next in pending.drain(..) {
-            self.count_request(&next.request);
-            client.send(next, &mut self.admission, &mut self.outgoing);
-        }
-    }
-
     /// The connection ends. Drops the requests that consensus has not got, and ends its watches. A second call has no effect.
     pub fn close_ordered(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
+        let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
+        pending.extend(queued.into_iter().map(|queued| queued.pending));
         self.discard(pending);
         self.admission.give_back(client.conversation.requests().take_undispatched());
         client.end_watches(&mut self.admission, &mut self.outgoing);
@@ -275,56 +268,54 @@ impl Dispatcher {
     }
 
     #[inline]
-    fn read_by_lease(&self, caller: Caller, request: &Request, clock: &dyn Fn() -> Moment) -> Option<Reply> {
+    fn read_by_lease(&mut self, caller: Caller, request: &Request, clock: &dyn Fn() -> Moment) -> Option<Reply> {
         if self.has_stopped {
             return None;
         }
         let reply = local_reads::read_one(&self.shared, caller, request, clock)?;
         self.count_request(request);
         self.counters.count_reply(&reply, 1);
+        self.work_bytes += local_reads::work_bytes(request, &reply);
         Some(reply)
     }
 
+    /// Starts a call that the scheduler has admitted with `charge`.
     #[inline]
-    fn submit_call(
-        &mut self,
-        call: CallAddress,
-        caller: Caller,
-        remote: IpAddr,
-        request: Request,
-    ) -> Result<(), Error> {
-        if self.has_stopped {
-            return Err(Error::new(ErrorCode::ShuttingDown, STOPPED));
+    fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
+        let CallRequest { address, requester, request } = call;
+        if let Err(error) = self.count_call(&request) {
+            self.scheduler.on_answer(charge, &Err(error.clone()));
+            return Err(error);
         }
-        if !self.admission.try_take(&request) {
+        self.tickets.set_requester(self.shared_requester(requester), &mut self.outgoing);
+        let description = request.describe();
+        if description.is_write() {
+            self.tickets.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
+        } else if let Subject::Value(_) = description.subject {
+            self.tickets.add_get(request, address, charge, &mut self.outgoing);
+        } else if description.wait().is_some() {
+            self.admission.begin_wait();
+            self.tickets.add_poll(request, address, &mut self.outgoing);
+        } else {
+            self.tickets.add_read(request, address, charge, &mut self.outgoing);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn count_call(&mut self, request: &Request) -> Result<(), Error> {
+        if !self.admission.try_take(request) {
             let message = format!("{} requests are in progress; try again later", self.admission.requests_max());
             return Err(Error::new(ErrorCode::Busy, message));
         }
-        self.count_request(&request);
-        // While the cluster has no users, all clients count as one. So they all share their tickets.
-        let requester = if self.shared.served.access_changes() == 0 {
-            Requester::local(caller)
-        } else {
-            Requester::new(caller, remote)
-        };
-        self.tickets.set_requester(requester, &mut self.outgoing);
-        let description = request.describe();
-        if description.is_write() {
-            self.tickets.add_write(request, call, self.shared.served.level(), &mut self.outgoing);
-        } else if let Some(rounds) = &mut self.rounds
-            && description.is_short_read()
-            && self.shared.served.may_read_unseen(caller, &request)
-        {
-            rounds.add(HeldReads::Multiplexed(call, requester, request));
-        } else if let Subject::Value(_) = description.subject {
-            self.tickets.add_get(request, call, &mut self.outgoing);
-        } else if description.wait().is_some() {
-            self.admission.begin_wait();
-            self.tickets.add_poll(request, call, &mut self.outgoing);
-        } else {
-            self.tickets.add_read(request, call, &mut self.outgoing);
-        }
+        self.count_request(request);
         Ok(())
+    }
+
+    /// While the cluster has no users, all clients count as one. So they all share their tickets.
+    #[inline]
+    fn shared_requester(&self, requester: Requester) -> Requester {
+        if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
     }
 
     fn end_wait_of_call(&mut self, connection: ConnectionId, call: u32) {
@@ -372,6 +363,7 @@ impl Dispatcher {
     /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
     #[inline]
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
+        self.scheduler.on_answer(origin.charge, &reply.result);
         match origin.address {
             ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
             ReplyAddress::Ticket(_, ticket) => self.answer_ticket(ticket, reply, recipients),
@@ -441,7 +433,7 @@ impl Dispatcher {
                         recipients.on_answer(id, tag, reply.result);
                     } else {
                         self.tickets.set_requester(requester, &mut self.outgoing);
-                        self.tickets.add_read(read, (id, tag), &mut self.outgoing);
+                        self.tickets.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
                     }
                 }
             }
@@ -482,7 +474,7 @@ impl Dispatcher {
         }
         batch.drain(..answered);
         client.end_hold(&batch);
-        self.send(client, &mut batch);
+        self.send(client, &mut batch, &|| Moment::ZERO);
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
         if let Some(memory) = recipients.on_round_ended(id, answered, large) {
             self.set_memory(memory);
@@ -494,6 +486,7 @@ impl Dispatcher {
         self.end_batch();
         self.outgoing.drain();
         self.has_stopped = true;
+        self.refuse_waiting(recipients);
         let held = self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default();
         self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
         for ticket in self.tickets.ids() {

@@ -7,10 +7,11 @@ use std::net::IpAddr;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Subject, Timeline};
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester};
+use raftkv_shared::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_shared::status::NodeCondition;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
+use crate::dispatcher::waiting::OrderedQueue;
 use crate::{Admission, Conversation, PendingRequest};
 
 #[derive(Debug)]
@@ -18,6 +19,8 @@ pub struct OrderedClient {
     pub conversation: Conversation,
     /// The timelines so far, while the client traces its requests.
     pub(crate) trace: Option<Vec<Timeline>>,
+    /// The requests that wait for the scheduler.
+    pub(super) queue: OrderedQueue,
     loop_id: LoopId,
     id: ConnectionId,
     remote: IpAddr,
@@ -40,6 +43,7 @@ impl OrderedClient {
         OrderedClient {
             conversation,
             trace: None,
+            queue: OrderedQueue::default(),
             loop_id,
             id,
             remote,
@@ -68,16 +72,27 @@ impl OrderedClient {
     }
 
     #[inline]
-    pub(super) fn send(&mut self, pending: PendingRequest, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
-        let PendingRequest { sequence, request, if_not_leading, requests, admitted, .. } = pending;
+    pub(super) fn origin_of(&self, pending: &PendingRequest) -> Origin {
+        let &PendingRequest { sequence, requests, admitted, .. } = pending;
+        Origin { requests, admitted, requester: self.requester(), ..Origin::new(self.address(), sequence) }
+    }
+
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        pending: PendingRequest,
+        charge: Charge,
+        admission: &mut Admission,
+        outgoing: &mut OutgoingQueue,
+    ) {
+        let origin = Origin { charge, ..self.origin_of(&pending) };
+        let PendingRequest { sequence, request, if_not_leading, .. } = pending;
         let description = request.describe();
         self.has_watch_set |= matches!(description.subject, Subject::WatchSet(_));
         let is_first_poll = matches!(description.subject, Subject::Changes(_)) && self.waiting_poll.is_none();
         if (is_first_poll || description.wait().is_some()) && self.waiting_poll.replace(sequence).is_none() {
             admission.begin_wait();
         }
-        let origin =
-            Origin { requests, admitted, requester: self.requester(), ..Origin::new(self.address(), sequence) };
         outgoing.push_request(self.id, origin, request, if_not_leading);
     }
 

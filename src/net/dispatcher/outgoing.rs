@@ -12,6 +12,8 @@ pub enum Outgoing {
         event: FromNet,
         /// The connection that has sent the request; the first one, if several share it. `None`: the event is no client's request.
         client: Option<ConnectionId>,
+        /// The time since which the request has waited for the scheduler, or zero.
+        queued_at: Moment,
     },
     /// See [`WatchEngine::end_wait`].
     EndWait(ReplyAddress),
@@ -36,9 +38,17 @@ impl Outgoing {
 
 /// The events leave in the order of their arrival.
 #[derive(Debug, Default)]
-pub(super) struct OutgoingQueue(Vec<Outgoing>);
+pub(super) struct OutgoingQueue {
+    events: Vec<Outgoing>,
+    queued_at: Moment,
+}
 
 impl OutgoingQueue {
+    /// The next requests have waited since this time. Zero: they have not waited.
+    pub fn set_queued_at(&mut self, since: Moment) {
+        self.queued_at = since;
+    }
+
     #[inline]
     pub fn push_request(
         &mut self,
@@ -48,28 +58,28 @@ impl OutgoingQueue {
         if_not_leading: IfNotLeading,
     ) {
         let event = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-        self.0.push(Outgoing::Event { event, client: Some(client) });
+        self.events.push(Outgoing::Event { event, client: Some(client), queued_at: self.queued_at });
     }
 
     pub fn push(&mut self, event: FromNet) {
-        self.0.push(Outgoing::Event { event, client: None });
+        self.events.push(Outgoing::Event { event, client: None, queued_at: Moment::ZERO });
     }
 
     pub fn end_wait(&mut self, address: ReplyAddress) {
-        self.0.push(Outgoing::EndWait(address));
+        self.events.push(Outgoing::EndWait(address));
     }
 
     pub fn end_watch_set(&mut self, address: ReplyAddress) {
-        self.0.push(Outgoing::EndWatchSet(address));
+        self.events.push(Outgoing::EndWatchSet(address));
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.events.is_empty()
     }
 
     #[inline]
     pub fn drain(&mut self) -> std::vec::Drain<'_, Outgoing> {
-        self.0.drain(..)
+        self.events.drain(..)
     }
 }

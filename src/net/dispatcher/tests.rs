@@ -91,7 +91,7 @@ fn ordered(dispatcher: &mut Dispatcher, input: &[u8]) -> OrderedClient {
     let mut pending = Vec::new();
     client.conversation.on_bytes(input);
     dispatcher.advance(&mut client, &mut pending).unwrap();
-    dispatcher.submit(&mut client, &mut pending);
+    dispatcher.submit(&mut client, &mut pending, &|| Moment(100));
     client
 }
 
@@ -189,7 +189,7 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
 
 #[test]
 fn a_closed_connection_gives_back_each_request_once() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 100);
     let mut client = ordered(&mut dispatcher, b"GET k\nPUT k 1\nPUT k 2\n");
     assert_eq!(dispatcher.admission().requests(), 3);
     for _ in 0..2 {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::{Answer, ReadBy, Request, WriteRun};
-use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_shared::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use smallvec::{SmallVec, smallvec};
 
 use super::runs;
@@ -39,8 +39,8 @@ pub(super) struct Tickets {
     /// The ticket of the waiting poll of each call.
     polls: BTreeMap<(ConnectionId, u32), TicketId>,
     /// The get and the run that further calls of this batch may join.
-    get: Option<(Request, Calls)>,
-    run: Option<(Box<WriteRun>, Calls)>,
+    get: Option<(Request, Calls, Charge)>,
+    run: Option<(Box<WriteRun>, Calls, Charge)>,
     /// The client of `get` and `run`. Only its own requests join them.
     requester: Requester,
 }
@@ -68,38 +68,52 @@ impl Tickets {
 
     /// `level`: the feature level that all members can read.
     #[inline]
-    pub fn add_write(&mut self, write: Request, call: CallAddress, level: u32, outgoing: &mut OutgoingQueue) {
-        let open_run = self.run.as_mut().map(|(run, _)| &mut **run);
+    pub fn add_write(
+        &mut self,
+        write: Request,
+        call: CallAddress,
+        charge: Charge,
+        level: u32,
+        outgoing: &mut OutgoingQueue,
+    ) {
+        let open_run = self.run.as_mut().filter(|(.., shared)| shared.lane == charge.lane).map(|(run, ..)| &mut **run);
         let joined = if level >= runs::MULTIPLEXED_LEVEL { runs::join(open_run, write) } else { Err(write) };
         match joined {
-            Ok(Joined::Open { .. }) => self.run.as_mut().expect("the write has joined it").1.push(call),
+            Ok(Joined::Open { .. }) => {
+                let (_, calls, shared) = self.run.as_mut().expect("the write has joined it");
+                calls.push(call);
+                shared.merge(charge);
+            }
             Ok(Joined::New(run)) => {
                 self.issue_run(outgoing);
-                self.run = Some((run, smallvec![call]));
+                self.run = Some((run, smallvec![call], charge));
             }
             Err(write) => {
-                self.issue(write, smallvec![call], TicketKind::Write, outgoing);
+                self.issue(write, smallvec![call], TicketKind::Write, charge, outgoing);
             }
         }
     }
 
     /// All calls have arrived before consensus gets their shared request, so its answer is new enough for each of them.
-    pub fn add_get(&mut self, get: Request, call: CallAddress, outgoing: &mut OutgoingQueue) {
+    pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
-            Some((shared, calls)) if *shared == get => calls.push(call),
+            Some((open, calls, shared)) if *open == get => {
+                calls.push(call);
+                shared.merge(charge);
+            }
             _ => {
                 self.issue_get(outgoing);
-                self.get = Some((get, smallvec![call]));
+                self.get = Some((get, smallvec![call], charge));
             }
         }
     }
 
-    pub fn add_read(&mut self, read: Request, call: CallAddress, outgoing: &mut OutgoingQueue) {
-        self.issue(read, smallvec![call], TicketKind::Read, outgoing);
+    pub fn add_read(&mut self, read: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
+        self.issue(read, smallvec![call], TicketKind::Read, charge, outgoing);
     }
 
     pub fn add_poll(&mut self, poll: Request, (connection, tag): CallAddress, outgoing: &mut OutgoingQueue) {
-        let ticket = self.issue(poll, smallvec![(connection, tag)], TicketKind::Poll, outgoing);
+        let ticket = self.issue(poll, smallvec![(connection, tag)], TicketKind::Poll, Charge::NONE, outgoing);
         self.polls.insert((connection, tag.call), ticket);
     }
 
@@ -125,23 +139,31 @@ impl Tickets {
     }
 
     fn issue_get(&mut self, outgoing: &mut OutgoingQueue) {
-        if let Some((get, calls)) = self.get.take() {
-            self.issue(get, calls, TicketKind::Read, outgoing);
+        if let Some((get, calls, charge)) = self.get.take() {
+            self.issue(get, calls, TicketKind::Read, charge, outgoing);
         }
     }
 
     fn issue_run(&mut self, outgoing: &mut OutgoingQueue) {
-        if let Some((run, calls)) = self.run.take() {
-            self.issue(Request::Run(run), calls, TicketKind::Run, outgoing);
+        if let Some((run, calls, charge)) = self.run.take() {
+            self.issue(Request::Run(run), calls, TicketKind::Run, charge, outgoing);
         }
     }
 
-    fn issue(&mut self, request: Request, calls: Calls, kind: TicketKind, outgoing: &mut OutgoingQueue) -> TicketId {
+    fn issue(
+        &mut self,
+        request: Request,
+        calls: Calls,
+        kind: TicketKind,
+        charge: Charge,
+        outgoing: &mut OutgoingQueue,
+    ) -> TicketId {
         let requests = calls.len() as u32;
         let (client, _) = calls[0];
         let ticket = self.open.insert(Ticket { calls, kind });
         let address = ReplyAddress::Ticket(self.loop_id, ticket);
-        let origin = Origin { requests, admitted: requests, requester: self.requester, ..Origin::new(address, 0) };
+        let origin =
+            Origin { requests, admitted: requests, requester: self.requester, charge, ..Origin::new(address, 0) };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         outgoing.push_request(client, origin, request, if_not_leading);
         ticket

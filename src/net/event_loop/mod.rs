@@ -8,7 +8,7 @@
 //!            peers: read and deliver; connect, check deadlines; write        bounded for each peer
 //!            check open connections against reloaded certificates            bounded
 //!            accept connections                                              bounded
-//!            clients: read and deliver                                       bounded for all clients together
+//!            clients: read and deliver; under overload, in fair shares       bounded for all clients together
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            watchers: read their pages from the history                     bounded
@@ -72,6 +72,8 @@ const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 /// The loop asks whether it is saturated only in one of this many turns.
 const TURNS_PER_SAMPLE: u64 = 256;
+/// A turn for deferred clients has this fraction of the budgets, because each write waits for about four turns.
+const DEFERRED_TURN_PARTS: usize = 4;
 
 /// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
 pub struct Net {
@@ -362,10 +364,13 @@ impl Net {
     }
 
     fn serve_clients(&mut self) {
+        if self.table.has_deferred() {
+            return self.serve_deferred();
+        }
         self.clients.budget().renew();
-        for _ in 0..self.table.ready_count(QueueKind::Clients).min(self.port.limits.turn_connections_max) {
-            if self.clients.budget().is_spent() {
-                return;
+        for served in 0..self.table.ready_count(QueueKind::Clients) {
+            if served == self.port.limits.turn_connections_max || self.clients.budget().is_spent() {
+                return self.table.defer_ready(&mut |id, connection| self.clients.flow_of(id, connection));
             }
             self.serve_next(QueueKind::Clients);
         }
@@ -373,17 +378,49 @@ impl Net {
 
     fn finish_clients(&mut self) {
         self.clients.budget().renew();
-        for _ in 0..self.table.touched_count(QueueKind::Clients).min(self.port.limits.turn_connections_max) {
-            if self.clients.budget().is_spent() && holds(Guard::TurnBounded) {
-                return;
+        for finished in 0..self.table.touched_count(QueueKind::Clients) {
+            let is_spent = self.clients.budget().is_spent() && holds(Guard::TurnBounded);
+            if finished == self.port.limits.turn_connections_max || is_spent {
+                return self.table.defer_all(&mut |id, connection| self.clients.flow_of(id, connection));
             }
             self.finish_next(QueueKind::Clients);
         }
     }
 
-    /// The role decides, because it may have changed while the connection was on its list.
+    /// The clients have more work than one turn can do. Each is read and written in its turn.
+    #[inline(never)]
+    fn serve_deferred(&mut self) {
+        self.table.defer_all(&mut |id, connection| self.clients.flow_of(id, connection));
+        self.clients.budget().renew_part(DEFERRED_TURN_PARTS);
+        for _ in 0..self.port.limits.turn_connections_max.div_ceil(DEFERRED_TURN_PARTS) {
+            let Some((flow, id)) = self.table.next_deferred() else { return };
+            let spent_before = self.clients.budget().spent_bytes();
+            self.serve(id);
+            self.finish(id);
+            let cost = self.clients.budget().spent_bytes() - spent_before;
+            self.table.on_deferred_served(flow, id, cost as u64);
+            if self.clients.budget().is_spent() && holds(Guard::TurnBounded) {
+                return;
+            }
+        }
+    }
+
     fn serve_next(&mut self, queue: QueueKind) {
-        let Some((id, connection)) = self.table.next_ready(queue) else { return };
+        if let Some(id) = self.table.next_ready(queue) {
+            self.serve(id);
+        }
+    }
+
+    fn finish_next(&mut self, queue: QueueKind) {
+        if let Some(id) = self.table.next_touched(queue) {
+            self.finish(id);
+        }
+    }
+
+    /// The role decides, because it may have changed while the connection was on its list.
+    #[inline]
+    fn serve(&mut self, id: ConnectionId) {
+        let Some(connection) = self.table.get(id) else { return };
         match connection.role {
             ConnectionRole::Lingering { .. } => self.clients.serve_lingering(&mut self.table, id),
             _ if self.stopping.is_some() => {}
@@ -400,8 +437,8 @@ impl Net {
     }
 
     #[inline]
-    fn finish_next(&mut self, queue: QueueKind) {
-        let Some((id, connection)) = self.table.next_touched(queue) else { return };
+    fn finish(&mut self, id: ConnectionId) {
+        let Some(connection) = self.table.get(id) else { return };
         match connection.role {
             ConnectionRole::Ordered(_) | ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. } => {
                 return self.clients.finish(&mut self.table, &mut *self.consensus, id);

@@ -250,6 +250,7 @@ impl Replica {
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
         self.membership.maybe_record_cluster_id(&self.cluster, effects);
         self.state.publish_lease(&self.cluster, effects);
+        self.state.shared().status.publish_cluster_time(self.time.now_ms());
         if self.state.shared().watch_index.has_sets() {
             signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         }

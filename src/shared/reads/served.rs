@@ -36,7 +36,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::MappedRwLockReadGuard;
-use raftkv_api::access::{AccessMode, Caller, Needs};
+use raftkv_api::access::{AccessMode, Caller, Needs, UserId};
 use raftkv_api::{Error, Leader, Record, Reply, Request};
 use raftkv_auth::Access;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
@@ -170,6 +170,14 @@ impl Served {
     /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
     pub fn access(&self) -> MappedRwLockReadGuard<'_, Access> {
         MappedRwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
+    }
+
+    /// It takes the lock of the state, unless the caller is anonymous.
+    pub fn user_of(&self, caller: Caller) -> UserId {
+        if caller.is_anonymous() {
+            return UserId::NOBODY;
+        }
+        self.access().rights_of(caller).map_or(UserId::NOBODY, |rights| rights.id)
     }
 
     /// 0: the cluster has never had a user, as far as this node knows.

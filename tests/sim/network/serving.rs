@@ -119,8 +119,9 @@ impl World {
     }
 
     fn submit(&mut self, at: usize, connection: ConnectionId) {
+        let now = self.nodes[at].clock.now(self.now);
         if let Some((open, dispatcher)) = self.net(at).and_then(|net| net.connection(connection)) {
-            dispatcher.submit(&mut open.client, &mut open.pending);
+            dispatcher.submit(&mut open.client, &mut open.pending, &|| now);
             self.deliver_outgoing(at);
         }
     }

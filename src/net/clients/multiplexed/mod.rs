@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use raftkv_api::access::Caller;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_metrics::NetCounters;
@@ -65,6 +66,10 @@ pub struct MultiplexedClient {
     written_bytes: usize,
     /// [`MultiplexedProtocol::wakes_at`], on both clocks.
     wake: Option<(Moment, Instant)>,
+    /// The caller of its last request. The loop's work for the connection counts against that user's share.
+    pub caller: Caller,
+    /// Too many of its calls wait for the scheduler.
+    is_input_paused: bool,
     is_due: bool,
     is_long_lived: bool,
     input_ended: bool,
@@ -93,7 +98,7 @@ impl MultiplexedClient {
     }
 
     pub fn wants_input(&self) -> bool {
-        self.protocol.wants_input()
+        !self.is_input_paused && self.protocol.wants_input()
     }
 
     /// The protocol takes a step even without an event, so that it notices a change of the node.
@@ -169,6 +174,8 @@ impl MultiplexedPort {
             output: BytesMut::new(),
             written_bytes: 0,
             wake: None,
+            caller: Caller::ANONYMOUS,
+            is_input_paused: false,
             is_due: true,
             is_long_lived: false,
             input_ended: false,
@@ -203,7 +210,7 @@ impl MultiplexedPort {
         }
     }
 
-    /// Lets the protocol work, if it has work. Returns the size of its new output.
+    /// Lets the protocol work, if it has work. Returns the cost of that work, with the size of the new output.
     pub fn advance(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> usize {
         let mut output_bytes = 0;
         if table.get_mut(id).and_then(OpenConnection::multiplexed).is_some_and(|client| client.has_work()) {
@@ -213,7 +220,10 @@ impl MultiplexedPort {
                 output_bytes = client.output.len();
             });
         }
-        output_bytes
+        if let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) {
+            client.is_input_paused = dispatcher.waiting().is_over_share(id);
+        }
+        output_bytes + dispatcher.take_work_bytes()
     }
 
     /// The connection is about to close, or to linger. Returns its unwritten output.
@@ -248,6 +258,7 @@ impl MultiplexedPort {
         let remote = Remote { address: connection.remote.ip(), certificate_name: &certificate_name };
         let mut context = RequestContext::new(dispatcher, id, state, &self.clock, remote);
         work(client, &mut context);
+        client.caller = context.caller.unwrap_or(client.caller);
         if context.has_seen_secret {
             self.tls.note_secret(connection.remote, &connection.transport);
         }

@@ -104,6 +104,8 @@ pub struct RequestQueue {
     requests: usize,
     /// The limit for `requests`. It is 0 while a login is open.
     requests_max: usize,
+    /// The value of `requests_max` after a login.
+    depth_max: usize,
     pub user: ConnectionUser,
     /// The sequence of the oldest slot.
     first_sequence: u64,
@@ -128,6 +130,7 @@ pub struct RequestQueue {
     held_bytes: usize,
     /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
     answer_bytes: usize,
+    last_answer_bytes: usize,
     output: BytesMut,
 }
 
@@ -135,6 +138,7 @@ impl RequestQueue {
     pub fn new(limits: Arc<NetLimits>) -> RequestQueue {
         RequestQueue {
             requests_max: limits.connection_requests_max,
+            depth_max: limits.connection_requests_max,
             user: ConnectionUser::default(),
             limits,
             slots: VecDeque::new(),
@@ -151,8 +155,23 @@ impl RequestQueue {
             covered_puts: 0,
             held_bytes: 0,
             answer_bytes: VALUE_BYTES_MAX,
+            last_answer_bytes: 0,
             output: BytesMut::new(),
         }
+    }
+
+    /// See [`Admission::pipeline_depth_max`].
+    #[inline]
+    pub(super) fn limit_depth(&mut self, depth_max: usize) {
+        self.depth_max = depth_max.min(self.limits.connection_requests_max);
+        if self.requests_max > 0 {
+            self.requests_max = self.depth_max;
+        }
+    }
+
+    /// The size of the last answer to a read.
+    pub(crate) fn last_answer_bytes(&self) -> usize {
+        self.last_answer_bytes
     }
 
     /// Whether the connection may have one more open request.
@@ -279,6 +298,7 @@ impl RequestQueue {
         let mut reply_bytes = reply_cost_bytes(&reply);
         if !is_write {
             self.answer_bytes = reply_bytes.max(self.answer_bytes / 2);
+            self.last_answer_bytes = reply_bytes;
         }
         // A write has taken effect. Answers in parts continue with small parts.
         let may_be_refused = !is_write && !is_in_parts && admission.memory() == Memory::Short;
@@ -418,7 +438,7 @@ impl RequestQueue {
                     self.reads_in_flight -= usize::from(slot.is_in_flight);
                     // An open login is the last request.
                     if self.requests_max == 0 && self.requests == 1 {
-                        self.requests_max = self.limits.connection_requests_max;
+                        self.requests_max = self.depth_max;
                         self.user.on_login(&reply.result);
                     }
                 }

@@ -1,0 +1,168 @@
+//! Sizes a window by the delay of its requests, like the delay-based congestion controls of TCP. Pure.
+//!
+//! The *base delay* is the time of a request that waits for no others: round trips and an fsync. A request of a busy cluster also
+//! waits for the running fsync, and for the work on its own batch. So the *target* is a multiple of the base delay. The control
+//! times one request in each round trip, and scales the window by the ratio of the target to that delay.
+//!
+//! A lasting load hides the base delay. So once in each *period*, a *probe* shrinks the window for two round trips. All loops of
+//! all nodes take their periods from the cluster time, and so probe together. Otherwise each would take the others' queue for
+//! the base delay, and the windows would push each other up.
+//!
+//! | timer | event | next state |
+//! |---|---|---|
+//! | idle | a request is admitted under load, or in a probe | started |
+//! | started | a tick, in the same turn | running |
+//! | running | the answer | stopped; idle if the request was not served |
+//! | stopped | a tick, which resizes the window | idle |
+
+use std::time::Duration;
+
+use raftkv_base::Moment;
+use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
+
+/// The window of a probe, and the smallest one. It holds about 600 small writes, so ordinary loads never wait.
+pub const WINDOW_MIN: u64 = 256 * 1024;
+/// A larger window would meet the limits of the links and of the log, which refuse requests.
+const WINDOW_MAX: u64 = UNCOMMITTED_BYTES_MAX as u64 / 8 * 3;
+/// Each resize adds this much, which lets the windows of competing loops converge.
+const WINDOW_INCREMENT: u64 = 16 * 1024;
+/// The bounds of one resize. A single slow fsync must not empty the window.
+const SCALE_PERCENT_MIN: u64 = 75;
+const SCALE_PERCENT_MAX: u64 = 200;
+const TARGET_FACTOR: u32 = 3;
+/// On a fast disk, the threads' scheduling varies by more than the base delay.
+const TARGET_MARGIN: Duration = Duration::from_millis(4);
+const PROBE_SAMPLES: u8 = 2;
+/// A period lasts at least this many base delays, which bounds the share of the probes.
+const PERIOD_BASE_DELAYS: u32 = 64;
+const PERIOD_SECONDS_MAX: u64 = 16;
+/// After such a pause in the load, the first request shows the base delay without a probe.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Timer {
+    Idle,
+    Started,
+    Running(Moment),
+    Stopped(Moment),
+}
+
+#[derive(Debug)]
+pub struct DelayControl {
+    window: u64,
+    /// The window has lacked room since its last resize. Only then may it grow.
+    was_full: bool,
+    timer: Timer,
+    /// The timed request was admitted in a probe.
+    times_probe: bool,
+    last_sample_at: Moment,
+    /// The least delays of this period and of the one before.
+    least_delays: [Option<Duration>; 2],
+    /// The cluster time of the last tick.
+    cluster_second: u64,
+    probe_samples_left: u8,
+}
+
+impl Default for DelayControl {
+    fn default() -> DelayControl {
+        DelayControl {
+            window: WINDOW_MIN,
+            was_full: false,
+            timer: Timer::Idle,
+            times_probe: false,
+            last_sample_at: Moment::ZERO,
+            least_delays: [None; 2],
+            cluster_second: 0,
+            probe_samples_left: 0,
+        }
+    }
+}
+
+impl DelayControl {
+    pub fn window(&self) -> u64 {
+        if self.is_probing() { WINDOW_MIN } else { self.window }
+    }
+
+    pub fn is_probing(&self) -> bool {
+        self.probe_samples_left > 0
+    }
+
+    pub fn is_timing(&self) -> bool {
+        self.timer != Timer::Idle
+    }
+
+    pub fn on_full(&mut self) {
+        self.was_full |= !self.is_probing();
+    }
+
+    /// A request has raised the cost in flight to `in_flight`. Returns whether its answer must reach [`DelayControl::on_answer`].
+    /// A light load is not timed, and so needs no clock.
+    #[inline]
+    pub fn try_time(&mut self, in_flight: u64) -> bool {
+        let is_timed = (in_flight > WINDOW_MIN / 4 || self.is_probing()) && !self.is_timing();
+        if is_timed {
+            self.timer = Timer::Started;
+            self.times_probe = self.is_probing();
+        }
+        is_timed
+    }
+
+    pub fn on_answer(&mut self, is_served: bool) {
+        self.timer = match self.timer {
+            Timer::Running(since) if is_served => Timer::Stopped(since),
+            _ => Timer::Idle,
+        };
+    }
+
+    pub fn tick(&mut self, now: Moment, cluster_second: u64) {
+        let since = match self.timer {
+            Timer::Idle => return,
+            Timer::Started => {
+                self.timer = Timer::Running(now);
+                now
+            }
+            Timer::Running(since) => since,
+            Timer::Stopped(since) => {
+                self.timer = Timer::Idle;
+                self.last_sample_at = now;
+                self.on_sample(now.since(since));
+                now
+            }
+        };
+        if self.enters_period(cluster_second) {
+            self.least_delays = [None, self.least_delays[0].or(self.least_delays[1])];
+            if since.since(self.last_sample_at) < PAUSE_MIN {
+                self.probe_samples_left = PROBE_SAMPLES;
+            }
+        }
+    }
+
+    fn base_delay(&self) -> Duration {
+        self.least_delays.into_iter().flatten().min().unwrap_or_default()
+    }
+
+    /// The lengths are powers of two, so a long period begins together with the short periods of other loops.
+    fn enters_period(&mut self, cluster_second: u64) -> bool {
+        let before = std::mem::replace(&mut self.cluster_second, cluster_second);
+        if before == cluster_second {
+            return false;
+        }
+        let seconds =
+            ((self.base_delay() * PERIOD_BASE_DELAYS).as_secs() + 1).next_power_of_two().min(PERIOD_SECONDS_MAX);
+        before / seconds != cluster_second / seconds
+    }
+
+    fn on_sample(&mut self, delay: Duration) {
+        self.least_delays[0] = Some(self.least_delays[0].map_or(delay, |least| least.min(delay)));
+        if self.times_probe {
+            self.probe_samples_left -= 1;
+            return;
+        }
+        let target = self.base_delay() * TARGET_FACTOR + TARGET_MARGIN;
+        let percent = (100 * target.as_micros() / delay.as_micros().max(1)) as u64;
+        if std::mem::take(&mut self.was_full) || percent < 100 {
+            let scaled = self.window * percent.clamp(SCALE_PERCENT_MIN, SCALE_PERCENT_MAX) / 100;
+            self.window = (scaled + WINDOW_INCREMENT).clamp(WINDOW_MIN, WINDOW_MAX);
+        }
+    }
+}

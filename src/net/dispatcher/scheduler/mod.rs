@@ -1,0 +1,145 @@
+//! Decides when a request may go to consensus. Pure.
+//!
+//! Consensus, the disks and the links serve requests in the order of their arrival. So each loop admits only the *window* of work
+//! that keeps them busy. Further requests wait here in a [`FairQueue`], and their connections stay unread. A follower forwards only
+//! admitted requests, so the leader never has to stop reading a link.
+//!
+//! Each [`Lane`] has its own window and queue. While a lane's window has room, a request touches neither the queue nor the clock.
+//!
+//! | file | content |
+//! |---|---|
+//! | `demand` | the lane and the cost of a request |
+//! | `window` | counts the admitted cost |
+//! | `delay_control` | sizes a window by measured delays |
+
+mod delay_control;
+pub(crate) mod demand;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::time::Duration;
+
+use raftkv_api::{Answer, ErrorCode};
+use raftkv_base::Moment;
+use raftkv_shared::events::{Charge, Lane};
+use raftkv_shared::fair_queue::{FairQueue, Flow, QueuePosition};
+
+use self::demand::Demand;
+pub use self::window::Room;
+use self::window::Window;
+
+/// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
+/// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
+const STALL_TIME: Duration = Duration::from_millis(500);
+
+/// The position of a waiter in the scheduler.
+pub type LanePosition = (Lane, QueuePosition);
+
+pub struct Scheduler<W> {
+    lanes: [LaneState<W>; Lane::ALL.len()],
+    needs_tick: bool,
+}
+
+struct LaneState<W> {
+    window: Window,
+    queue: FairQueue<W>,
+    /// The kinds of answers since the last tick.
+    has_served: bool,
+    has_failed: bool,
+    served_at: Moment,
+    is_stalled: bool,
+}
+
+impl<W> Default for Scheduler<W> {
+    fn default() -> Scheduler<W> {
+        let lanes = Lane::ALL.map(|lane| LaneState {
+            window: Window::new(lane),
+            queue: FairQueue::default(),
+            has_served: false,
+            has_failed: false,
+            served_at: Moment::ZERO,
+            is_stalled: false,
+        });
+        Scheduler { lanes, needs_tick: false }
+    }
+}
+
+impl<W> Scheduler<W> {
+    /// `None`: the request must wait.
+    #[inline]
+    pub fn try_admit(&mut self, demand: Demand) -> Option<Charge> {
+        let LaneState { window, queue, .. } = &mut self.lanes[demand.lane as usize];
+        let room = window.room_for(demand.cost()).filter(|_| queue.is_empty())?;
+        Some(self.admit(room, demand))
+    }
+
+    /// Admits a request of the waiter for which [`Scheduler::next`] has found `room`.
+    #[inline]
+    pub fn admit(&mut self, room: Room, demand: Demand) -> Charge {
+        let charge = self.lanes[demand.lane as usize].window.take(room, demand.cost());
+        self.needs_tick |= charge.is_timed;
+        charge
+    }
+
+    pub fn enqueue(&mut self, lane: Lane, flow: Flow, cost: u64, waiter: W) -> LanePosition {
+        self.needs_tick = true;
+        (lane, self.lanes[lane as usize].queue.push(flow, cost, waiter))
+    }
+
+    pub fn remove(&mut self, (lane, position): LanePosition) -> Option<W> {
+        self.lanes[lane as usize].queue.remove(position)
+    }
+
+    /// Each charge must return here once.
+    #[inline]
+    pub fn on_answer(&mut self, charge: Charge, answer: &Answer) {
+        if charge == Charge::NONE {
+            return;
+        }
+        let lane = &mut self.lanes[charge.lane as usize];
+        lane.window.give_back(charge, answer.is_ok());
+        match answer {
+            Ok(_) => lane.has_served = true,
+            Err(error) => {
+                lane.has_failed |=
+                    matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown)
+            }
+        }
+    }
+
+    /// Whether a request waits or is timed.
+    #[inline]
+    pub fn needs_tick(&self) -> bool {
+        self.needs_tick
+    }
+
+    /// Call it before and after the calls of [`Scheduler::next`] in a batch.
+    pub fn tick(&mut self, now: Moment, cluster_second: u64) {
+        self.needs_tick = false;
+        for lane in &mut self.lanes {
+            if std::mem::take(&mut lane.has_served) {
+                lane.served_at = now;
+            }
+            lane.is_stalled = std::mem::take(&mut lane.has_failed) && now.since(lane.served_at) >= STALL_TIME;
+            self.needs_tick |= lane.window.tick(now, cluster_second) || !lane.queue.is_empty();
+        }
+    }
+
+    /// The next waiter whose window has room.
+    pub fn next(&mut self) -> Option<(W, Room)> {
+        self.lanes.iter_mut().find_map(|lane| {
+            let room = lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(Room::Regular))?;
+            lane.queue.pop().map(|(_, waiter)| (waiter, room))
+        })
+    }
+
+    /// The next waiter, without regard to the windows.
+    pub fn take_any(&mut self) -> Option<W> {
+        self.lanes.iter_mut().find_map(|lane| lane.queue.pop()).map(|(_, waiter)| waiter)
+    }
+
+    pub fn window_of(&self, lane: Lane) -> u64 {
+        self.lanes[lane as usize].window.limit()
+    }
+}

@@ -1,0 +1,125 @@
+//! The windows of several loops, against a model of a cluster with group commit.
+
+use std::collections::VecDeque;
+use std::net::Ipv4Addr;
+
+use raftkv_api::access::UserId;
+use raftkv_api::{Error, Outcome};
+use raftkv_base::Revision;
+
+use super::*;
+
+const STEP_US: u64 = 100;
+const BYTES_PER_US: u64 = 20;
+const WRITE: Demand = Demand { lane: Lane::Writes, memory_bytes: 32_000, work_bytes: 0 };
+
+fn enqueue(scheduler: &mut Scheduler<()>) {
+    scheduler.enqueue(Lane::Writes, Flow::new(UserId::NOBODY, Ipv4Addr::LOCALHOST.into(), 0), WRITE.cost(), ());
+}
+
+/// A request passes a processor, waits for the running fsync and for its own, and takes a round trip.
+#[derive(Default)]
+struct Cluster {
+    fsync_us: u64,
+    round_trip_us: u64,
+    loops: Vec<Scheduler<()>>,
+    now_us: u64,
+    busy_until_us: u64,
+    /// The time of the answer, the time of the admission, the loop and the charge.
+    in_flight: VecDeque<(u64, u64, usize, Charge)>,
+}
+
+#[derive(Debug)]
+struct Figures {
+    /// For each loop, in percent of the processor's capacity.
+    rates: Vec<u64>,
+    delay_max_us: u64,
+}
+
+impl Cluster {
+    fn add_flooded_loop(&mut self) {
+        self.loops.push(Scheduler::default());
+        enqueue(self.loops.last_mut().unwrap());
+    }
+
+    fn run(&mut self, seconds: u64) -> Figures {
+        let mut figures = Figures { rates: vec![0; self.loops.len()], delay_max_us: 0 };
+        for _ in 0..seconds * 1_000_000 / STEP_US {
+            self.now_us += STEP_US;
+            while let Some(&(_, sent, at, charge)) = self.in_flight.front().filter(|first| first.0 <= self.now_us) {
+                self.in_flight.pop_front();
+                self.loops[at].on_answer(charge, &Ok(Outcome::Put { revision: Revision(1) }));
+                figures.rates[at] += WRITE.cost();
+                figures.delay_max_us = figures.delay_max_us.max(self.now_us - sent);
+            }
+            (0..self.loops.len()).for_each(|at| self.admit(at));
+        }
+        figures.rates.iter_mut().for_each(|bytes| *bytes /= seconds * BYTES_PER_US * 10_000);
+        figures
+    }
+
+    fn admit(&mut self, at: usize) {
+        let scheduler = &mut self.loops[at];
+        scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000);
+        while let Some(((), room)) = scheduler.next() {
+            self.busy_until_us = self.busy_until_us.max(self.now_us) + WRITE.cost() / BYTES_PER_US;
+            let answered = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
+            self.in_flight.push_back((answered, self.now_us, at, scheduler.admit(room, WRITE)));
+            enqueue(scheduler);
+        }
+    }
+}
+
+#[test]
+fn the_window_fills_a_fast_disk_a_slow_disk_and_a_long_link_without_a_long_queue() {
+    // One cluster passes all cases, so the window must follow each change.
+    let mut cluster = Cluster::default();
+    cluster.add_flooded_loop();
+    for (fsync_us, round_trip_us, delay_max_us) in [(50_000, 0, 450_000), (500, 0, 60_000), (500, 30_000, 130_000)] {
+        cluster.fsync_us = fsync_us;
+        cluster.round_trip_us = round_trip_us;
+        cluster.run(10);
+        let figures = cluster.run(16);
+        assert!(
+            figures.rates[0] >= 90 && figures.delay_max_us < delay_max_us,
+            "{fsync_us}, {round_trip_us}: {figures:?}"
+        );
+    }
+}
+
+#[test]
+fn late_loops_get_their_share_and_do_not_push_the_delay_up() {
+    let mut cluster = Cluster { fsync_us: 500, round_trip_us: 30_000, ..Cluster::default() };
+    for _ in 0..3 {
+        cluster.add_flooded_loop();
+        cluster.run(10);
+    }
+    cluster.run(20);
+    let figures = cluster.run(16);
+    assert!(figures.rates.iter().all(|rate| *rate >= 20) && figures.delay_max_us < 250_000, "{figures:?}");
+}
+
+#[test]
+fn small_requests_and_keep_alives_have_bounded_room_beside_a_full_window() {
+    let mut scheduler = Scheduler::<()>::default();
+    let mut admitted = |demand| (0..100_000).take_while(|_| scheduler.try_admit(demand).is_some()).count();
+    assert_eq!(admitted(Demand { memory_bytes: 1 << 20, ..WRITE }), 3);
+    assert_eq!(admitted(Demand { memory_bytes: 1024, ..WRITE }), 48);
+    assert_eq!(admitted(Demand { lane: Lane::KeepAlives, memory_bytes: 1024, work_bytes: 0 }), 1024 + 48);
+}
+
+#[test]
+fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
+    for (other_answer, released) in
+        [(Ok(Outcome::Put { revision: Revision(1) }), 2), (Err(Error::new(ErrorCode::Busy, "")), 100)]
+    {
+        let mut scheduler = Scheduler::default();
+        let charges = Vec::from_iter(std::iter::from_fn(|| scheduler.try_admit(WRITE)));
+        (0..100).for_each(|_| enqueue(&mut scheduler));
+        scheduler.on_answer(charges[0], &other_answer);
+        scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
+        scheduler.tick(Moment::ZERO + STALL_TIME, 0);
+        let admitted = std::iter::from_fn(|| scheduler.next().map(|((), room)| scheduler.admit(room, WRITE)));
+        assert_eq!(admitted.count(), released);
+    }
+}

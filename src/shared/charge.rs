@@ -1,0 +1,40 @@
+//! The part of a loop's admission window that a request holds. It travels with the request, and returns with the answer.
+
+/// A class of requests with a window and a queue of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    KeepAlives,
+    /// The reads that a loop does not answer itself.
+    Reads,
+    Writes,
+    Scripts,
+}
+
+impl Lane {
+    /// In the order of their admission.
+    pub const ALL: [Lane; 4] = [Lane::KeepAlives, Lane::Reads, Lane::Writes, Lane::Scripts];
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Charge {
+    pub lane: Lane,
+    /// The cost in the lane's window, and in its allowance for small requests.
+    pub regular: u32,
+    pub express: u16,
+    /// The delay of this request sizes the window.
+    pub is_timed: bool,
+}
+
+impl Charge {
+    /// The request holds no part of a window. This is the least charge.
+    pub const NONE: Charge = Charge { lane: Lane::ALL[0], regular: 0, express: 0, is_timed: false };
+
+    /// Another request of the same lane joins this one.
+    #[inline]
+    pub fn merge(&mut self, other: Charge) {
+        debug_assert_eq!(self.lane, other.lane);
+        self.regular += other.regular;
+        self.express += other.express;
+        self.is_timed |= other.is_timed;
+    }
+}

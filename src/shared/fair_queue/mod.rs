@@ -1,0 +1,240 @@
+//! A hierarchical fair queue. It serves users in turns, then the addresses of a user, then the connections of an address, and then
+//! the items of a connection. Each gets an equal share of its parent's cost. Pure.
+//!
+//! Each node of the tree keeps a *virtual time* for its children, in units of cost. A child's *start* is the virtual time up to
+//! which it has been served. Its *finish* adds the cost of its next item. The child with the earliest finish goes next, so a small
+//! item passes the large items of its siblings.
+//!
+//! | event | effect |
+//! |---|---|
+//! | an idle child gets an item | its start rises to the virtual time, so idleness earns no credit |
+//! | such a *fresh* child is served | the virtual time advances by one share of the cost, so a stream of new children starves nobody |
+//! | a round of services ends | the virtual time rises to the earliest start; idle children without debt are dropped |
+//!
+//! Each operation takes amortised logarithmic time. The items of one connection may overtake each other. So a connection with an
+//! order queues one item at a time.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use raftkv_api::access::UserId;
+
+/// The names of a user, an address and a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flow([u64; 3]);
+
+impl Flow {
+    pub fn new(user: UserId, address: IpAddr, connection: u64) -> Flow {
+        Flow([user.0, address_number(address), connection])
+    }
+}
+
+/// Two addresses of IPv6 may collide, and then only divide one share.
+fn address_number(address: IpAddr) -> u64 {
+    const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => {
+            ((address.to_bits() >> 64) as u64).wrapping_mul(ODD_MULTIPLIER) ^ address.to_bits() as u64
+        }
+    }
+}
+
+/// A finish, and the number of an arrival, which breaks ties.
+type Rank = (u64, u64);
+
+/// The position of an item in its queue.
+#[derive(Clone, Copy, Debug)]
+pub struct QueuePosition {
+    flow: Flow,
+    rank: Rank,
+}
+
+#[derive(Debug)]
+pub struct FairQueue<T> {
+    root: FlowNode,
+    /// The tree holds places in this table, so that its code exists once for all types.
+    items: Vec<Option<T>>,
+    free: Vec<usize>,
+    arrivals: u64,
+}
+
+impl<T> Default for FairQueue<T> {
+    fn default() -> FairQueue<T> {
+        FairQueue { root: FlowNode::default(), items: Vec::new(), free: Vec::new(), arrivals: 0 }
+    }
+}
+
+impl<T> FairQueue<T> {
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.items.len() - self.free.len()
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The flow pays `cost` when the item is served. It may be an estimate: see [`FairQueue::charge`].
+    pub fn push(&mut self, flow: Flow, cost: u64, item: T) -> QueuePosition {
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.items.push(None);
+            self.items.len() - 1
+        });
+        self.items[place] = Some(item);
+        self.arrivals += 1;
+        QueuePosition { flow, rank: self.root.push(flow, self.arrivals, QueuedItem { cost: cost.max(1), place }) }
+    }
+
+    /// The cost of the item that [`FairQueue::pop`] returns next.
+    pub fn next_cost(&self) -> Option<u64> {
+        self.root.head.map(|head| head.cost)
+    }
+
+    pub fn pop(&mut self) -> Option<(Flow, T)> {
+        let mut names = [0; 3];
+        let item = self.root.pop(&mut names)?;
+        Some((Flow(names), self.take(item)))
+    }
+
+    /// Removes an item without cost. `None`: it has left the queue.
+    pub fn remove(&mut self, position: QueuePosition) -> Option<T> {
+        self.root.remove(position).map(|item| self.take(item))
+    }
+
+    /// A served item has cost `excess` more than its estimate.
+    pub fn charge(&mut self, flow: Flow, excess: u64) {
+        self.root.update(&flow.0, excess, &mut |_| {});
+    }
+
+    fn take(&mut self, item: QueuedItem) -> T {
+        self.free.push(item.place);
+        self.items[item.place].take().expect("the tree names each place once")
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct QueuedItem {
+    cost: u64,
+    place: usize,
+}
+
+/// The next item below a node.
+#[derive(Clone, Copy, Debug)]
+struct Head {
+    cost: u64,
+    arrival: u64,
+}
+
+#[derive(Debug, Default)]
+struct FlowNode {
+    /// In the parent's virtual time.
+    start: u64,
+    is_fresh: bool,
+    /// `None`: the node is idle.
+    head: Option<Head>,
+    virtual_time: u64,
+    children: BTreeMap<u64, Box<FlowNode>>,
+    /// The names of the children that have items, each with the cost of its next item.
+    active: BTreeMap<Rank, (u64, u64)>,
+    round_services_left: usize,
+    /// Only connections have items. Each item counts as a fresh child.
+    items: BTreeMap<Rank, QueuedItem>,
+}
+
+impl FlowNode {
+    fn rank(&self) -> Option<Rank> {
+        self.head.map(|head| (self.start + head.cost, head.arrival))
+    }
+
+    fn push(&mut self, flow: Flow, arrival: u64, item: QueuedItem) -> Rank {
+        let mut rank = Rank::default();
+        self.update(&flow.0, 0, &mut |connection| {
+            rank = (connection.virtual_time + item.cost, arrival);
+            connection.items.insert(rank, item);
+        });
+        rank
+    }
+
+    fn remove(&mut self, position: QueuePosition) -> Option<QueuedItem> {
+        let mut item = None;
+        self.update(&position.flow.0, 0, &mut |connection| item = connection.items.remove(&position.rank));
+        item
+    }
+
+    /// Charges `cost` along the path, and changes the connection at its end.
+    fn update(&mut self, path: &[u64], cost: u64, change: &mut dyn FnMut(&mut FlowNode)) {
+        let Some((&name, rest)) = path.split_first() else {
+            change(self);
+            return self.find_head();
+        };
+        let child = self.children.entry(name).or_default();
+        let rank_before = child.rank();
+        if rank_before.is_none() && child.start <= self.virtual_time {
+            child.start = self.virtual_time;
+            child.is_fresh = true;
+        }
+        child.start += cost;
+        child.update(rest, cost, change);
+        if child.rank() != rank_before {
+            if let Some(rank) = rank_before {
+                self.active.remove(&rank);
+            }
+            self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
+        }
+        if child.head.is_none() && child.start <= self.virtual_time {
+            self.children.remove(&name);
+        }
+        self.find_head();
+    }
+
+    /// Fills `path` with the names on the way to the item.
+    fn pop(&mut self, path: &mut [u64]) -> Option<QueuedItem> {
+        let Some((served, rest)) = path.split_first_mut() else {
+            let (_, item) = self.items.pop_first()?;
+            self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
+            self.find_head();
+            return Some(item);
+        };
+        let (_, (name, _)) = self.active.pop_first()?;
+        *served = name;
+        let child = self.children.get_mut(&name).expect("only idle children are dropped");
+        let item = child.pop(rest).expect("an active child has an item");
+        child.start += item.cost;
+        if std::mem::take(&mut child.is_fresh) {
+            self.virtual_time += item.cost.div_ceil(self.active.len() as u64 + 1);
+        }
+        self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
+        self.count_service();
+        self.find_head();
+        Some(item)
+    }
+
+    /// A round has one service for each child, which pays for the scan at its end.
+    fn count_service(&mut self) {
+        if self.round_services_left > 0 {
+            self.round_services_left -= 1;
+            return;
+        }
+        match self.children.values().filter(|child| child.head.is_some()).map(|child| child.start).min() {
+            Some(earliest) => {
+                self.virtual_time = self.virtual_time.max(earliest);
+                self.children.retain(|_, child| child.head.is_some() || child.start > self.virtual_time);
+            }
+            None => self.children.clear(),
+        }
+        self.round_services_left = self.children.len();
+    }
+
+    fn find_head(&mut self) {
+        let of_child = self.active.first_key_value().map(|(rank, (_, cost))| (rank, *cost));
+        let next = of_child.or_else(|| self.items.first_key_value().map(|(rank, item)| (rank, item.cost)));
+        self.head = next.map(|(&(_, arrival), cost)| Head { cost, arrival });
+    }
+}
