@@ -66,9 +66,13 @@ impl Clients {
 
     #[inline]
     pub fn read_pages(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
-        if !self.watches.engine.is_active() {
-            return;
+        if self.watches.engine.is_active() {
+            self.serve_engine(table, consensus);
         }
+    }
+
+    #[inline(never)]
+    fn serve_engine(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
         let now = Moment::ZERO + (table.now() - self.watches.began);
         let budget =
             WatchBudget { polls_max: self.limits.turn_connections_max, bytes_max: self.limits.turn_client_bytes_max };
@@ -77,9 +81,13 @@ impl Clients {
 
     #[inline]
     pub fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        if self.watches.answers.is_empty() {
-            return;
+        if !self.watches.answers.is_empty() {
+            self.answer_watchers(table, consensus);
         }
+    }
+
+    #[inline(never)]
+    fn answer_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let mut answers = std::mem::take(&mut self.watches.answers);
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
