@@ -107,6 +107,10 @@ guards! {
     QuestionsNumberedOn,
     /// Reads and writes of one connection wait for each other.
     PipelineOrdered,
+    /// A request waits behind the requests of its connection that wait for admission.
+    WaitingOrdered,
+    /// Waiting requests are admitted in fair shares, and not in the order of their arrival.
+    SharesFair,
     /// A forwarded write is accepted only in the term that it was meant for.
     ForwardInItsTerm,
     /// A write that was accepted in one term is proposed in no other.
