@@ -211,20 +211,22 @@ impl FlowNode {
             self.virtual_time += item.cost.div_ceil(self.active.len() as u64 + 1);
         }
         self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
-        self.count_service();
+        let served_start = child.start;
+        self.count_service(served_start);
         self.find_head();
         Some(item)
     }
 
-    /// A round has one service for each child, which pays for the scan at its end.
-    fn count_service(&mut self) {
+    /// A round has one service for each child, which pays for the scan at its end. The served child counts as active, because it
+    /// has had no time to queue its next item.
+    fn count_service(&mut self, served_start: u64) {
         if self.round_services_left > 0 {
             self.round_services_left -= 1;
             return;
         }
         match self.children.values().filter(|child| child.head.is_some()).map(|child| child.start).min() {
             Some(earliest) => {
-                self.virtual_time = self.virtual_time.max(earliest);
+                self.virtual_time = self.virtual_time.max(earliest.min(served_start));
                 self.children.retain(|_, child| child.head.is_some() || child.start > self.virtual_time);
             }
             None => self.children.clear(),
