@@ -32,4 +32,4 @@ macro_rules! pages {
     };
 }
 
-pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd kubernetes embedding durability cluster configuration tls users audit monitoring slow service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }
+pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }

@@ -21,13 +21,13 @@ pub struct Charge {
     /// The cost in the lane's window, and in its allowance for small requests.
     pub regular: u32,
     pub express: u16,
-    /// The delay of this request sizes the window.
-    pub is_timed: bool,
+    /// The number of its parts whose delay sizes the window.
+    pub timed: u8,
 }
 
 impl Charge {
     /// The request holds no part of a window. This is the least charge.
-    pub const NONE: Charge = Charge { lane: Lane::ALL[0], regular: 0, express: 0, is_timed: false };
+    pub const NONE: Charge = Charge { lane: Lane::ALL[0], regular: 0, express: 0, timed: 0 };
 
     /// Another request of the same lane joins this one.
     #[inline]
@@ -35,6 +35,6 @@ impl Charge {
         debug_assert_eq!(self.lane, other.lane);
         self.regular += other.regular;
         self.express += other.express;
-        self.is_timed |= other.is_timed;
+        self.timed += other.timed;
     }
 }

@@ -5,6 +5,7 @@
 //! | [`events`], `charge` | the events between consensus and the event loops |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
+//! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`counters`] | the counts of refusals and logins |
@@ -15,6 +16,7 @@ mod charge;
 pub mod counters;
 pub mod events;
 pub mod fair_queue;
+pub mod light_writers;
 pub mod range_index;
 pub mod reads;
 pub mod status;
@@ -26,6 +28,7 @@ pub mod watch_index;
 pub struct SharedState {
     pub served: reads::Served,
     pub status: status::NodeStatus,
+    pub light_writers: light_writers::LightWriters,
     pub watch_index: watch_index::WatchIndex,
     pub redis: raftkv_redis::SharedRedis,
     pub read_samples: reads::ReadSamples,

@@ -39,7 +39,7 @@ pub struct OpenConnection {
     pub(super) is_touched: bool,
     /// The connection is in the fair queue of deferred clients.
     pub(super) is_deferred: bool,
-    /// The cost of its last service from that queue.
+    /// The estimated cost of its next service from that queue.
     pub(super) service_cost: u64,
 
     /// This client waits until the buffers of all connections hold fewer bytes than this.

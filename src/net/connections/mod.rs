@@ -44,6 +44,8 @@ const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
 /// The system calls for one service of a connection take as long as this many bytes.
 const SERVICE_COST: u64 = 4096;
+/// The cost of a service is the estimate for the next one, up to this size. Too high an estimate is not refunded.
+const ESTIMATE_MAX: u64 = 64 * 1024;
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
@@ -333,7 +335,7 @@ impl ConnectionTable {
         let mut estimate = 0;
         if let Some(connection) = self.slots.get_mut(id) {
             connection.is_deferred = false;
-            estimate = std::mem::replace(&mut connection.service_cost, cost);
+            estimate = std::mem::replace(&mut connection.service_cost, cost.min(ESTIMATE_MAX));
         }
         if cost > estimate + SERVICE_COST {
             self.queues.deferred.charge(flow, cost - estimate);

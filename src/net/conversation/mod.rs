@@ -236,6 +236,11 @@ impl Conversation {
         !self.input_ended && self.ending.is_none() && ((has_room && !self.is_input_paused) || reads_ahead())
     }
 
+    /// Whether a further request has begun to arrive.
+    pub(crate) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     /// Leaves further requests in the socket.
     pub(crate) fn pause_input(&mut self) {
         self.is_input_paused = true;

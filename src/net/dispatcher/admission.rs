@@ -8,6 +8,8 @@ use crate::{BudgetShare, Memory};
 
 /// Further places, so that an overloaded node still reports its state, keeps leases alive and takes logins.
 const RESERVE: usize = 1024;
+/// A second request must be able to end the wait of a poll.
+const PIPELINE_DEPTH_MIN: usize = 2;
 
 /// A request counts from its decoding until its answer comes from consensus, even if its connection closes before.
 /// Otherwise a client could start any number of requests by connecting again and again.
@@ -95,10 +97,10 @@ impl Admission {
     }
 
     /// The number of open requests from which an ordered connection decodes no more. It falls as the budget fills, so deep
-    /// pipelines get backpressure, and the last quarter of the budget stays for the first request of each connection.
+    /// pipelines get backpressure, and the last quarter of the budget stays for the first requests of each connection.
     #[inline]
     pub fn pipeline_depth_max(&self) -> usize {
-        1 + self.own_max.saturating_sub(self.requests_max / 4 + self.limited_requests()) / 4
+        self.own_max.saturating_sub(self.requests_max / 4 + self.limited_requests()).max(PIPELINE_DEPTH_MIN)
     }
 
     /// Counts one more request. Returns false if the limit is reached.

@@ -5,11 +5,14 @@ use raftkv_base::Moment;
 use raftkv_shared::events::{Charge, ConnectionId, Lane, Requester};
 use raftkv_shared::fair_queue::Flow;
 
-use super::scheduler::Room;
 use super::scheduler::demand::Demand;
+use super::scheduler::{Objective, Room};
 use super::waiting::{CallRequest, QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
 use super::{HeldReads, STOPPED};
 use crate::{Dispatcher, OrderedClient, PendingRequest, Recipients};
+
+/// A write is light if its connection has at most this many bytes of writes open. See [`raftkv_shared::light_writers`].
+const LIGHT_BYTES_MAX: usize = 16 * 1024;
 
 impl Dispatcher {
     #[inline]
@@ -44,6 +47,11 @@ impl Dispatcher {
         Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
     }
 
+    #[inline]
+    fn note_light_write(&self) {
+        self.shared.light_writers.note_own(self.shared.status.cluster_second());
+    }
+
     /// `None`: the request must wait.
     #[inline]
     fn try_admit(&mut self, demand: Option<Demand>) -> Option<Charge> {
@@ -58,6 +66,11 @@ impl Dispatcher {
     ) {
         let mut queued_at = None;
         let answer_bytes = client.conversation.requests().last_answer_bytes();
+        if (1..=LIGHT_BYTES_MAX).contains(&client.conversation.requests().writing_bytes())
+            && !client.conversation.has_input()
+        {
+            self.note_light_write();
+        }
         for next in pending.drain(..) {
             self.count_request(&next.request);
             let demand = self.assess(&next.request).map(|demand| demand.expecting(answer_bytes));
@@ -103,6 +116,12 @@ impl Dispatcher {
             self.rounds.as_mut().expect("it was checked above").add(held);
             return Ok(());
         }
+        if demand.lane == Lane::Writes
+            && demand.memory_bytes <= LIGHT_BYTES_MAX
+            && !self.waiting.has_calls(call.address.0)
+        {
+            self.note_light_write();
+        }
         match self.scheduler.try_admit(demand) {
             Some(charge) => self.start_call(call, charge),
             None => self.queue_call(QueuedCall { call, demand, since: clock(), deadline }),
@@ -146,7 +165,10 @@ impl Dispatcher {
         if self.shared.status.is_stopping() {
             return self.refuse_waiting(recipients);
         }
-        self.scheduler.tick(now, self.shared.status.cluster_second());
+        let second = self.shared.status.cluster_second();
+        let objective =
+            if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
+        self.scheduler.tick(now, second, objective);
         self.tickets.end_batch(&mut self.outgoing);
         while let Some((work, room)) = self.scheduler.next() {
             match work {
@@ -156,7 +178,7 @@ impl Dispatcher {
         }
         self.tickets.end_batch(&mut self.outgoing);
         self.outgoing.set_queued_at(Moment::ZERO);
-        self.scheduler.tick(now, self.shared.status.cluster_second());
+        self.scheduler.tick(now, second, objective);
     }
 
     fn admit_ordered(&mut self, id: ConnectionId, requests: usize, room: Room, recipients: &mut impl Recipients) {

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_api::{Answer, ErrorCode, IfNotLeading, KeyRange, Operation, Outcome, Reply, Request, WatchPoll};
+use raftkv_api::{
+    Answer, ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, Request, WatchPoll,
+};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
-use raftkv_base::{Moment, NodeId, Revision};
+use raftkv_base::{LeaseId, Moment, NodeId, Revision};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
 
@@ -199,4 +201,78 @@ fn a_closed_connection_gives_back_each_request_once() {
     let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("the writes have waited for the get") };
     answer(&mut dispatcher, origin, value_at(1));
     assert_eq!(dispatcher.admission().requests(), 0);
+}
+
+/// Three writes of connection 9 fill the window, and each further request counts as large.
+fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
+    let (mut dispatcher, shared) = dispatcher(RUNS_LEVEL, 100);
+    dispatcher.set_work_min(1 << 20);
+    (1..=3).for_each(|call| assert_eq!(ask(&mut dispatcher, 9, call, put()), None));
+    let origins = Vec::from_iter(requests(&mut dispatcher).into_iter().map(|(origin, _)| origin));
+    assert_eq!(origins.len(), 3);
+    (dispatcher, shared, origins)
+}
+
+/// Answers a write, and returns the requests that take its room.
+fn make_room(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
+    answer(dispatcher, origin, Outcome::Put { revision: Revision(1) });
+    dispatcher.admit_waiting(|| Moment(200), connections);
+    requests(dispatcher)
+}
+
+#[test]
+fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
+    let client = ordered(&mut dispatcher, b"PUT k 1\nLEASE KEEP 7\n");
+    assert!(!client.conversation.wants_input());
+    ask(&mut dispatcher, 9, 4, put());
+    ask(&mut dispatcher, 9, 5, keep.clone());
+    assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == keep));
+    let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
+    let admitted = make_room(&mut dispatcher, origins[0], &mut connections);
+    let admitted = [admitted, make_room(&mut dispatcher, origins[1], &mut connections)].concat();
+    let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
+    assert!(matches!(&own[..], [(_, Request::Run(_)), (_, second)] if *second == keep), "{own:?}");
+    assert!(connections.ordered.unwrap().conversation.wants_input());
+}
+
+#[test]
+fn a_waiting_request_is_dropped_with_its_connection_its_call_or_its_deadline() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let mut client = ordered(&mut dispatcher, b"PUT k 1\n");
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), Remote::LOCAL);
+    for call in [1, 2] {
+        context.ask_until(CallTag { call, part: 0 }, Default::default(), put(), Some(Moment(200)));
+    }
+    assert_eq!(context.withdraw(1), 1);
+    dispatcher.close_ordered(&mut client, &mut Vec::new());
+    let mut connections = Connections::default();
+    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
+    assert_eq!((dispatcher.waiting().bytes(), dispatcher.admission().requests()), (0, 2));
+}
+
+#[test]
+fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
+    let (mut dispatcher, shared, origins) = full_dispatcher();
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    ask(&mut dispatcher, 1, 1, put());
+    shared.status.publish_stopping();
+    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
+    let mut client = connections.ordered.unwrap();
+    dispatcher.advance(&mut client, &mut Vec::new()).unwrap();
+    assert!(client.conversation.requests().output().starts_with(b"ERR shutting_down"));
+}
+
+#[test]
+fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10_000);
+    ordered(&mut dispatcher, &b"PUT k 1\n".repeat(1000));
+    ordered(&mut dispatcher, b"GET k\n");
+    assert!(!shared.light_writers.has_any(0));
+    ordered(&mut dispatcher, b"PUT k 1\n");
+    assert_eq!([1, 2].map(|second| shared.light_writers.has_any(second)), [true, false]);
 }

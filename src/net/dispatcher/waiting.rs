@@ -218,6 +218,11 @@ impl WaitingRequests {
 
     #[inline]
     pub(super) fn may_receive_large(&self, id: ConnectionId) -> bool {
-        self.bytes < LARGE_MESSAGES_BYTES || !self.connection_weights.contains_key(&id)
+        self.bytes < LARGE_MESSAGES_BYTES || !self.has_calls(id)
+    }
+
+    #[inline]
+    pub(super) fn has_calls(&self, id: ConnectionId) -> bool {
+        self.connection_weights.contains_key(&id)
     }
 }

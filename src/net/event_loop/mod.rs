@@ -73,7 +73,7 @@ const WAKER: Token = Token(usize::MAX - 1);
 /// The loop asks whether it is saturated only in one of this many turns.
 const TURNS_PER_SAMPLE: u64 = 256;
 /// A turn for deferred clients has this fraction of the budgets, because each write waits for about four turns.
-const DEFERRED_TURN_PARTS: usize = 4;
+pub(crate) const DEFERRED_TURN_PARTS: usize = 4;
 
 /// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
 pub struct Net {

@@ -508,7 +508,7 @@ fn who_says_nothing_keeps_no_peer_out() {
 
 #[test]
 fn in_the_room_for_peers_every_request_in_frames_is_answered_busy_under_its_id() {
-    let node = alone_with_peers(NetLimits { connections_max: 1, requests_max: 2, ..quick() });
+    let node = alone_with_peers(NetLimits { connections_max: 1, requests_max: 3, ..quick() });
     let mut first = node.connect();
     assert_eq!(first.ask("PING"), "PONG");
     let (mut second, mut bytes) = (node.connect(), BytesMut::new());

@@ -11,6 +11,7 @@ use super::links::{heartbeat, identity};
 use super::watchers::put;
 use super::*;
 use crate::connections::connection::ConnectionRole;
+use crate::event_loop::DEFERRED_TURN_PARTS;
 use crate::limits::TURN_HANDSHAKES_MAX;
 
 const CLIENTS: usize = 20;
@@ -160,13 +161,16 @@ fn a_heartbeat_leaves_in_its_turn_however_much_waits_for_clients_who_are_written
         let written = arrived.iter().sum::<usize>() - before;
         assert!(written <= turn + connection, "{written} bytes to clients in one turn");
         let (least, most) = (*arrived.iter().min().unwrap(), *arrived.iter().max().unwrap());
-        assert!(most - least <= 2 * connection, "one client has {most} bytes, another has {least}");
+        assert!(least > 0 || most <= 2 * connection, "one client has {most} bytes, another has none");
         if least == answer + 1 {
             break;
         }
         // Each byte uses the budget twice, when it is encoded and when it is written. And a turn may leave a part of
         // its budget unused.
-        assert!(round <= 3 * (CLIENTS * answer / turn) as u64, "no end after {round} turns: {arrived:?}");
+        assert!(
+            round <= 3 * (CLIENTS * answer / (turn / DEFERRED_TURN_PARTS)) as u64,
+            "no end after {round} turns: {arrived:?}"
+        );
     }
 }
 
@@ -329,4 +333,22 @@ fn a_turn_takes_only_a_few_handshakes() {
         let before = std::mem::replace(&mut failed, node.net.counters().closed(CloseReason::Unauthenticated) as usize);
         assert!(failed - before <= TURN_HANDSHAKES_MAX, "{before} to {failed}");
     }
+}
+
+#[test]
+fn a_small_answer_passes_the_large_answers_that_earlier_turns_have_left() {
+    let mut node = Stepped::start(NetLimits {
+        turn_connections_max: 1,
+        turn_connection_bytes_max: 16 * 1024,
+        ..NetLimits::default()
+    });
+    let mut asking = node.asking();
+    let (mut light, light_origin) = asking.pop().unwrap();
+    let reply = |origin, bytes| ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&vec![b'v'; bytes].into()) };
+    crate::send_all(&node.mailbox, &mut asking.iter().map(|(_, origin)| reply(*origin, 200_000)).collect());
+    (0..2 * CLIENTS as u64).for_each(|round| node.turn_with_heartbeat(round));
+    assert!(node.net.table().has_deferred());
+    crate::send_all(&node.mailbox, &mut vec![reply(light_origin, 1)]);
+    node.net.turn().unwrap();
+    assert_eq!(light.arrived(), 2);
 }

@@ -169,6 +169,11 @@ impl RequestQueue {
         }
     }
 
+    /// The memory of the dispatched writes.
+    pub(crate) fn writing_bytes(&self) -> usize {
+        self.writing_bytes
+    }
+
     /// The size of the last answer to a read.
     pub(crate) fn last_answer_bytes(&self) -> usize {
         self.last_answer_bytes

@@ -4,6 +4,8 @@
 //! waits for the running fsync, and for the work on its own batch. So the *target* is a multiple of the base delay. The control
 //! times one request in each round trip, and scales the window by the ratio of the target to that delay.
 //!
+//! A busy disk reaches its full rate only with large batches. So the target is higher while no light client writes.
+//!
 //! A lasting load hides the base delay. So once in each *period*, a *probe* shrinks the window for two round trips. All loops of
 //! all nodes take their periods from the cluster time, and so probe together. Otherwise each would take the others' queue for
 //! the base delay, and the windows would push each other up.
@@ -12,6 +14,7 @@
 //! |---|---|---|
 //! | idle | a request is admitted under load, or in a probe | started |
 //! | started | a tick, in the same turn | running |
+//! | any other | a request nearly fills the window, unlike the timed one | started |
 //! | running | the answer | stopped; idle if the request was not served |
 //! | stopped | a tick, which resizes the window | idle |
 
@@ -29,15 +32,29 @@ const WINDOW_INCREMENT: u64 = 16 * 1024;
 /// The bounds of one resize. A single slow fsync must not empty the window.
 const SCALE_PERCENT_MIN: u64 = 75;
 const SCALE_PERCENT_MAX: u64 = 200;
-const TARGET_FACTOR: u32 = 3;
-/// On a fast disk, the threads' scheduling varies by more than the base delay.
-const TARGET_MARGIN: Duration = Duration::from_millis(4);
 const PROBE_SAMPLES: u8 = 2;
 /// A period lasts at least this many base delays, which bounds the share of the probes.
 const PERIOD_BASE_DELAYS: u32 = 64;
 const PERIOD_SECONDS_MAX: u64 = 16;
 /// After such a pause in the load, the first request shows the base delay without a probe.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// The quantity that a window favours.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Objective {
+    Latency,
+    #[default]
+    Throughput,
+}
+
+impl Objective {
+    fn target(self, base_delay: Duration) -> Duration {
+        match self {
+            Objective::Latency => base_delay * 5 / 2 + Duration::from_millis(1),
+            Objective::Throughput => base_delay * 4 + Duration::from_millis(30),
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timer {
@@ -50,11 +67,16 @@ enum Timer {
 #[derive(Debug)]
 pub struct DelayControl {
     window: u64,
+    objective: Objective,
     /// The window has lacked room since its last resize. Only then may it grow.
     was_full: bool,
     timer: Timer,
     /// The timed request was admitted in a probe.
     times_probe: bool,
+    /// It has nearly filled the window, so no later request takes the timer over.
+    times_queue: bool,
+    /// The unanswered requests that have had the timer: at most two.
+    timed_requests: u8,
     last_sample_at: Moment,
     /// The least delays of this period and of the one before.
     least_delays: [Option<Duration>; 2],
@@ -67,9 +89,12 @@ impl Default for DelayControl {
     fn default() -> DelayControl {
         DelayControl {
             window: WINDOW_MIN,
+            objective: Objective::default(),
             was_full: false,
             timer: Timer::Idle,
             times_probe: false,
+            times_queue: false,
+            timed_requests: 0,
             last_sample_at: Moment::ZERO,
             least_delays: [None; 2],
             cluster_second: 0,
@@ -99,19 +124,39 @@ impl DelayControl {
     /// A light load is not timed, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
-        let is_timed = (in_flight > WINDOW_MIN / 4 || self.is_probing()) && !self.is_timing();
-        if is_timed {
-            self.timer = Timer::Started;
-            self.times_probe = self.is_probing();
+        if in_flight <= WINDOW_MIN / 4 && !self.is_probing() {
+            return false;
         }
-        is_timed
+        // The first request of a burst meets an empty queue. Its delay would let the window grow too far.
+        let meets_queue = self.is_probing() || in_flight > self.window / 4 * 3;
+        if self.is_timing() && (self.times_queue || !meets_queue) {
+            return false;
+        }
+        self.timer = Timer::Started;
+        self.timed_requests += 1;
+        self.times_probe = self.is_probing();
+        self.times_queue = meets_queue;
+        true
     }
 
-    pub fn on_answer(&mut self, is_served: bool) {
+    pub fn on_answer(&mut self, timed_requests: u8, is_served: bool) {
+        self.timed_requests -= timed_requests;
+        if self.timed_requests > 0 {
+            return;
+        }
         self.timer = match self.timer {
             Timer::Running(since) if is_served => Timer::Stopped(since),
             _ => Timer::Idle,
         };
+    }
+
+    /// A lower target shrinks the window at once, so that only the first write of a light client meets the long queue.
+    pub fn set_objective(&mut self, objective: Objective) {
+        let before = std::mem::replace(&mut self.objective, objective);
+        if (before, objective) == (Objective::Throughput, Objective::Latency) {
+            let [old_us, new_us] = [before, objective].map(|it| it.target(self.base_delay()).as_micros() as u64);
+            self.window = (self.window * new_us / old_us).max(WINDOW_MIN);
+        }
     }
 
     pub fn tick(&mut self, now: Moment, cluster_second: u64) {
@@ -158,7 +203,7 @@ impl DelayControl {
             self.probe_samples_left -= 1;
             return;
         }
-        let target = self.base_delay() * TARGET_FACTOR + TARGET_MARGIN;
+        let target = self.objective.target(self.base_delay());
         let percent = (100 * target.as_micros() / delay.as_micros().max(1)) as u64;
         if std::mem::take(&mut self.was_full) || percent < 100 {
             let scaled = self.window * percent.clamp(SCALE_PERCENT_MIN, SCALE_PERCENT_MAX) / 100;

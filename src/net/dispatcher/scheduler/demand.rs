@@ -1,9 +1,10 @@
 //! The lane and the cost of each request. Pure. Costs have the unit of bytes: other work counts as the bytes that take as long.
 
 use raftkv_api::{Handling, LeaseCommand, Request, Subject};
-use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX};
+use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_shared::events::Lane;
 
+use super::delay_control::WINDOW_MIN;
 use crate::limits::TURN_CLIENT_BYTES_MAX;
 
 /// The work for one key that a request names.
@@ -12,6 +13,8 @@ const KEY_COST_BYTES: usize = 256;
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
 /// A run knows only an upper bound of its keys, which is far too high for most ranges.
 const RUN_KEYS_PER_WRITE_MAX: usize = 16;
+/// A routine knows only an upper bound of the bytes that it copies. The smallest window holds as many as the leader proposes at once.
+const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) as usize;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
@@ -40,6 +43,9 @@ impl Demand {
             _ if description.scans() => SCAN_COST_BYTES,
             Subject::List { limit, .. } => {
                 KEY_COST_BYTES + SCAN_COST_BYTES * limit.min(SCAN_VISITS_MAX) / SCAN_VISITS_MAX
+            }
+            Subject::Routine(routine) => {
+                KEY_COST_BYTES * description.turn_share() + routine.demands().copied_bytes / COPIED_BYTES_PER_COST
             }
             _ => KEY_COST_BYTES * description.turn_share(),
         };

@@ -25,6 +25,7 @@ use raftkv_base::Moment;
 use raftkv_shared::events::{Charge, Lane};
 use raftkv_shared::fair_queue::{FairQueue, Flow, QueuePosition};
 
+pub use self::delay_control::Objective;
 use self::demand::Demand;
 pub use self::window::Room;
 use self::window::Window;
@@ -78,7 +79,7 @@ impl<W> Scheduler<W> {
     #[inline]
     pub fn admit(&mut self, room: Room, demand: Demand) -> Charge {
         let charge = self.lanes[demand.lane as usize].window.take(room, demand.cost());
-        self.needs_tick |= charge.is_timed;
+        self.needs_tick |= charge.timed > 0;
         charge
     }
 
@@ -115,14 +116,14 @@ impl<W> Scheduler<W> {
     }
 
     /// Call it before and after the calls of [`Scheduler::next`] in a batch.
-    pub fn tick(&mut self, now: Moment, cluster_second: u64) {
+    pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
         self.needs_tick = false;
         for lane in &mut self.lanes {
             if std::mem::take(&mut lane.has_served) {
                 lane.served_at = now;
             }
             lane.is_stalled = std::mem::take(&mut lane.has_failed) && now.since(lane.served_at) >= STALL_TIME;
-            self.needs_tick |= lane.window.tick(now, cluster_second) || !lane.queue.is_empty();
+            self.needs_tick |= lane.window.tick(now, cluster_second, objective) || !lane.queue.is_empty();
         }
     }
 

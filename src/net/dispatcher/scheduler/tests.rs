@@ -22,6 +22,7 @@ fn enqueue(scheduler: &mut Scheduler<()>) {
 struct Cluster {
     fsync_us: u64,
     round_trip_us: u64,
+    objective: Objective,
     loops: Vec<Scheduler<()>>,
     now_us: u64,
     busy_until_us: u64,
@@ -60,7 +61,7 @@ impl Cluster {
 
     fn admit(&mut self, at: usize) {
         let scheduler = &mut self.loops[at];
-        scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000);
+        scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000, self.objective);
         while let Some(((), room)) = scheduler.next() {
             self.busy_until_us = self.busy_until_us.max(self.now_us) + WRITE.cost() / BYTES_PER_US;
             let answered = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
@@ -78,18 +79,21 @@ fn the_window_fills_a_fast_disk_a_slow_disk_and_a_long_link_without_a_long_queue
     for (fsync_us, round_trip_us, delay_max_us) in [(50_000, 0, 450_000), (500, 0, 60_000), (500, 30_000, 130_000)] {
         cluster.fsync_us = fsync_us;
         cluster.round_trip_us = round_trip_us;
-        cluster.run(10);
-        let figures = cluster.run(16);
-        assert!(
-            figures.rates[0] >= 90 && figures.delay_max_us < delay_max_us,
-            "{fsync_us}, {round_trip_us}: {figures:?}"
-        );
+        cluster.objective = Objective::Throughput;
+        cluster.run(16);
+        let alone = cluster.run(16);
+        assert!(alone.rates[0] >= 90, "{fsync_us}, {round_trip_us}: {alone:?}");
+        cluster.objective = Objective::Latency;
+        cluster.run(1);
+        let shared = cluster.run(16);
+        assert!(shared.rates[0] >= 80 && shared.delay_max_us < delay_max_us, "{fsync_us}, {round_trip_us}: {shared:?}");
     }
 }
 
 #[test]
 fn late_loops_get_their_share_and_do_not_push_the_delay_up() {
-    let mut cluster = Cluster { fsync_us: 500, round_trip_us: 30_000, ..Cluster::default() };
+    let mut cluster =
+        Cluster { fsync_us: 500, round_trip_us: 30_000, objective: Objective::Latency, ..Cluster::default() };
     for _ in 0..3 {
         cluster.add_flooded_loop();
         cluster.run(10);
@@ -118,7 +122,7 @@ fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
         (0..100).for_each(|_| enqueue(&mut scheduler));
         scheduler.on_answer(charges[0], &other_answer);
         scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
-        scheduler.tick(Moment::ZERO + STALL_TIME, 0);
+        scheduler.tick(Moment::ZERO + STALL_TIME, 0, Objective::Latency);
         let admitted = std::iter::from_fn(|| scheduler.next().map(|((), room)| scheduler.admit(room, WRITE)));
         assert_eq!(admitted.count(), released);
     }

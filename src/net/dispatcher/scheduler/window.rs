@@ -6,7 +6,7 @@
 use raftkv_base::Moment;
 use raftkv_shared::events::{Charge, Lane};
 
-use super::delay_control::{DelayControl, WINDOW_MIN};
+use super::delay_control::{DelayControl, Objective, WINDOW_MIN};
 
 const EXPRESS_COST_MAX: u64 = 8 * 1024;
 const EXPRESS_ALLOWANCE: u64 = 48 * 1024;
@@ -73,7 +73,7 @@ impl Window {
         let regular = cost.min(self.charge_max);
         self.in_flight += regular;
         let is_timed = self.control.as_mut().is_some_and(|control| control.try_time(self.in_flight));
-        Charge { lane: self.lane, regular: regular as u32, express: 0, is_timed }
+        Charge { lane: self.lane, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
     /// `is_served`: the delay of the request says something about the load, because the request has not failed early or timed out.
@@ -81,16 +81,18 @@ impl Window {
     pub fn give_back(&mut self, charge: Charge, is_served: bool) {
         self.in_flight -= u64::from(charge.regular);
         self.express_in_flight -= u64::from(charge.express);
-        if charge.is_timed
+        if charge.timed > 0
             && let Some(control) = &mut self.control
         {
-            control.on_answer(is_served);
+            control.on_answer(charge.timed, is_served);
         }
     }
 
     /// Returns whether the window needs the next call, too.
-    pub fn tick(&mut self, now: Moment, cluster_second: u64) -> bool {
+    pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) -> bool {
         let Some(control) = &mut self.control else { return false };
+        // Light readers are not tracked, and reads gain little from large batches.
+        control.set_objective(if self.lane == Lane::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();
         self.charge_max = if control.is_probing() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };

@@ -405,7 +405,7 @@ fn the_longest_line_is_taken_and_one_byte_more_is_not() {
 #[test]
 fn above_the_bound_of_all_a_request_is_refused_in_its_order() {
     let mut talk = talk_within(NetLimits { requests_max: 1, ..NetLimits::default() });
-    talk.says("GET a\nGET b\nLIST\nPUT c 1\n");
+    talk.says("GET a\nLIST\n");
     assert_eq!(talk.asks(), ["get a"]);
     assert_eq!(talk.hears(), "");
     talk.answer(0, value(&"1".into()));
@@ -413,7 +413,7 @@ fn above_the_bound_of_all_a_request_is_refused_in_its_order() {
     let lines: Vec<&str> = heard.lines().collect();
     assert_eq!(lines[0], "1");
     assert!(lines[1..].iter().all(|line| line.starts_with("ERR busy ")), "{heard}");
-    assert_eq!(lines.len(), 4);
+    assert_eq!(lines.len(), 2);
     talk.says("PUT c 1\n");
     assert_eq!(talk.asks(), ["put c"], "a refused listing was never in flight");
 }

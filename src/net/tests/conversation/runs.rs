@@ -62,8 +62,10 @@ fn an_error_for_a_run_and_an_answer_of_another_length_hold_for_each_write() {
 fn each_write_of_a_run_counts_against_the_limits_on_requests() {
     let mut talk = joining(NetLimits { requests_max: 3, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(4)).asks(), ["run of 3"]);
+    assert!(!talk.conversation.wants_input(), "backpressure comes before a refusal");
     talk.answer(0, puts_done(3));
-    assert!(talk.hears().starts_with("OK\nOK\nOK\nERR busy"));
+    assert_eq!(talk.hears(), "OK\nOK\nOK\n");
+    assert_eq!(talk.asks(), ["run of 1"]);
 
     let mut talk = joining(NetLimits { connection_requests_max: RUN_WRITES_MAX + 2, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(RUN_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
@@ -74,7 +76,7 @@ fn each_write_of_a_run_counts_against_the_limits_on_requests() {
 
 #[test]
 fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
-    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    let mut talk = talk_within(NetLimits::default());
     talk.conversation.on_level(RUNS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
@@ -85,7 +87,7 @@ fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
 
 #[test]
 fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_older_member() {
-    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    let mut talk = talk_within(NetLimits::default());
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks().len(), talk.admission.requests()), (129, 3));
     (0..129).for_each(|_| talk.answer(0, put_done()));
