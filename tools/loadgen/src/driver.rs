@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
@@ -81,6 +81,7 @@ impl Slot {
 pub struct Driver<'a> {
     settings: Settings,
     read_by: ReadBy,
+    source: Option<IpAddr>,
     mixer: &'a mut Mixer,
     report: &'a mut Report,
     witness: Option<&'a mut dyn Witness>,
@@ -125,6 +126,7 @@ impl<'a> Driver<'a> {
         Ok(Driver {
             settings,
             read_by: ReadBy::Leader,
+            source: None,
             mixer,
             report,
             witness: None,
@@ -152,6 +154,12 @@ impl<'a> Driver<'a> {
     /// Sets which nodes may answer reads.
     pub fn reading_by(mut self, read_by: ReadBy) -> Driver<'a> {
         self.read_by = read_by;
+        self
+    }
+
+    /// Sets the source address of all connections. `None`: the system chooses it.
+    pub fn connecting_from(mut self, source: Option<IpAddr>) -> Driver<'a> {
+        self.source = source;
         self
     }
 
@@ -421,7 +429,9 @@ impl<'a> Driver<'a> {
     fn dial(&mut self, at: usize, now: Instant) {
         let address = self.slots[at].address.clone();
         let tls = self.settings.certificates.as_ref().map(|certificates| certificates.dial(&address)).transpose();
-        let link = self.resolve(&address).and_then(|resolved| Link::connect(resolved, self.settings.protocol, tls?));
+        let link = self
+            .resolve(&address)
+            .and_then(|resolved| Link::connect(resolved, self.source, self.settings.protocol, tls?));
         let registered = link.and_then(|mut link| {
             let interest = Interest::READABLE | Interest::WRITABLE;
             self.poll.registry().register(&mut link.stream, Token(at), interest).map(|()| link)

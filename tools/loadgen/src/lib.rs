@@ -3,6 +3,7 @@
 
 pub mod descriptors;
 pub mod driver;
+mod grpc;
 pub mod history;
 pub mod ledger;
 pub mod link;

@@ -1,8 +1,8 @@
-//! One non-blocking connection: requests go in, and their outcomes come out. It speaks frames, lines or RESP.
+//! One non-blocking connection: requests go in, and their outcomes come out. It speaks frames, lines, RESP or gRPC.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,7 +12,10 @@ use mio::net::TcpStream;
 use raftkv_api::{Applied, ErrorCode, Operation, Outcome, ReadBy, Request};
 use raftkv_client::Pipeline;
 use raftkv_tls::TlsSession;
+use rustix::io::Errno;
+use socket2::{Domain, Socket, Type};
 
+use crate::grpc::Calls;
 use crate::history::{Asked, Found};
 use crate::resp;
 
@@ -28,6 +31,9 @@ pub enum Protocol {
     Lines,
     /// The protocol of Redis, for comparisons
     Resp,
+    /// etcd's gRPC, for `compare`
+    #[value(skip)]
+    Grpc,
 }
 
 impl Protocol {
@@ -69,6 +75,7 @@ enum Codec {
     Frames(Box<Pipeline>),
     Lines { outgoing: BytesMut, incoming: BytesMut },
     Resp { outgoing: BytesMut, incoming: BytesMut },
+    Grpc(Calls),
 }
 
 pub struct Link {
@@ -84,12 +91,21 @@ pub struct Link {
 
 impl Link {
     /// Starts to connect. The first writable event shows whether that succeeded.
-    pub fn connect(address: SocketAddr, protocol: Protocol, tls: Option<TlsSession>) -> io::Result<Link> {
-        let stream = TcpStream::connect(address)?;
+    pub fn connect(
+        address: SocketAddr,
+        source: Option<IpAddr>,
+        protocol: Protocol,
+        tls: Option<TlsSession>,
+    ) -> io::Result<Link> {
+        let stream = match source {
+            Some(source) => connect_from(source, address)?,
+            None => TcpStream::connect(address)?,
+        };
         let codec = match protocol {
             Protocol::Frames => Codec::Frames(Box::default()),
             Protocol::Lines => Codec::Lines { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Resp => Codec::Resp { outgoing: BytesMut::new(), incoming: BytesMut::new() },
+            Protocol::Grpc => Codec::Grpc(Calls::new()),
         };
         Ok(Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
     }
@@ -127,6 +143,7 @@ impl Link {
                 write_line(request, outgoing);
             }
             Codec::Resp { outgoing, .. } => resp::write(request, outgoing),
+            Codec::Grpc(calls) => calls.queue(request),
         }
     }
 
@@ -156,6 +173,7 @@ impl Link {
         let outgoing = match &mut self.codec {
             Codec::Frames(pipeline) => pipeline.outgoing(),
             Codec::Lines { outgoing, .. } | Codec::Resp { outgoing, .. } => outgoing,
+            Codec::Grpc(calls) => &mut calls.outgoing,
         };
         while self.writable && !outgoing.is_empty() {
             let written = match &mut self.tls {
@@ -241,9 +259,33 @@ impl Link {
                     answers.push(Answered { sent, verdict, found: None, leader: None });
                 }
             }
+            Codec::Grpc(calls) => {
+                calls.incoming.put_slice(bytes);
+                while let Some(ended) = calls.take_ended().map_err(broken)? {
+                    let sent = self.waiting.remove(ended.position).ok_or_else(unasked)?;
+                    let verdict = if ended.has_succeeded { Verdict::Done } else { failed_call(&sent) };
+                    answers.push(Answered { sent, verdict, found: None, leader: None });
+                }
+            }
         }
         Ok(())
     }
+}
+
+fn connect_from(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&SocketAddr::new(source, 0).into())?;
+    match socket.connect(&address.into()) {
+        Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => Err(error),
+        _ => Ok(TcpStream::from_std(socket.into())),
+    }
+}
+
+/// The status of a call is not decoded, so a failed write may have been applied.
+fn failed_call(sent: &Sent) -> Verdict {
+    let applied = if sent.is_write { Applied::Maybe } else { Applied::No };
+    Verdict::Refused { code: "call_failed".to_string(), applied }
 }
 
 /// Keys and values consist of letters, digits, `/` and `-`, so they need no quotes.

@@ -55,6 +55,8 @@ pub struct Mixer {
     /// The last transaction and the ranks of its keys. The next transaction reuses their memory.
     transaction: Arc<Transaction>,
     ranks: Vec<u64>,
+    /// This request replaces the plan.
+    repeated: Option<Request>,
 }
 
 impl Mixer {
@@ -65,7 +67,14 @@ impl Mixer {
         let letter = |_| b'a' + u8::try_from(random.below(26)).expect("26 fits");
         let value: Vec<u8> = (0..plan.value_bytes).map(letter).collect();
         let (shape, transaction, ranks) = (WriteShape::PUT, Arc::default(), Vec::new());
-        Mixer { plan, random, zipf, sequence: 0, value: value.into(), shape, transaction, ranks }
+        Mixer { plan, random, zipf, sequence: 0, value: value.into(), shape, transaction, ranks, repeated: None }
+    }
+
+    /// Draws only this request.
+    pub fn repeating(request: Request) -> Mixer {
+        let plan =
+            Plan { keys: 1, value_bytes: 0, distribution: Distribution::Uniform, read_share: 0.0, seed: 1, run: None };
+        Mixer { repeated: Some(request), ..Mixer::new(plan) }
     }
 
     /// Sets the shape of the writes. Only frames can carry a shape other than the plain put.
@@ -76,6 +85,9 @@ impl Mixer {
     }
 
     pub fn draw(&mut self) -> Request {
+        if let Some(request) = &self.repeated {
+            return request.clone();
+        }
         let rank = self.draw_rank();
         if self.plan.read_share > 0.0 && self.fraction() < self.plan.read_share {
             Request::Get { key: self.plan.key(rank), revision: None }

@@ -10,6 +10,7 @@ pub fn write(request: &Request, out: &mut BytesMut) {
         Request::Write(Operation::Put { key, value }) => &[b"SET", key, value],
         Request::Write(Operation::Delete { key }) => &[b"DEL", key],
         Request::Get { key, .. } => &[b"GET", key],
+        Request::Script(call) => &call.commands[0].iter().map(|word| &word[..]).collect::<Vec<_>>(),
         _ => &[b"PING"],
     };
     out.put_slice(format!("*{}\r\n", words.len()).as_bytes());
