@@ -4,11 +4,12 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use clap::Args;
 use limit::leftovers::Process;
 use loadgen::link::Protocol;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Common;
 use crate::operation::row;
@@ -16,6 +17,8 @@ use crate::programs::{Programs, installed};
 use crate::systems::{Running, System, free_ports};
 use crate::table::part;
 use crate::workload::{self, Workload, closed};
+
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The command, the depth of the pipelines, and the requests for about one second.
 const BENCHMARKS: [(&str, u32, u64); 4] =
@@ -101,14 +104,26 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
 /// The position of the leader among these gateways.
 pub fn leader(gateways: &[String]) -> io::Result<usize> {
     for (at, address) in gateways.iter().enumerate() {
-        let mut stream = TcpStream::connect(address)?;
-        stream.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}")?;
-        let status: Value = io::read_to_string(stream)?.lines().last().unwrap_or_default().parse()?;
+        let status = status(address)?;
         if status["leader"].is_string() && status["leader"] == status["header"]["member_id"] {
             return Ok(at);
         }
     }
     Err(io::Error::other("the cluster has no leader"))
+}
+
+pub fn status(gateway: &str) -> io::Result<Value> {
+    post(gateway, "maintenance/status", &json!({}))
+}
+
+/// Calls a method of a JSON gateway on a new connection. Returns the last message of the answer, which may be an error.
+pub fn post(gateway: &str, method: &str, request: &Value) -> io::Result<Value> {
+    let mut stream = TcpStream::connect(gateway)?;
+    stream.set_read_timeout(Some(GATEWAY_TIMEOUT))?;
+    let body = request.to_string();
+    let head = format!("POST /v3/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
+    stream.write_all((head + &body).as_bytes())?;
+    Ok(io::read_to_string(stream)?.lines().last().unwrap_or_default().parse()?)
 }
 
 /// Runs a load generator, and finds the rate in its report.

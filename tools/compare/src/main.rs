@@ -6,8 +6,8 @@
 //! `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
-//! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `page` runs a selection
-//! and writes bench/README.md.
+//! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
+//! a polite client beside a greedy client or a slow leader. `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,9 +29,11 @@ mod leader;
 mod machine;
 mod old;
 mod operation;
+mod overload;
 mod page;
 mod plot;
 mod programs;
+mod proxy;
 mod scripts;
 mod size;
 mod soak;
@@ -65,6 +67,7 @@ Examples:
   compare watch --out results              the delay of events, and the cost of idle watchers
   compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd, with goals
   compare scripts --seconds 2              a limiter and a lock beside Redis, and a failover, with goals
+  compare overload --seconds 5             a polite client beside a greedy client, and beside a slow leader
   compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page
 
@@ -103,6 +106,8 @@ enum Command {
     Grpc(grpc::Arguments),
     /// A limiter and a lock with Lua scripts on raftkv and on Redis; the failover of a client of Sentinel
     Scripts(scripts::Arguments),
+    /// A polite client beside a greedy client, and beside a slow leader, on raftkv and on etcd
+    Overload(overload::Arguments),
     /// Writes of small and large values, beside an older raftkv
     Old(old::Arguments),
     /// Measures every figure of bench/README.md, and rewrites its tables and plots
@@ -213,6 +218,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),
+        Some(Command::Overload(overload)) => overload::run(overload),
         Some(Command::Old(old)) => old::run(old),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
         Some(Command::Page(page)) => page::run(page),

@@ -9,7 +9,7 @@ use crate::systems::System;
 use crate::table::{Rounds, part, spread};
 use crate::workload::WORKLOADS;
 
-const SIZE: (u32, u32) = (760, 420);
+pub const SIZE: (u32, u32) = (760, 420);
 const PERCENTILES: [(f64, &str, &str); 5] = [
     (0.0, "p50_us", "p50"),
     (1.0, "p90_us", "p90"),
@@ -18,7 +18,7 @@ const PERCENTILES: [(f64, &str, &str); 5] = [
     (4.0, "max_us", "max"),
 ];
 
-fn color(system: System) -> RGBColor {
+pub fn color(system: System) -> RGBColor {
     match system {
         System::Echo | System::Relay => RGBColor(130, 130, 130),
         System::ThreadedRelay => RGBColor(40, 40, 40),

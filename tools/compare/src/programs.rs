@@ -28,6 +28,12 @@ impl Programs {
     /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for Redis. `with_etcd`
     /// adds etcd.
     pub fn find(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
+        let programs = Programs::find_raftkv(prebuilt, raftkv_arguments)?;
+        Ok(Programs { limit: existing(&programs.limit)?, ..programs })
+    }
+
+    /// Like `find`, but `prebuilt` may lack `limit`.
+    pub fn find_raftkv(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
         let (directory, compare_etcd) = match prebuilt {
             Some(directory) => (directory.to_path_buf(), directory.join("compare-etcd")),
             None => {
@@ -39,7 +45,7 @@ impl Programs {
         };
         Ok(Programs {
             raftkv: existing(&directory.join("raftkv"))?,
-            limit: existing(&directory.join("limit"))?,
+            limit: directory.join("limit"),
             compare_etcd,
             etcd: None,
             redis: installed("redis-server"),

@@ -14,6 +14,7 @@ use raftkv_tls::Certificates;
 
 use crate::machine;
 use crate::programs::Programs;
+use crate::proxy::DelayingProxy;
 
 /// Time for a system to start.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -54,6 +55,9 @@ pub struct Running {
     /// For clients. `None`: no TLS.
     pub certificates: Option<Certificates>,
     members: Vec<Member>,
+    /// The proxies add this delay between the nodes. `None`: the nodes connect directly.
+    round_trip: Option<Duration>,
+    proxies: Vec<DelayingProxy>,
 }
 
 struct Member {
@@ -63,11 +67,23 @@ struct Member {
 }
 
 impl Running {
+    /// Starts no process yet.
+    pub fn new(system: System, round_trip: Option<Duration>) -> Running {
+        Running {
+            system,
+            addresses: Vec::new(),
+            certificates: None,
+            members: Vec::new(),
+            round_trip,
+            proxies: Vec::new(),
+        }
+    }
+
     /// Starts a system and waits until it serves. Its data and its logs go to `directory`.
     pub fn start(system: System, programs: &Programs, directory: &Path) -> io::Result<Running> {
         let directory = directory.join(system.name().replace(' ', "-"));
         std::fs::create_dir_all(&directory)?;
-        let mut running = Running { system, addresses: Vec::new(), members: Vec::new(), certificates: None };
+        let mut running = Running::new(system, None);
         match system {
             System::Echo => running.start_echo(programs, &directory)?,
             System::Relay => running.start_relay("relay", programs, &directory)?,
@@ -93,7 +109,8 @@ impl Running {
         certificates: Option<Certificates>,
     ) -> io::Result<Running> {
         std::fs::create_dir_all(directory)?;
-        let mut running = Running { system: System::Raftkv, addresses: Vec::new(), members: Vec::new(), certificates };
+        let mut running = Running::new(System::Raftkv, None);
+        running.certificates = certificates;
         running.start_raftkv(programs, directory, arguments)?;
         Ok(running)
     }
@@ -195,12 +212,23 @@ impl Running {
         Ok(())
     }
 
-    fn start_raftkv(&mut self, programs: &Programs, directory: &Path, arguments: &[Vec<String>]) -> io::Result<()> {
+    /// The ports that the peers dial to reach `ports`. Starts the proxies, if there is a round trip.
+    fn advertise(&mut self, ports: &[u16]) -> io::Result<Vec<u16>> {
+        let Some(round_trip) = self.round_trip else { return Ok(ports.to_vec()) };
+        self.proxies = ports.iter().map(|port| DelayingProxy::start(*port, round_trip)).collect::<io::Result<_>>()?;
+        Ok(self.proxies.iter().map(|proxy| proxy.port).collect())
+    }
+
+    pub fn start_raftkv(&mut self, programs: &Programs, directory: &Path, arguments: &[Vec<String>]) -> io::Result<()> {
         let ports = free_ports(arguments.len())?;
+        let advertised = self.advertise(&ports)?;
         for (at, port) in ports.iter().enumerate() {
             let mut command = Command::new(&programs.raftkv);
             command.args(["node", "--id", &(at + 1).to_string(), "--listen", &format!("127.0.0.1:{port}")]);
-            for (peer, port) in ports.iter().enumerate().filter(|(peer, _)| *peer != at) {
+            if self.round_trip.is_some() {
+                command.args(["--advertise", &format!("127.0.0.1:{}", advertised[at])]);
+            }
+            for (peer, port) in advertised.iter().enumerate().filter(|(peer, _)| *peer != at) {
                 command.args(["--peer", &format!("{}=127.0.0.1:{port}", peer + 1)]);
             }
             command.arg("--data-dir").arg(directory.join((at + 1).to_string()));
@@ -230,22 +258,24 @@ impl Running {
     }
 
     /// Starts the members as etcd's own documentation does. By default, etcd syncs every write.
-    fn start_etcd(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
+    pub fn start_etcd(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
         let Some(etcd) = &programs.etcd else { return Err(io::Error::other("etcd is not installed")) };
         let ports = free_ports(6)?;
         let (client_ports, peer_ports) = ports.split_at(3);
+        let advertised = self.advertise(peer_ports)?;
         let members: Vec<String> =
-            peer_ports.iter().enumerate().map(|(at, port)| format!("m{at}=http://127.0.0.1:{port}")).collect();
+            advertised.iter().enumerate().map(|(at, port)| format!("m{at}=http://127.0.0.1:{port}")).collect();
         for at in 0..3 {
             let client = format!("http://127.0.0.1:{}", client_ports[at]);
             let peer = format!("http://127.0.0.1:{}", peer_ports[at]);
+            let advertised_peer = format!("http://127.0.0.1:{}", advertised[at]);
             let mut command = Command::new(etcd);
             command.args(["--name", &format!("m{at}"), "--initial-cluster-state", "new"]);
             command.args(["--initial-cluster", &members.join(","), "--data-dir"]).arg(directory.join(at.to_string()));
             // etcd keeps every revision. The transactions of a whole run can exceed its default quota of 2 GiB.
             command.args(["--quota-backend-bytes", &ETCD_QUOTA_BYTES.to_string()]);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised_peer]);
             self.spawn(command, directory.join(format!("{at}.log")))?;
         }
         self.addresses = client_ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();

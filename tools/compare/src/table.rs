@@ -36,6 +36,10 @@ impl Spread {
 
     /// Numbers with separated thousands and without fractions.
     pub fn text(self) -> String {
+        self.text_with(number)
+    }
+
+    pub fn text_with(self, number: fn(f64) -> String) -> String {
         let (low, median, high) = (number(self.low), number(self.median), number(self.high));
         if low == high { median } else { format!("{median} ({low}-{high})") }
     }

@@ -126,18 +126,29 @@ struct LeaderMemory {
 }
 
 /// Three nodes that serve gRPC. Dropping the cluster stops the nodes, and then removes their data.
-struct Cluster<'a> {
-    running: Running,
-    endpoints: Vec<String>,
+pub struct Cluster<'a> {
+    pub running: Running,
+    pub endpoints: Vec<String>,
     programs: &'a Programs,
-    directory: tempfile::TempDir,
+    pub directory: tempfile::TempDir,
 }
 
 impl<'a> Cluster<'a> {
     fn start(system: System, programs: &'a Programs, parent: &Path) -> io::Result<Cluster<'a>> {
+        Cluster::with_round_trip(system, programs, parent, None)
+    }
+
+    /// `round_trip`: an added delay between the nodes.
+    pub fn with_round_trip(
+        system: System,
+        programs: &'a Programs,
+        parent: &Path,
+        round_trip: Option<Duration>,
+    ) -> io::Result<Cluster<'a>> {
         let directory = leftovers::directory_in(parent)?;
+        let mut running = Running::new(system, round_trip);
         if system == System::Etcd {
-            let running = Running::start(system, programs, directory.path())?;
+            running.start_etcd(programs, directory.path())?;
             return Ok(Cluster { endpoints: running.addresses.clone(), running, programs, directory });
         }
         let endpoints: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -145,12 +156,12 @@ impl<'a> Cluster<'a> {
             .iter()
             .map(|endpoint| vec![format!("--http={endpoint}"), watches::CONNECTIONS_OPTION.into()])
             .collect();
-        let running = Running::cluster_of(programs, directory.path(), &options, None)?;
+        running.start_raftkv(programs, directory.path(), &options)?;
         Ok(Cluster { running, endpoints, programs, directory })
     }
 
     /// Waits for a leader, and returns its position.
-    fn leader(&self) -> io::Result<usize> {
+    pub fn leader(&self) -> io::Result<usize> {
         let begun = Instant::now();
         loop {
             match foreign::leader(&self.endpoints) {
