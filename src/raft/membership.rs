@@ -192,6 +192,11 @@ impl Membership {
         self.others(members.all())
     }
 
+    /// The least of [`Membership::peers`] above `previous`. A loop over this function needs no allocation.
+    pub fn peer_after(&self, previous: Option<NodeId>) -> Option<NodeId> {
+        self.current().all().map(|member| member.id).filter(|id| *id != self.id && Some(*id) > previous).min()
+    }
+
     fn others<'a>(&self, members: impl Iterator<Item = &'a Member>) -> BTreeSet<NodeId> {
         members.map(|member| member.id).filter(|id| *id != self.id).collect()
     }

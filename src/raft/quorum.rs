@@ -10,16 +10,25 @@ use raftkv_base::{Member, Members};
 /// The highest value that a majority of the voters has reached. If there are outgoing voters, a majority of them must
 /// have reached it, too. `value` returns `None` for a member that does not count. Without voters, the result is `None`.
 pub(super) fn reached<T: Ord>(members: &Members, value: impl Fn(&Member) -> Option<T>) -> Option<T> {
-    let of_set = |set: &[Member]| {
-        let mut values: Vec<T> = set.iter().filter_map(&value).collect();
-        values.sort_unstable_by(|a, b| b.cmp(a));
-        values.into_iter().nth(set.len() / 2)
+    // Each turn asks several times, so the usual sizes need no allocation. `None` is less than any value.
+    let of_set = |set: &[Member]| match set {
+        [only] => value(only),
+        [first, second, third] => median([first, second, third].map(&value)),
+        _ => {
+            let mut values: Vec<T> = set.iter().filter_map(&value).collect();
+            values.sort_unstable_by(|a, b| b.cmp(a));
+            values.into_iter().nth(set.len() / 2)
+        }
     };
     let incoming = of_set(&members.voters)?;
     if !members.is_joint() || !holds(Guard::BothMajorities) {
         return Some(incoming);
     }
     Some(incoming.min(of_set(&members.outgoing)?))
+}
+
+fn median<T: Ord>([first, second, third]: [T; 3]) -> T {
+    if first <= second { third.clamp(first, second) } else { third.clamp(second, first) }
 }
 
 #[cfg(test)]

@@ -212,8 +212,10 @@ impl Raft {
             self.follow_members(now);
         }
         self.queue_persist(now, vec![entry], None, out);
-        for peer in self.membership.peers() {
+        let mut previous = None;
+        while let Some(peer) = self.membership.peer_after(previous) {
             self.send_appends(now, peer, out);
+            previous = Some(peer);
         }
         index
     }
