@@ -97,7 +97,7 @@ impl SegmentAllocator {
 
     /// Whether the active and the prepared segments hold batches of these extents, in this order.
     pub fn fits(&self, extents: impl Iterator<Item = u64>) -> bool {
-        let (mut left, mut ready) = (self.active.bytes - self.offset, self.ready.iter());
+        let (mut left, mut ready) = (self.active_room_bytes(), self.ready.iter());
         for extent in extents {
             if extent > left {
                 let Some(segment) = ready.next() else { return false };
@@ -106,6 +106,11 @@ impl SegmentAllocator {
             left = left.saturating_sub(extent);
         }
         true
+    }
+
+    /// The room that the active segment has left.
+    pub fn active_room_bytes(&self) -> u64 {
+        self.active.bytes - self.offset
     }
 
     /// `is_waiting`: some entries do not fit, and wait for room.

@@ -105,10 +105,12 @@ impl Run {
     }
 
     fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&(self.length as u32).to_be_bytes());
-        out.extend_from_slice(&(self.records as u32).to_be_bytes());
-        out.extend_from_slice(&self.first.0.to_be_bytes());
-        out.extend_from_slice(&self.term.0.to_be_bytes());
+        let mut bytes = [0; RUN_BYTES];
+        bytes[..4].copy_from_slice(&(self.length as u32).to_be_bytes());
+        bytes[4..8].copy_from_slice(&(self.records as u32).to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.first.0.to_be_bytes());
+        bytes[16..].copy_from_slice(&self.term.0.to_be_bytes());
+        out.extend_from_slice(&bytes);
     }
 
     /// Checks all values against the limits, because they decide how much memory is allocated.
@@ -255,7 +257,7 @@ impl<'a> From<&'a Entry> for RecordRef<'a> {
 /// Encodes records as the blocks of one batch. It keeps its buffers for the next batch.
 #[derive(Default)]
 pub(super) struct BatchEncoder {
-    payload: Vec<u8>,
+    header: Vec<u8>,
     /// Where each record begins in the payload, ascending.
     starts: Vec<usize>,
     /// Aligned, so that a write around the page cache needs no further copy.
@@ -276,20 +278,28 @@ impl BatchEncoder {
         place: SectorPlace,
         stamp: Stamp,
     ) -> &[u8] {
-        self.put_payload(header, records);
-        let (length, limit) = (self.payload.len(), WAL_BATCH_BYTES_MAX);
+        let (length, limit) = (header.run.length, WAL_BATCH_BYTES_MAX);
         assert!(length <= limit, "a batch of {length} bytes exceeds its limit of {limit}");
-        assert_eq!((length, self.starts.len()), (header.run.length, header.run.records), "{header:?}");
         let blocks = self.blocks.take(usize::try_from(header.run.extent()).expect("a batch is bounded"));
-        // The loop below overwrites all sectors that the payload fills. Another size may have moved the buffer.
+        // The payload and the stamps overwrite all full sectors. Another size may have moved the buffer.
         let filled_end = length / SECTOR_PAYLOAD_BYTES * SECTOR_BYTES;
         let stale_end = if self.padding.end == blocks.len() { self.padding.start } else { blocks.len() };
         blocks[filled_end..stale_end.max(filled_end)].fill(0);
         self.padding = length.div_ceil(SECTOR_PAYLOAD_BYTES) * SECTOR_BYTES..blocks.len();
-        let sectors = blocks.chunks_exact_mut(SECTOR_BYTES);
+
+        self.header.clear();
+        header.put(&mut self.header);
+        let mut written = put_payload(blocks, 0, &self.header);
+        self.starts.clear();
+        for record in records {
+            self.starts.push(written);
+            written = put_payload(blocks, written, &record_header(&record, header.run.term));
+            written = put_payload(blocks, written, record.data);
+        }
+        assert_eq!((written, self.starts.len()), (length, header.run.records), "{header:?}");
+
         let mut starts = self.starts.iter().copied().peekable();
-        for (i, (sector, bytes)) in sectors.zip(self.payload.chunks(SECTOR_PAYLOAD_BYTES)).enumerate() {
-            sector[..bytes.len()].copy_from_slice(bytes);
+        for (i, sector) in blocks[..self.padding.start].chunks_exact_mut(SECTOR_BYTES).enumerate() {
             let begin = i * SECTOR_PAYLOAD_BYTES;
             let end = begin + SECTOR_PAYLOAD_BYTES;
             let first_record = starts.peek().filter(|start| **start < end).map(|start| (start - begin) as u16);
@@ -299,28 +309,33 @@ impl BatchEncoder {
         }
         blocks
     }
-
-    fn put_payload<'a>(&mut self, header: &BatchHeader, records: impl Iterator<Item = RecordRef<'a>>) {
-        self.payload.clear();
-        self.starts.clear();
-        header.put(&mut self.payload);
-        for record in records {
-            self.starts.push(self.payload.len());
-            put_record(&mut self.payload, &record, header.run.term);
-        }
-    }
 }
 
-fn put_record(out: &mut Vec<u8>, record: &RecordRef<'_>, term: Term) {
-    let start = out.len();
-    out.extend_from_slice(&[record.kind.number(), 0, 0, 0]);
-    out.extend_from_slice(&(record.data.len() as u32).to_be_bytes());
-    out.extend_from_slice(&record.index.0.to_be_bytes());
-    out.extend_from_slice(&term.0.to_be_bytes());
-    out.extend_from_slice(&crc32fast::hash(record.data).to_be_bytes());
-    let checksum = crc32fast::hash(&out[start..]);
-    out.extend_from_slice(&checksum.to_be_bytes());
-    out.extend_from_slice(record.data);
+/// Copies `bytes` to the offset `at` of the payload, around the stamps of the sectors. Returns the offset after them.
+#[inline]
+fn put_payload(blocks: &mut [u8], at: usize, mut bytes: &[u8]) -> usize {
+    let end = at + bytes.len();
+    let (mut sector, mut offset) = (at / SECTOR_PAYLOAD_BYTES, at % SECTOR_PAYLOAD_BYTES);
+    while !bytes.is_empty() {
+        let (part, rest) = bytes.split_at(bytes.len().min(SECTOR_PAYLOAD_BYTES - offset));
+        blocks[sector * SECTOR_BYTES + offset..][..part.len()].copy_from_slice(part);
+        bytes = rest;
+        sector += 1;
+        offset = 0;
+    }
+    end
+}
+
+fn record_header(record: &RecordRef<'_>, term: Term) -> [u8; RECORD_HEADER_BYTES] {
+    let mut header = [0; RECORD_HEADER_BYTES];
+    header[0] = record.kind.number();
+    header[4..8].copy_from_slice(&(record.data.len() as u32).to_be_bytes());
+    header[8..16].copy_from_slice(&record.index.0.to_be_bytes());
+    header[16..24].copy_from_slice(&term.0.to_be_bytes());
+    header[24..28].copy_from_slice(&crc32fast::hash(record.data).to_be_bytes());
+    let checksum = crc32fast::hash(&header[..28]);
+    header[28..].copy_from_slice(&checksum.to_be_bytes());
+    header
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use raftkv_base::guard::{Guard, asserting, holds};
 use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES};
 use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
 use raftkv_raft::{Install, Persist, Recovered};
+use smallvec::SmallVec;
 
 use super::allocator::SegmentAllocator;
 use super::disk::{Disk, may_write_again};
@@ -232,9 +233,10 @@ impl Wal {
         if let Some(Install { last, replaces_log: true }) = install {
             self.taken.begin_anew(self.taken.origin_anew(last));
         }
-        let entries: Vec<&Entry> = batch.iter().flat_map(|persist| &persist.entries).collect();
-        for entry in &entries {
+        let mut entries = SmallVec::<[&Entry; 8]>::new();
+        for entry in batch.iter().flat_map(|persist| &persist.entries) {
             self.take(entry);
+            entries.push(entry);
         }
         self.write(install, &entries)
     }
@@ -334,6 +336,10 @@ impl Wal {
             Some(before) => &batch[..before],
             None => batch,
         };
+        if extent_max_of(batch) <= self.allocator.active_room_bytes() {
+            self.allocator.set_waiting(false);
+            return Ok(batch.len());
+        }
         // The background thread was too slow. The wal prepares the segments itself, until `batch` fits or the disk is
         // full.
         while !self.allocator.is_short() && !self.fits(batch) {
@@ -461,6 +467,12 @@ impl Wal {
     pub fn last_index(&self) -> LogIndex {
         self.map.lock().last()
     }
+}
+
+/// The room that `batch` takes if each entry needs a write of its own.
+fn extent_max_of(batch: &[Persist]) -> u64 {
+    let entries = batch.iter().flat_map(|persist| &persist.entries);
+    entries.map(|entry| extent_of(BATCH_HEADER_BYTES + record_bytes(entry))).sum()
 }
 
 /// Returns how many of `entries` form the next batch, at least one. A batch holds consecutive entries of one term, and
