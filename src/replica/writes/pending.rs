@@ -119,6 +119,9 @@ impl PendingWrites {
             }
             effects.reply(recipient, Reply { result: write.answer(&mut results), leader: leader.clone() });
         }
+        if self.replaced.is_empty() {
+            return;
+        }
         for recipient in self.take_superseded(id.index, id.term) {
             effects.reply(recipient, reply::write_replaced(cluster.id(), leader.clone()));
         }

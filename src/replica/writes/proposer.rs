@@ -69,6 +69,9 @@ impl Proposer {
     /// could overtake a newer request of the same client.
     pub fn take_stale(&mut self, leads_in: Option<Term>) -> Vec<(Recipient, Request)> {
         let is_stale = |proposal: &mut Proposal| Some(proposal.term()) != leads_in && holds(Guard::StaleWriteRefused);
+        if !self.queue.iter_mut().any(is_stale) {
+            return Vec::new();
+        }
         self.queue.extract_if(.., is_stale).map(|proposal| (proposal.recipient(), proposal.into_request())).collect()
     }
 

@@ -108,7 +108,7 @@ pub struct Consensus {
     tick_at: Moment,
     stop_at: Option<Moment>,
     requests: VecDeque<FromNet>,
-    /// The events of this turn. The vector keeps its memory between turns.
+    /// The events of this turn, without the requests. The vector keeps its memory between turns.
     taken: Vec<ConsensusEvent>,
     effects: Effects,
     meter: ConsensusMeter,
@@ -191,6 +191,7 @@ impl Consensus {
         #[cfg(feature = "mutants")]
         let clock = clock_read_early(clock);
         let mut room = TURN_INBOX_EVENTS_MAX;
+        let requests_left = self.requests.len();
         while room > 0
             && let Some(event) = events.next()
         {
@@ -199,9 +200,17 @@ impl Consensus {
                 _ => 1,
             };
             room = room.saturating_sub(commands);
-            taken.push(event);
+            match event {
+                ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
+                other => taken.push(other),
+            }
         }
         let now = clock();
+        if now >= self.tick_at
+            && let Some((detector, _)) = &mut self.observers
+        {
+            detector.on_tick(now, self.tick_at, requests_left > 0, &self.replica, &mut self.effects.net);
+        }
         let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
         after
@@ -210,7 +219,6 @@ impl Consensus {
     /// `Break`: the thread must end at once.
     fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
         match event {
-            ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
             ConsensusEvent::FromNet(event) => self.on_peer(now, event),
             ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
             ConsensusEvent::Persisted { seq, at } => {
@@ -249,11 +257,8 @@ impl Consensus {
     fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
         let only_replicates =
             now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
-        if now >= self.tick_at
-            && let Some((detector, _)) = &mut self.observers
-        {
-            detector.on_tick(now, self.tick_at, !self.requests.is_empty(), &self.replica, &mut self.effects.net);
-        }
+        let only_serves =
+            now < self.tick_at && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
         if !only_replicates {
             self.replica.apply_committed(now, &mut self.effects);
         }
@@ -276,7 +281,10 @@ impl Consensus {
         } else if let Some(at) = self.replica.wakes_at(now) {
             self.tick_at = self.tick_at.min(at);
         }
-        self.operator_log.on_turn(now, &self.replica, &self.effects);
+        self.operator_log.on_turn(&self.replica, &self.effects);
+        if !only_serves {
+            self.operator_log.report_conditions(now, &self.replica);
+        }
         if let Some(error) = self.effects.fatal.take() {
             return AfterTurn::End(End::Damaged(error.to_string()));
         }

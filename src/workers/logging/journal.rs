@@ -67,7 +67,7 @@ impl OperatorLog {
         }
     }
 
-    pub fn on_turn(&mut self, now: Moment, replica: &Replica, effects: &Effects) {
+    pub fn on_turn(&mut self, replica: &Replica, effects: &Effects) {
         for change in &effects.raft.role_changes {
             let leader = change.leader.map_or("no leader".to_string(), |leader| format!("leader is node {leader}"));
             log::log!(target: LOG_TARGET,
@@ -94,6 +94,10 @@ impl OperatorLog {
                 self.level
             );
         }
+    }
+
+    /// Logs the conditions that last. A turn that only serves requests leaves them to the next tick.
+    pub fn report_conditions(&mut self, now: Moment, replica: &Replica) {
         self.links.on_turn(now).iter().for_each(|line| log::info!(target: LOG_TARGET, "{line}"));
         self.maybe_report_missing(now, replica);
         self.report_silences(now, replica);
