@@ -13,8 +13,8 @@
 use bytes::Bytes;
 use raftkv_base::limits::{BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
 
-use crate::protobuf::{LoggedCommand, append_command, append_simple, read_commands, try_each_command};
-use crate::{Command, CommandKind, Handling, LeaseCommand, Request, SimpleWrite, Subject};
+use crate::protobuf::{BorrowedWrite, LoggedCommand, append_command, read_commands, try_each_command};
+use crate::{Command, CommandKind, Handling, LeaseCommand, Request, Subject};
 
 /// Most writes of a run. A run also fits into one log entry.
 pub const RUN_WRITES_MAX: usize = 256;
@@ -63,6 +63,7 @@ impl WriteRun {
         for command in read_commands(encoded, RUN_WRITES_MAX)? {
             match command {
                 LoggedCommand::Simple(write) => run.push_simple(&write).then_some(())?,
+                LoggedCommand::Numbered(operation) => run.push_simple(&operation.to_write()?).then_some(())?,
                 LoggedCommand::Other(command) => run.push(request_of(*command)?).ok()?,
             }
         }
@@ -88,13 +89,14 @@ impl WriteRun {
         has_kind && is_command && description.answer_bytes_max() == 0
     }
 
-    /// Adds a valid write. Returns false if the run is full.
+    /// Adds a simple or compound write. Returns false if the run is full.
     #[inline]
     #[must_use]
-    pub fn push_simple(&mut self, write: &SimpleWrite<'_>) -> bool {
+    pub fn push_simple(&mut self, write: &impl BorrowedWrite) -> bool {
         let has_room = self.take_room(write.cost_bytes(), write.keys_max(), write.version());
         if has_room {
-            append_simple(write, &mut self.encoded);
+            self.numbered += usize::from(write.is_numbered());
+            write.append_to(&mut self.encoded);
         }
         has_room
     }

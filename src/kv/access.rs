@@ -2,7 +2,7 @@
 //!
 //! A store whose users have never changed takes none of these steps.
 
-use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, UserId};
+use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, Needs, UserId};
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::{Command, InstructionResult};
 use raftkv_auth::{Access, Authorizer, LeaseFacts};
@@ -72,6 +72,10 @@ impl Store {
             } else {
                 let result = match first {
                     LoggedCommand::Simple(write) => self.begin_as(caller, &write.to_command()),
+                    LoggedCommand::Numbered(operation) if self.access.quotas().prefix_of(operation.key).is_none() => {
+                        self.run_as(caller, &operation.without_session(), |store| store.write_numbered(operation))
+                    }
+                    LoggedCommand::Numbered(operation) => self.begin_as(caller, &operation.to_command()),
                     LoggedCommand::Other(command) => self.begin_as(caller, command),
                 };
                 if let Some(results) = &mut results {
@@ -104,8 +108,17 @@ impl Store {
         commands.iter().take_while(is_free).count()
     }
 
-    /// The check comes before the session, so that a kept result never outlives its right.
     pub(super) fn begin_as(&mut self, caller: Caller, command: &Command) -> CommandResult {
+        self.run_as(caller, command, |store| store.begin(command))
+    }
+
+    /// The check comes before the session, so that a kept result never outlives its right.
+    fn run_as(
+        &mut self,
+        caller: Caller,
+        command: &impl Needs,
+        run: impl FnOnce(&mut Store) -> CommandResult,
+    ) -> CommandResult {
         self.settle();
         let authorizer = self.view().authorizer(caller);
         if let Err(denial) = authorizer.enforce(command)
@@ -115,7 +128,7 @@ impl Store {
         }
         self.current_caller =
             CurrentCaller { caller, owner: authorizer.owner(), listed_owner: authorizer.listed_owner() };
-        let result = self.begin(command);
+        let result = run(self);
         self.current_caller = CurrentCaller::default();
         result
     }

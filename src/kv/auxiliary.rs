@@ -268,10 +268,9 @@ fn with_expiring_item<T>(end: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) ->
     }
 }
 
-pub(super) fn result_item(session: u64, number: u64, write: u64, result: &CommandResult) -> Vec<u8> {
-    let mut item = Vec::with_capacity(64 + result.read_bytes());
+pub(super) fn pack_result_item(session: u64, number: u64, write: u64, result: &CommandResult, item: &mut Vec<u8>) {
+    item.reserve(64 + result.read_bytes());
     result.pack(item.tag(RESULT).number(session).number(number).number(write));
-    item
 }
 
 /// Uses the `hash` of the record, which the store has computed anyway.

@@ -4,7 +4,7 @@
 //! taking effect. The hash is a format constant, because snapshots contain it.
 
 use raftkv_api::packing::Pack;
-use raftkv_api::protobuf::routines;
+use raftkv_api::protobuf::{NumberedOperation, routines};
 use raftkv_api::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView, OperationView};
 use raftkv_api::{Action, Command, CommandKind, Condition, Transaction};
 use raftkv_base::whole_ms;
@@ -23,8 +23,8 @@ impl Pack for Hasher {
 pub fn fingerprint(command: &Command) -> u64 {
     let mut hasher = Hasher(u64::from(command.kind == CommandKind::List));
     hasher.list(&command.operations, |hasher, operation| match operation.view() {
-        OperationView::Put { key, value } => hasher.tag(0).sized(key).sized(value),
-        OperationView::Delete { key } => hasher.tag(1).sized(key),
+        OperationView::Put { key, value } => hasher.operation(key, Some(value)),
+        OperationView::Delete { key } => hasher.operation(key, None),
     });
     if let Some(Transaction { conditions, then, otherwise, .. }) = command.transaction() {
         hasher.list(conditions, Hasher::condition).list(then, Hasher::action).list(otherwise, Hasher::action);
@@ -42,7 +42,20 @@ pub fn fingerprint(command: &Command) -> u64 {
     hasher.0
 }
 
+/// Equals the [`fingerprint`] of the general form.
+pub fn operation_fingerprint(operation: &NumberedOperation<'_>) -> u64 {
+    Hasher(0).number(1).operation(operation.key, operation.value).0
+}
+
 impl Hasher {
+    #[inline(always)]
+    fn operation(&mut self, key: &[u8], value: Option<&[u8]>) -> &mut Hasher {
+        match value {
+            Some(value) => self.tag(0).sized(key).sized(value),
+            None => self.tag(1).sized(key),
+        }
+    }
+
     fn condition(&mut self, condition: &Condition) -> &mut Hasher {
         self.sized(&condition.key);
         match condition.expected.view() {

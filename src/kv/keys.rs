@@ -170,6 +170,7 @@ impl<K: Keyed> Keys<K> {
 
     /// Compares the start of `key` with the prefix. Two shortcuts were measured without gain: comparing the prefix as
     /// numbers, and skipping a part that the inner nodes have shown already.
+    #[inline(always)]
     fn compare_prefix(&self, key: &[u8]) -> Ordering {
         let start = &key[..self.prefix_bytes.min(key.len())];
         let prefix = self.prefix_near.get(..self.prefix_bytes);
@@ -178,6 +179,7 @@ impl<K: Keyed> Keys<K> {
 
     /// The slots with the same head as `key`, which must begin with the prefix. If there are none, the empty range is
     /// at the position where they would be.
+    #[inline(always)]
     fn alike(&self, key: &[u8]) -> Range<usize> {
         let head = head_of(key, self.prefix_bytes);
         let from = self.lesser(head);
@@ -199,8 +201,9 @@ impl<K: Keyed> Keys<K> {
     fn lesser(&self, head: u64) -> usize {
         let (groups, rest) = self.slots.as_chunks::<GROUP>();
         let before = groups.iter().map(|group| usize::from(group[GROUP - 1].head < head)).sum::<usize>();
-        let group = groups.get(before).map_or(rest, |group| &group[..]);
-        before * GROUP + group.iter().map(|slot| usize::from(slot.head < head)).sum::<usize>()
+        let count = |slots: &[KeySlot<K>]| slots.iter().map(|slot| usize::from(slot.head < head)).sum::<usize>();
+        // The last head of that group is not less. A fixed number of heads needs no loop.
+        before * GROUP + groups.get(before).map_or_else(|| count(rest), |group| count(&group[..GROUP - 1]))
     }
 
     /// `at` is the position that a search for the item's key returned.

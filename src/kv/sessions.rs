@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raftkv_api::Command;
+use raftkv_api::WriteId;
 use raftkv_api::access::UserId;
 use raftkv_api::access::limits::USER_SESSIONS_SHARE;
 use raftkv_base::SessionId;
@@ -25,18 +25,18 @@ use raftkv_base::limits::{
 
 use super::auxiliary::{self, AuxiliaryItem};
 use super::digest::Digest;
-use super::fingerprint::fingerprint;
 use super::keys::Keyed;
 use super::result::{CommandResult, SessionRefusal};
-use super::tree::Tree;
+use super::tree::{Path, Tree};
 
 /// All sessions together are above their limit only if one of them has more than this.
 const SHARE_BYTES: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
+const KEPT_BUFFER_BYTES: usize = 4096;
 
 #[derive(Debug, Default)]
 pub struct Sessions {
     table: Tree<Arc<StoredSession>>,
-    /// The id of each session by its [`SessionHead::used`].
+    /// The id of each session by its [`StoredSession::rank`].
     by_use: BTreeMap<u64, u64>,
     /// The same for the sessions with more than [`SHARE_BYTES`] of results.
     large_by_use: BTreeMap<u64, u64>,
@@ -47,6 +47,12 @@ pub struct Sessions {
     /// The memory of all results.
     bytes: usize,
     digest: Digest,
+    /// One more than the greatest [`SessionHead::used`]. That session never expires, because the others are older.
+    next_use: u64,
+    /// The probable path in `table` to the session of the next write.
+    next_path: Path,
+    /// The buffer for packing a result.
+    item: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +69,9 @@ pub struct SessionHead {
 pub struct StoredSession {
     key: [u8; 8],
     pub head: SessionHead,
+    head_digest: Digest,
+    /// A recent [`SessionHead::used`] that gives the same order. Consecutive writes of one session leave it as it is.
+    rank: u64,
     /// In ascending order of their numbers.
     pub results: VecDeque<CachedResult>,
     results_bytes: usize,
@@ -85,10 +94,13 @@ impl Keyed for Arc<StoredSession> {
 
 impl StoredSession {
     fn digest(&self) -> Digest {
-        self.results_digest.plus(auxiliary::session_digest(self.head))
+        self.results_digest.plus(self.head_digest)
     }
 
     fn place_of(&self, number: u64) -> Result<usize, usize> {
+        if self.results.back().is_none_or(|last| last.number < number) {
+            return Err(self.results.len());
+        }
         self.results.binary_search_by_key(&number, |result| result.number)
     }
 
@@ -97,7 +109,12 @@ impl StoredSession {
         let digest = auxiliary::item_digest(item);
         self.results_bytes += item.len() + RESULT_OVERHEAD_BYTES;
         self.results_digest = self.results_digest.plus(digest);
-        self.results.insert(at, CachedResult { number, item: item.into(), digest });
+        let result = CachedResult { number, item: item.into(), digest };
+        if at == self.results.len() {
+            self.results.push_back(result);
+        } else {
+            self.results.insert(at, result);
+        }
     }
 
     /// Drops the results up to `confirmed`, and further ones while the session is above its limits.
@@ -131,7 +148,7 @@ impl Sessions {
     /// Opens a session whose id is greater than `after` and than all earlier ids.
     pub fn open(&mut self, after: SessionId, owner: UserId) -> SessionId {
         let id = self.next_id(after);
-        self.insert(SessionHead { id, used: self.next_use(), forgotten: 0, owner });
+        self.insert(SessionHead { id, used: self.next_use, forgotten: 0, owner });
         let own = self.owned_by_use.get(&owner).filter(|own| own.len() > USER_SESSIONS_SHARE);
         if let Some((_, &oldest)) = own.filter(|_| self.table.len() > SESSIONS_MAX).and_then(BTreeMap::first_key_value)
         {
@@ -148,10 +165,11 @@ impl Sessions {
     }
 
     /// The answer to a write that must not run. `None`: run it, and call [`Sessions::keep`].
-    pub fn answer_without_running(&self, command: &Command, user: UserId) -> Option<CommandResult> {
-        let number = command.sequence;
-        let barred = |why| CommandResult::SessionRefusal { session: SessionId(command.session), number, why };
-        let Some(session) = self.get(command.session) else {
+    #[inline]
+    pub fn answer_without_running(&mut self, id: WriteId, fingerprint: u64, user: UserId) -> Option<CommandResult> {
+        let number = id.number;
+        let barred = |why| CommandResult::SessionRefusal { session: id.session, number, why };
+        let Some(session) = self.locate(id.session.0) else {
             return holds(Guard::UnknownSessionRefused).then(|| barred(SessionRefusal::UnknownSession));
         };
         if session.head.owner != user && holds(Guard::SessionOwned) {
@@ -164,18 +182,23 @@ impl Sessions {
         let Some(AuxiliaryItem::Result { write, result, .. }) = AuxiliaryItem::unpack(&session.results[at].item) else {
             unreachable!("the item was packed here, or checked when it was loaded")
         };
-        Some(if write == fingerprint(command) { result } else { barred(SessionRefusal::NumberTaken) })
+        Some(if write == fingerprint { result } else { barred(SessionRefusal::NumberTaken) })
     }
 
     /// Keeps the result of a write that has just run.
-    pub fn keep(&mut self, command: &Command, result: &CommandResult) {
-        let item = auxiliary::result_item(command.session, command.sequence, fingerprint(command), result);
-        let used = self.next_use();
-        self.change(command.session, |session| {
+    pub fn keep(&mut self, id: WriteId, fingerprint: u64, result: &CommandResult) {
+        let mut item = std::mem::take(&mut self.item);
+        auxiliary::pack_result_item(id.session.0, id.number, fingerprint, result, &mut item);
+        let used = self.next_use;
+        self.change(id.session.0, |session| {
             session.head.used = used;
-            session.add(command.sequence, &item);
-            session.forget(command.confirmed);
+            session.add(id.number, &item);
+            session.forget(id.confirmed);
         });
+        if item.capacity() <= KEPT_BUFFER_BYTES {
+            item.clear();
+            self.item = item;
+        }
         self.make_room();
     }
 
@@ -199,13 +222,28 @@ impl Sessions {
         self.table.get(&id.to_be_bytes())
     }
 
-    fn next_use(&self) -> u64 {
-        self.by_use.last_key_value().map_or(0, |(used, _)| used + 1)
+    /// Like [`Sessions::get`]. It notes the path, so that [`Sessions::change`] and the session's next write need no search.
+    #[inline]
+    fn locate(&mut self, id: u64) -> Option<&Arc<StoredSession>> {
+        let key = id.to_be_bytes();
+        self.table.get_at(self.next_path, &key).or_else(|| {
+            let (session, path) = self.table.locate(&key);
+            self.next_path = path;
+            session
+        })
     }
 
     fn insert(&mut self, head: SessionHead) {
-        let (results, results_bytes, results_digest) = Default::default();
-        let session = StoredSession { key: head.id.to_be_bytes(), head, results, results_bytes, results_digest };
+        let session = StoredSession {
+            key: head.id.to_be_bytes(),
+            head,
+            head_digest: auxiliary::session_digest(head),
+            rank: head.used,
+            results: VecDeque::new(),
+            results_bytes: 0,
+            results_digest: Digest::default(),
+        };
+        self.next_use = self.next_use.max(head.used + 1);
         self.digest = self.digest.plus(session.digest());
         self.by_use.insert(head.used, head.id);
         if head.owner != UserId::NOBODY {
@@ -216,21 +254,28 @@ impl Sessions {
 
     /// Changes a session if it exists, and keeps the totals right.
     fn change(&mut self, id: u64, change: impl FnOnce(&mut StoredSession)) {
-        self.table.upsert(&id.to_be_bytes(), |session| {
+        self.table.upsert_at(self.next_path, &id.to_be_bytes(), |session| {
             let session = Arc::make_mut(session?);
             let (digest, bytes) = (session.digest(), session.results_bytes);
-            self.by_use.remove(&session.head.used);
-            self.large_by_use.remove(&session.head.used);
-            let used_before = session.head.used;
+            let (used_before, rank_before) = (session.head.used, session.rank);
             change(session);
-            if let Some(own) = self.owned_by_use.get_mut(&session.head.owner) {
-                own.remove(&used_before);
-                own.insert(session.head.used, id);
+            session.head_digest = auxiliary::session_digest(session.head);
+            self.next_use = self.next_use.max(session.head.used + 1);
+            // A step of 1 passes no other session.
+            if session.head.used > used_before + 1 {
+                session.rank = session.head.used;
+                for by_use in [&mut self.by_use].into_iter().chain(self.owned_by_use.get_mut(&session.head.owner)) {
+                    by_use.remove(&rank_before);
+                    by_use.insert(session.rank, id);
+                }
             }
-            if session.results_bytes > SHARE_BYTES {
-                self.large_by_use.insert(session.head.used, id);
+            let is_large = session.results_bytes > SHARE_BYTES;
+            if session.rank != rank_before || is_large != (bytes > SHARE_BYTES) {
+                self.large_by_use.remove(&rank_before);
+                if is_large {
+                    self.large_by_use.insert(session.rank, id);
+                }
             }
-            self.by_use.insert(session.head.used, id);
             self.digest = self.digest.minus(digest).plus(session.digest());
             self.bytes = self.bytes - bytes + session.results_bytes;
             None
@@ -239,12 +284,12 @@ impl Sessions {
 
     fn remove(&mut self, id: u64) {
         let session = self.table.remove(&id.to_be_bytes()).expect("all maps have the same sessions");
-        let SessionHead { used, owner, .. } = session.head;
+        let StoredSession { rank, head: SessionHead { owner, .. }, .. } = *session;
         self.digest = self.digest.minus(session.digest());
         self.bytes -= session.results_bytes;
-        self.by_use.remove(&used);
-        self.large_by_use.remove(&used);
-        if self.owned_by_use.get_mut(&owner).is_some_and(|own| own.remove(&used).is_some() && own.is_empty()) {
+        self.by_use.remove(&rank);
+        self.large_by_use.remove(&rank);
+        if self.owned_by_use.get_mut(&owner).is_some_and(|own| own.remove(&rank).is_some() && own.is_empty()) {
             self.owned_by_use.remove(&owner);
         }
     }
@@ -258,6 +303,34 @@ impl Sessions {
         while self.bytes > SESSIONS_BYTES_MAX {
             let (_, &id) = self.large_by_use.first_key_value().expect("a session exceeds its share");
             self.change(id, |session| session.forget(session.results.back().map_or(0, |result| result.number)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::Written;
+    use raftkv_base::{Random, Revision};
+
+    use super::*;
+
+    #[test]
+    fn each_index_lists_its_sessions_in_the_order_of_their_last_use() {
+        let (mut sessions, mut random) = (Sessions::default(), Random::new(1));
+        let ids = [0, 1, 1, 1].map(|owner| sessions.open(SessionId(0), UserId(owner)));
+        for number in 1..2000 {
+            let id = WriteId { session: ids[random.below(4) as usize], number, confirmed: number - 1 };
+            let written = vec![Written::Put; random.below(2) as usize * SHARE_BYTES];
+            sessions.keep(id, 0, &CommandResult::List { revision: Revision(1), written });
+            let mut all = ids.map(|id| sessions.get(id.0).unwrap());
+            all.sort_by_key(|session| session.head.used);
+            assert_eq!((all[3].head.id, all[3].head.used), (id.session.0, number + 3));
+            let listed = |is_listed: fn(&StoredSession) -> bool| {
+                all.iter().filter(move |session| is_listed(session)).map(|session| (&session.rank, &session.head.id))
+            };
+            assert!(listed(|_| true).eq(&sessions.by_use));
+            assert!(listed(|session| session.results_bytes > SHARE_BYTES).eq(&sessions.large_by_use));
+            assert!(listed(|session| session.head.owner == UserId(1)).eq(&sessions.owned_by_use[&UserId(1)]));
         }
     }
 }

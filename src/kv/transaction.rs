@@ -1,4 +1,4 @@
-//! Runs a transaction on a draft. Pure.
+//! Runs a transaction. It needs a draft unless its actions are independent and can't fail. Pure.
 
 use std::convert::Infallible;
 
@@ -10,14 +10,21 @@ use raftkv_api::{
 use raftkv_base::Revision;
 use raftkv_base::limits::{
     ETCD_LEVEL, NUMBER_BYTES_MAX, OLD_TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
-    TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
+    TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use smallvec::SmallVec;
 
 use super::draft::Draft;
 use super::result::TransactionError;
 use super::store::Store;
+use super::tree::PREFETCHED_MAX;
 use super::view::View;
+
+/// The key of each put and delete, and the place of that action in its list.
+type SortedWrites<'a> = SmallVec<[(&'a [u8], usize); PREFETCHED_MAX]>;
+
+// So many writes can't replace too much.
+const _: () = assert!(PREFETCHED_MAX * VALUE_BYTES_MAX <= TRANSACTION_REPLACED_BYTES_MAX);
 
 impl View<'_> {
     /// The first of `conditions` that does not hold now.
@@ -52,7 +59,13 @@ fn meets(record: Option<&Record>, expected: &Expected) -> bool {
 
 impl Store {
     pub(super) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionResult, TransactionError> {
-        let unmet = self.view().first_unmet(&transaction.conditions);
+        let unmet = if let [Condition { key, expected }] = &transaction.conditions[..]
+            && let Some(record) = self.records.get_at(self.next_path, key)
+        {
+            unmet_by(Some(record), 0, expected)
+        } else {
+            self.view().first_unmet(&transaction.conditions)
+        };
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
         let results = match &actions[..] {
             // Only a draft can tell the growth before it takes effect.
@@ -68,9 +81,36 @@ impl Store {
             [Action::Add { key, amount }] => {
                 vec![ActionResult::Number(self.add(key, |value| sum(key, value, *amount))?)]
             }
-            actions => self.run_actions(actions, transaction.conditions.len())?,
+            actions => match independent_writes(actions) {
+                Some(writes) => self.write_independent(actions, &writes),
+                None => self.run_actions(actions, transaction.conditions.len())?,
+            },
         };
         Ok(TransactionResult { revision: self.revision, unmet, results })
+    }
+
+    /// Has the same effect as [`Store::run_actions`], but searches each key once and changes the records in place.
+    fn write_independent(&mut self, actions: &[Action], writes: &SortedWrites<'_>) -> Vec<ActionResult> {
+        let began = self.revision;
+        let mut results: Vec<_> = actions.iter().map(|_| ActionResult::Put).collect();
+        let mut has_changed = false;
+        for (&(key, place), path) in writes.iter().zip(self.records.prefetch(writes.iter().map(|(key, _)| *key))) {
+            // Each write advances the revision, and all must get the same one.
+            self.revision = began;
+            self.next_path = path;
+            if let Action::Put { value, .. } = &actions[place] {
+                self.put(key, value);
+                has_changed = true;
+            } else {
+                let existed = self.delete(key) == Written::Deleted { existed: true };
+                results[place] = ActionResult::Deleted { existed };
+                has_changed |= existed;
+            }
+        }
+        if !has_changed {
+            self.revision = began;
+        }
+        results
     }
 
     fn run_actions(&mut self, actions: &[Action], conditions: usize) -> Result<Vec<ActionResult>, TransactionError> {
@@ -100,6 +140,25 @@ impl Store {
         self.revision = revision;
         written
     }
+}
+
+/// Sorts a few puts and deletes of distinct keys, because the history needs that order. `None`: the actions need a draft.
+fn independent_writes(actions: &[Action]) -> Option<SortedWrites<'_>> {
+    if actions.len() > PREFETCHED_MAX {
+        return None;
+    }
+    let mut writes = SortedWrites::new();
+    for (place, action) in actions.iter().enumerate() {
+        let (Action::Put { key, .. } | Action::Delete { key }) = action else { return None };
+        let key = &key[..];
+        if writes.last().is_none_or(|(last, _)| *last < key) {
+            writes.push((key, place));
+        } else {
+            let at = writes.binary_search_by_key(&key, |(other, _)| other).err()?;
+            writes.insert(at, (key, place));
+        }
+    }
+    Some(writes)
 }
 
 impl Draft<'_> {

@@ -5,12 +5,14 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES};
 
 /// An empty buffer above this size is freed, so that idle connections need little memory.
 const KEPT_BUFFER_BYTES: usize = 4 * 1024;
+/// Up to this size, an emptied buffer keeps its capacity, which counts against the budget for buffers.
+const REWOUND_BUFFER_BYTES: usize = 256;
 const KEPT_PLACES: usize = 32;
 
 /// The announced size of the first frame in `input`, with its header. Returns 0 while the header is incomplete.
@@ -51,6 +53,16 @@ pub fn take_with<T>(input: &mut BytesMut, take: impl FnOnce(&mut BytesMut) -> T)
     taken
 }
 
+/// Drops the first `bytes` of `buffer`. After a single small request or answer, the next one need not reclaim the room.
+#[inline]
+pub fn consume(buffer: &mut BytesMut, bytes: usize) {
+    if bytes == buffer.len() && buffer.capacity() <= REWOUND_BUFFER_BYTES {
+        buffer.clear();
+    } else {
+        buffer.advance(bytes);
+    }
+}
+
 /// Frees an empty buffer that is larger than `KEPT_BUFFER_BYTES`. `capacity` does not include bytes that were taken
 /// from the front, so `try_reclaim` finds the real size.
 pub fn release_drained(buffer: &mut BytesMut) {
@@ -68,8 +80,6 @@ pub fn release_drained_queue<T>(queue: &mut VecDeque<T>) {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Buf;
-
     use super::*;
 
     #[test]

@@ -182,6 +182,7 @@ impl Needs for LoggedCommand<'_> {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         match self {
             LoggedCommand::Simple(write) => write.try_each_need(meet),
+            LoggedCommand::Numbered(operation) => operation.without_session().try_each_need(meet),
             LoggedCommand::Other(command) => command.try_each_need(meet),
         }
     }

@@ -9,10 +9,11 @@ use prost::Message;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
-    SESSION_BASE_MAX, VALUE_BYTES_MAX,
+    SESSION_BASE_MAX, TRANSACTIONS_ENVELOPE_VERSION, VALUE_BYTES_MAX,
 };
 use raftkv_base::{Revision, SessionId};
 
+use super::fast::compound::{NumberedOperation, numbered_command};
 use super::fields::{Append, Bound, Fields, Message as _, Reader, check_counts};
 use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
@@ -22,8 +23,11 @@ use crate::{Command, CommandKind, EntryTimes, Envelope, Operation, SimpleWrite};
 
 /// A command of an entry, as a node applies it.
 #[derive(Debug, PartialEq, Eq)]
+// An explicit tag takes fewer instructions to test than a niche.
+#[repr(u8)]
 pub enum LoggedCommand<'a> {
     Simple(SimpleWrite<'a>),
+    Numbered(NumberedOperation<'a>),
     Other(Box<Command>),
 }
 
@@ -46,6 +50,7 @@ impl LoggedCommand<'_> {
     pub fn into_command(self) -> Command {
         match self {
             LoggedCommand::Simple(write) => write.to_command(),
+            LoggedCommand::Numbered(operation) => operation.to_command(),
             LoggedCommand::Other(command) => *command,
         }
     }
@@ -152,7 +157,8 @@ pub fn try_each_command<E>(
     const VALID: &str = "this process has encoded the commands";
     let mut message = Reader::new(commands);
     while let Some(fields) = message.message(3).expect(VALID) {
-        if let Some(write) = fast::simple::command(fields).or_else(|| fast::simple::numbered_command(fields)) {
+        if let Some(write) = fast::simple::command(fields).or_else(|| Some(numbered_command(fields)?.without_session()))
+        {
             visit(&LoggedCommand::Simple(write))?;
             continue;
         }
@@ -193,6 +199,11 @@ fn usual_commands<'a>(
         if let Some(write) = fast::simple::command(fields).filter(SimpleWrite::is_valid) {
             (write.version() <= version).then_some(())?;
             commands.push(LoggedCommand::Simple(write));
+            continue;
+        }
+        if let Some(operation) = numbered_command(fields) {
+            (TRANSACTIONS_ENVELOPE_VERSION <= version).then_some(())?;
+            commands.push(LoggedCommand::Numbered(operation));
             continue;
         }
         // An element has two bytes or more.

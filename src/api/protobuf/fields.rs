@@ -11,6 +11,8 @@
 //!
 //! As prost does, [`Fields`] leaves out numbers that are 0 and bytes that are empty.
 
+use std::num::NonZeroUsize;
+
 use prost::encoding::{WireType, encoded_len_varint};
 use raftkv_base::guard::{Guard, holds};
 
@@ -262,21 +264,25 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     let (value, behind) = match *rest {
         [low @ ..0x80, behind @ ..] => (u64::from(*low), behind),
         [low, high @ ..0x80, behind @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, behind),
-        _ => return long_varint(rest),
+        _ => {
+            let (value, length) = long_varint(rest)?;
+            (value, rest.get(length.get()..)?)
+        }
     };
     *rest = behind;
     Some(value)
 }
 
-#[inline]
-fn long_varint(rest: &mut &[u8]) -> Option<u64> {
+/// Returns the number and its length. A reference to the reader would force all callers to keep their readers in memory.
+#[inline(never)]
+fn long_varint(bytes: &[u8]) -> Option<(u64, NonZeroUsize)> {
     let mut value = 0;
-    for shift in (0..70).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
+    for at in 0..10 {
+        let byte = *bytes.get(at)?;
+        value |= u64::from(byte & 0x7f) << (7 * at);
         if byte < 0x80 {
             // The tenth byte has room for the highest bit only.
-            return (shift < 63 || byte < 2).then_some(value);
+            return (at < 9 || byte < 2).then_some((value, NonZeroUsize::new(at + 1)?));
         }
     }
     None

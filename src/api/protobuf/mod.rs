@@ -9,6 +9,7 @@
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |
 //! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope_with`] | [`read_envelope`] |
 //! | a simple request or command, without a copy | `fast/simple.rs` | all | [`append_simple`] | [`simple_request`] |
+//! | a small transaction or write in a session, without a copy | `fast/compound.rs` | puts and deletes | [`BorrowedWrite::append_to`] | [`compound_request`] |
 //! | a run of writes or its results, within a frame | `runs.rs` | | | |
 //! | a routine or its result, within these | `routines.rs` | | | |
 //!
@@ -80,7 +81,8 @@ pub use envelope::{
     LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_envelope_with,
     encoded_bytes_max, read_commands, read_envelope, try_each_command, version_of_envelope,
 };
-pub use fast::simple::{append_simple, encode_simple_read, simple_request};
+pub use fast::compound::{CompoundRequest, CompoundWrite, NumberedOperation, compound_request};
+pub use fast::simple::{BorrowedWrite, append_simple, encode_simple_read, simple_get, simple_request};
 pub use frame::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES, take_frame};
 
 /// The decoders without the fast path. Tests and benchmarks compare them with the others.

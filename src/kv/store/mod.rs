@@ -11,18 +11,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::access::Caller;
-use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::protobuf::{LoggedCommand, NumberedOperation};
 use raftkv_api::views::OperationView;
-use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, Written, prefetch};
+use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, WriteId, Written, prefetch};
 use raftkv_auth::{Access, QuotaDelta};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv_base::{NodeId, Revision};
+use raftkv_base::{NodeId, Revision, SessionId};
 
 use super::access::CurrentCaller;
 use super::auxiliary;
 use super::backlog::Backlog;
 use super::digest::Digest;
 use super::expiry::tables::{Expiries, KeyExpiry};
+use super::fingerprint::{fingerprint, operation_fingerprint};
 use super::history::labels::{AuthorId, Label};
 use super::history::{History, Lineage, Replaced};
 use super::key_lists::StagedLists;
@@ -144,11 +145,40 @@ impl Store {
         if command.session == 0 {
             return self.run(command);
         }
-        let result = self.sessions.answer_without_running(command, self.current_caller.owner).unwrap_or_else(|| {
-            let result = self.run(command);
-            self.sessions.keep(command, &result);
-            result
-        });
+        let id =
+            WriteId { session: SessionId(command.session), number: command.sequence, confirmed: command.confirmed };
+        self.run_once(id, fingerprint(command), |store| store.run(command))
+    }
+
+    /// Like [`Store::begin`] with the general form. The key must be under no quota.
+    #[inline(never)]
+    pub(super) fn write_numbered(&mut self, operation: &NumberedOperation<'_>) -> CommandResult {
+        self.run_once(operation.id, operation_fingerprint(operation), |store| {
+            let written = match operation.value {
+                Some(value) => {
+                    store.put(operation.key, value);
+                    Written::Put
+                }
+                None => store.delete(operation.key),
+            };
+            CommandResult::Written { revision: store.revision, written: [written].into() }
+        })
+    }
+
+    /// Calls `run`, unless the session refuses the write or has its result.
+    #[inline(always)]
+    fn run_once(
+        &mut self,
+        id: WriteId,
+        fingerprint: u64,
+        run: impl FnOnce(&mut Store) -> CommandResult,
+    ) -> CommandResult {
+        let result =
+            self.sessions.answer_without_running(id, fingerprint, self.current_caller.owner).unwrap_or_else(|| {
+                let result = run(self);
+                self.sessions.keep(id, fingerprint, &result);
+                result
+            });
         self.hidden_work += (result.read_bytes() / KEY_WORK_BYTES) as u64;
         result
     }
@@ -192,6 +222,8 @@ impl Store {
                             results.push(self.result_of(result, began));
                         }
                     }
+                    (LoggedCommand::Numbered(operation), Some(results)) => results.push(self.write_numbered(operation)),
+                    (LoggedCommand::Numbered(operation), None) => drop(self.write_numbered(operation)),
                     (LoggedCommand::Other(command), Some(results)) => results.push(self.begin(command)),
                     (LoggedCommand::Other(command), None) => drop(self.begin(command)),
                 }
@@ -359,6 +391,7 @@ pub(super) fn author_without_caller(commands: &[LoggedCommand<'_>]) -> AuthorId 
 fn first_key<'a>(command: &'a LoggedCommand<'_>) -> Option<&'a [u8]> {
     let command = match command {
         LoggedCommand::Simple(write) => return Some(write.key()),
+        LoggedCommand::Numbered(operation) => return Some(operation.key),
         LoggedCommand::Other(command) => command,
     };
     match command.transaction() {

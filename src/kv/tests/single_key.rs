@@ -1,7 +1,7 @@
 //! A write of a single key has the same effect with and without a draft.
 
-use raftkv_api::protobuf::LoggedCommand;
-use raftkv_api::{Comparison, Lifetime, SimpleExpected, SimpleWrite};
+use raftkv_api::protobuf::{LoggedCommand, NumberedOperation};
+use raftkv_api::{Comparison, Condition, Lifetime, SimpleExpected, SimpleWrite, WriteId};
 use raftkv_base::Random;
 
 use super::*;
@@ -29,6 +29,10 @@ fn compare(step: impl Fn(&mut Random, &[u8], &[u8], [&mut Store; 2])) {
         assert_eq!(quick, drafted, "at {time_ms} ms");
     }
     assert_eq!(items(&stores[0]), items(&stores[1]));
+    let changes = |store: &Store| {
+        Vec::from_iter(store.view().changes_from(Revision(1), &[]).map(|change| (change.revision, change.key.to_vec())))
+    };
+    assert_eq!(changes(&stores[0]), changes(&stores[1]));
     reloaded(&stores[0]);
 }
 
@@ -67,5 +71,53 @@ fn a_transaction_of_one_action_does_what_the_action_does_on_a_draft() {
             transaction.results.pop();
         }
         assert_eq!(quick.apply(&doing([action.clone()])), expected, "{action:?}");
+    });
+}
+
+#[test]
+fn a_transaction_of_puts_and_deletes_does_what_its_actions_do_on_a_draft() {
+    compare(|random, key, value, [quick, drafted]| {
+        let mut transaction = Transaction::new().when(Condition::exists(key.to_vec()));
+        for _ in 0..random.below(5) {
+            let key = format!("k{}", random.below(7));
+            transaction.then.push(if random.below(3) == 0 {
+                Action::delete(key)
+            } else {
+                Action::put(key, value.to_vec())
+            });
+        }
+        let lifetime = Lifetime::Ttl(std::time::Duration::from_millis(30));
+        transaction.otherwise.push(Action::put_expiring(key.to_vec(), "v", lifetime));
+        // With two commands, the store has a path to the first key of each.
+        let commands = [Command::of_write(transaction.clone().into()), doing([])].map(LoggedCommand::from);
+        let mut results = Vec::new();
+        quick.apply_all(&commands, Some(&mut results));
+        let mut expected = drafted.apply(&Command::of_write(transaction.then(Action::get("absent")).into()));
+        if let CommandResult::Transaction(transaction) = &mut expected
+            && transaction.is_committed()
+        {
+            transaction.results.pop();
+        }
+        assert_eq!(results[0], expected, "{commands:?}");
+    });
+}
+
+#[test]
+fn a_numbered_operation_does_what_its_command_does() {
+    compare(|random, key, value, [quick, general]| {
+        if random.below(100) == 0 {
+            assert_eq!(open(quick), open(general));
+        }
+        // Some sessions are unknown, and some numbers are taken or forgotten.
+        let confirmed = quick.time_ms / 10 + random.below(2);
+        let id = WriteId { session: SessionId(100 + random.below(4)), number: confirmed + random.below(6), confirmed };
+        let operation = NumberedOperation { id, key, value: (random.below(3) > 0).then_some(value) };
+        let mut commands = vec![LoggedCommand::Numbered(operation)];
+        if random.below(2) == 0 {
+            commands.insert(0, Command::from(CommandKind::Caller(raftkv_api::access::Caller::ANONYMOUS)).into());
+        }
+        let mut results = Vec::new();
+        quick.apply_all(&commands, Some(&mut results));
+        assert_eq!(results, [general.apply(&operation.to_command())], "{operation:?}");
     });
 }

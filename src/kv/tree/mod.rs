@@ -127,6 +127,19 @@ impl<R: Keyed> Tree<R> {
         self.seek(key).found()
     }
 
+    /// The item under `key`, if `path` still leads to it.
+    #[inline]
+    pub fn get_at(&self, mut path: Path, key: &[u8]) -> Option<&R> {
+        let mut node = &*self.root;
+        loop {
+            let at = path.take_step()?;
+            match node {
+                TreeNode::Inner(inner) => node = inner.children.get(at)?,
+                TreeNode::Leaf(leaf) => return leaf.get(at).filter(|item| item.key() == key),
+            }
+        }
+    }
+
     /// Searches for `key`, but stops before it compares whole keys. See [`Keys::seek`].
     pub fn seek<'k>(&self, key: &'k [u8]) -> KeySearch<'_, 'k, R> {
         let mut node = &*self.root;

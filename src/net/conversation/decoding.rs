@@ -1,12 +1,12 @@
 //! Takes the requests off the input, and gives each a place in the queue. Pure.
 //!
-//! The form of a request decides who parses it: `Protocol::simple` borrows the words of a simple request, and `Protocol::next`
-//! reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
+//! The form of a request decides who parses it: `Protocol::simple` and `Protocol::compound` borrow the words of frequent requests, and
+//! `Protocol::next` reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
-use raftkv_wire::Hello;
 use raftkv_wire::protocol::{AnswerLength, Next};
+use raftkv_wire::{CompoundRequest, Hello, input};
 
 use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{Admission, Conversation};
@@ -15,9 +15,14 @@ impl Conversation {
     /// Returns the hello if the other side is a peer.
     pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
         while self.ending.is_none() && self.may_decode() {
-            self.take_simple_requests(admission);
-            if !self.requests.has_room_for_request() {
-                break;
+            if !self.input.is_empty() {
+                self.take_simple_requests(admission);
+                if !self.requests.has_room_for_request() {
+                    break;
+                }
+                if !self.input.is_empty() && self.take_compound_writes(admission) {
+                    continue;
+                }
             }
             match self.protocol.next(&mut self.input, self.input_ended) {
                 Next::Incomplete => {
@@ -106,11 +111,37 @@ impl Conversation {
                 }
             }
         }
-        let taken_bytes = self.input.len() - rest.len();
+        self.finish_borrowing(rest.len());
+    }
+
+    /// Returns whether it has taken any. A compound write can only join a run as it is, so a user with a home gets none.
+    #[inline(never)]
+    fn take_compound_writes(&mut self, admission: &mut Admission) -> bool {
+        if !self.joins_writes || !self.requests.user.home().is_none() {
+            return false;
+        }
+        let mut rest = &self.input[..];
+        while self.requests.has_room_for_request()
+            && admission.has_room()
+            && let Some(CompoundRequest { write, if_not_leading, id, input_bytes }) = &self.protocol.compound(rest)
+        {
+            rest = &rest[*input_bytes..];
+            self.protocol.open_simple(*id);
+            self.units += 1;
+            self.requests.join_simple(write, *if_not_leading, admission, || rest.len() / input_bytes);
+        }
+        self.finish_borrowing(rest.len())
+    }
+
+    /// Drops all input but the last `rest_bytes`. Returns whether it has dropped any.
+    #[inline]
+    fn finish_borrowing(&mut self, rest_bytes: usize) -> bool {
+        let taken_bytes = self.input.len() - rest_bytes;
         if taken_bytes > 0 {
-            self.input.advance(taken_bytes);
+            input::consume(&mut self.input, taken_bytes);
             self.requests.fit_last_run();
         }
+        taken_bytes > 0
     }
 
     /// Returns the request if it needs a slot of its own. In a run, a keep-alive would lose its lane.

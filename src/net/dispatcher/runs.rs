@@ -3,7 +3,8 @@
 //! The *open run* is the one that the next write may join. An ordered connection keeps it in its last slot, because the run may have
 //! to wait for earlier reads. All multiplexed connections share one open run, which leaves at the end of the batch.
 
-use raftkv_api::{Answer, Error, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, SimpleWrite, WriteRun};
+use raftkv_api::protobuf::BorrowedWrite;
+use raftkv_api::{Answer, Error, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, WriteRun};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 
 /// Ordered connections make runs from this feature level on.
@@ -39,7 +40,11 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
 
 /// Like [`join`], for a write that borrows from the input. `writes_ahead` guesses how many such writes come next.
 #[inline(always)]
-pub fn join_simple(open: Option<&mut WriteRun>, write: &SimpleWrite<'_>, writes_ahead: impl Fn() -> usize) -> Joined {
+pub fn join_simple(
+    open: Option<&mut WriteRun>,
+    write: &impl BorrowedWrite,
+    writes_ahead: impl Fn() -> usize,
+) -> Joined {
     if let Some(run) = open {
         if run.len() == 1 {
             run.reserve(write.cost_bytes() * (writes_ahead() + 1).min(RUN_WRITES_MAX));

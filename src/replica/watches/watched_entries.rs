@@ -114,6 +114,7 @@ impl WatchedEntries {
         };
         let is_watched = |command: &LoggedCommand<'_>| match command {
             LoggedCommand::Simple(write) => is_key_watched(write.key()),
+            LoggedCommand::Numbered(operation) => is_key_watched(operation.key),
             LoggedCommand::Other(command) => is_watched(command),
         };
         entry.kind == EntryKind::Commands

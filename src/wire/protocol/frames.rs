@@ -7,7 +7,7 @@ use raftkv_base::NodeId;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 
 use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol, lines};
-use crate::{ClientRequest, FirstFrame, Style, input};
+use crate::{ClientRequest, CompoundRequest, FirstFrame, Style, input};
 
 #[derive(Debug)]
 pub struct Frames {
@@ -70,6 +70,9 @@ impl Frames {
 
 impl Protocol for Frames {
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
+        if input.is_empty() {
+            return Next::Incomplete;
+        }
         if self.is_first {
             return self.first(input);
         }
@@ -82,6 +85,14 @@ impl Protocol for Frames {
 
     fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
         if self.is_first { None } else { crate::simple_request(input) }
+    }
+
+    fn simple_get<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        if self.is_first { None } else { crate::simple_get(input) }
+    }
+
+    fn compound<'a>(&self, input: &'a [u8]) -> Option<CompoundRequest<'a>> {
+        if self.is_first { None } else { crate::compound_request(input) }
     }
 
     fn open_simple(&mut self, id: u64) {

@@ -42,7 +42,7 @@ pub use lines::Lines;
 use raftkv_api::access::Identity;
 use raftkv_api::{CloseReason, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
 
-use super::{Hello, input};
+use super::{CompoundRequest, Hello, input};
 
 /// One protocol on one connection.
 ///
@@ -66,6 +66,16 @@ pub trait Protocol: fmt::Debug + Send {
     /// The request at the front of `input`, if it is complete and simple. It must mean the same as its other spellings. The
     /// connection takes its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
     fn simple<'a>(&self, _input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        None
+    }
+
+    /// Like [`Protocol::simple`], for a caller that wants only gets. It may decline the writes.
+    fn simple_get<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        self.simple(input)
+    }
+
+    /// Like [`Protocol::simple`], for a small transaction or a write in a session. [`Protocol::next`] reads these requests too.
+    fn compound<'a>(&self, _input: &'a [u8]) -> Option<CompoundRequest<'a>> {
         None
     }
 

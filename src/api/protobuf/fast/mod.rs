@@ -8,6 +8,7 @@
 //! The numbers in the code are the field numbers of `proto/raftkv.proto`.
 
 mod answers;
+pub mod compound;
 pub mod simple;
 mod transactions;
 

@@ -16,15 +16,10 @@ use crate::{Record, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, Sim
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.
 #[inline]
 pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
-    let (header, rest) = input.split_first_chunk::<FRAME_HEADER_BYTES>()?;
-    let frame = rest.get(..u32::from_be_bytes(*header) as usize)?;
+    let frame = first_frame(input)?;
     let (id, mut asked) = client_request(frame)?;
     let (action, by_any) = match asked.message(18)? {
-        Some(mut get) => {
-            let (key, by_any) = (get.bytes(1)?, get.flag(3)?);
-            get.end()?;
-            (SimpleAction::Get(key), by_any)
-        }
+        Some(fields) => get(fields)?,
         None => match asked.message(34)? {
             Some(transaction) => (SimpleAction::Write(put_if(transaction)?), false),
             None => (SimpleAction::Write(operation(&mut asked, [16, 17])?), false),
@@ -35,9 +30,33 @@ pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
     Some(SimpleRequest { id, ..SimpleRequest::checked(action, if_not_leading, FRAME_HEADER_BYTES + frame.len())? })
 }
 
+/// Like [`simple_request`], but declines a write before it reads its fields.
+#[inline]
+pub fn simple_get(input: &[u8]) -> Option<SimpleRequest<'_>> {
+    let frame = first_frame(input)?;
+    let (id, mut asked) = client_request(frame)?;
+    let (action, by_any) = get(asked.message(18)??)?;
+    let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
+    asked.end()?;
+    Some(SimpleRequest { id, ..SimpleRequest::checked(action, if_not_leading, FRAME_HEADER_BYTES + frame.len())? })
+}
+
+#[inline(always)]
+pub(super) fn first_frame(input: &[u8]) -> Option<&[u8]> {
+    let (header, rest) = input.split_first_chunk::<FRAME_HEADER_BYTES>()?;
+    rest.get(..u32::from_be_bytes(*header) as usize)
+}
+
+/// Also returns whether any node may answer.
+#[inline(always)]
+fn get(mut fields: Reader<'_>) -> Option<(SimpleAction<'_>, bool)> {
+    let (key, by_any) = (fields.bytes(1)?, fields.flag(3)?);
+    fields.end().map(|()| (SimpleAction::Get(key), by_any))
+}
+
 /// Reads the next field of `message`, which must be the field `put` or `delete`.
 #[inline(always)]
-fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<SimpleWrite<'a>> {
+pub(super) fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<SimpleWrite<'a>> {
     if let Some(mut fields) = message.message(put)? {
         let write = SimpleWrite::Put { key: fields.bytes(1)?, value: fields.bytes(2)? };
         return fields.end().map(|()| write);
@@ -79,12 +98,42 @@ pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
     message.end().map(|()| write)
 }
 
-/// Like [`command`], for a put or a delete in a session. The numbers of the session are left out.
-pub fn numbered_command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
-    message.number(2).and(message.number(3))?;
-    let mut fields = message.message(6)??;
-    let write = operation(&mut fields, [1, 2]).filter(|_| fields.end().is_some())?;
-    message.number(7).and(message.end()).map(|()| write)
+/// A valid write that a run takes without an allocation. Its figures equal those of its [`Command`](crate::Command).
+pub trait BorrowedWrite {
+    fn cost_bytes(&self) -> usize;
+    fn keys_max(&self) -> usize;
+    fn version(&self) -> u32;
+    /// Whether the write has a number in a session.
+    fn is_numbered(&self) -> bool;
+    /// Appends the write as one of the `commands` of an envelope.
+    fn append_to(&self, out: &mut Vec<u8>);
+}
+
+impl BorrowedWrite for SimpleWrite<'_> {
+    #[inline(always)]
+    fn cost_bytes(&self) -> usize {
+        SimpleWrite::cost_bytes(self)
+    }
+
+    #[inline(always)]
+    fn keys_max(&self) -> usize {
+        SimpleWrite::keys_max(self)
+    }
+
+    #[inline(always)]
+    fn version(&self) -> u32 {
+        SimpleWrite::version(self)
+    }
+
+    #[inline(always)]
+    fn is_numbered(&self) -> bool {
+        false
+    }
+
+    #[inline(always)]
+    fn append_to(&self, out: &mut Vec<u8>) {
+        append_simple(self, out);
+    }
 }
 
 /// Appends `write` as one of the `commands` of an envelope.
@@ -106,17 +155,17 @@ pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {
 }
 
 #[inline(always)]
-fn append(command: impl Message, out: &mut Vec<u8>) {
+pub(super) fn append(command: impl Message, out: &mut Vec<u8>) {
     let (field, begin) = (only::<3, _>(command), out.len());
     out.resize(begin + field.length(), 0);
     write_over(&mut out[begin..], &field);
 }
 
 /// A message with a single field.
-struct SingleField<const FIELD: u32, M>(Measured<M>);
+pub(super) struct SingleField<const FIELD: u32, M>(Measured<M>);
 
 #[inline(always)]
-fn only<const FIELD: u32, M: Message>(inner: M) -> SingleField<FIELD, M> {
+pub(super) fn only<const FIELD: u32, M: Message>(inner: M) -> SingleField<FIELD, M> {
     SingleField(Measured::new(inner))
 }
 
@@ -137,7 +186,7 @@ impl<A: Message, B: Message> Message for (A, B) {
 }
 
 /// A `Put`, or with an empty value a `Delete`.
-struct KeyAndValue<'a>(&'a [u8], &'a [u8]);
+pub(super) struct KeyAndValue<'a>(pub &'a [u8], pub &'a [u8]);
 
 impl Message for KeyAndValue<'_> {
     #[inline(always)]

@@ -9,7 +9,7 @@ use crate::protobuf::envelope::{LoggedCommand, encode_by_prost, read_usual};
 use crate::protobuf::generated::raft_message::Type;
 use crate::protobuf::{by_prost, convert, decode_envelope, fast, generated as proto};
 use crate::testing::{node, only_frame};
-use crate::{Leader, Outcome, ReadBy, Reply, SimpleRequest, testing};
+use crate::{Leader, Outcome, ReadBy, Reply, SimpleAction, SimpleRequest, WriteRun, testing};
 
 const ROUNDS: u64 = 3000;
 
@@ -39,7 +39,9 @@ fn damaged(random: &mut Random, bytes: &[u8]) -> Vec<u8> {
 /// Decodes a frame as a connection does, but without prost.
 fn decode_fast(frame: &[u8]) -> Option<ClientRequest> {
     let input = [&u32::try_from(frame.len()).unwrap().to_be_bytes(), frame].concat();
-    let Some(SimpleRequest { action, if_not_leading, id, .. }) = simple::simple_request(&input) else {
+    let found = simple::simple_request(&input);
+    assert_eq!(simple::simple_get(&input), found.filter(|found| matches!(found.action, SimpleAction::Get(_))));
+    let Some(SimpleRequest { action, if_not_leading, id, .. }) = found else {
         return fast::decode_request(frame);
     };
     Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: Ok(action.to_request()) })
@@ -205,4 +207,49 @@ fn a_request_that_is_too_large_for_a_frame_is_not_written() {
     let forward = ReadBy::Leader.if_not_leading(&request(1));
     assert!(!encode_request(1, &request(FRAME_BYTES_MAX), forward, &mut out));
     assert!(out.is_empty());
+}
+
+#[test]
+fn a_compound_write_makes_the_same_run_as_the_request_that_prost_finds() {
+    let mut read = 0;
+    for seed in 0..4 * ROUNDS {
+        let random = &mut Random::new(seed);
+        let mut transaction = testing::transaction(random);
+        if random.below(4) > 0 {
+            transaction.then = testing::several(random, |random| testing::operation(random).into());
+            transaction.otherwise.clear();
+        }
+        let write = if testing::flag(random) { transaction.into() } else { Request::Write(testing::operation(random)) };
+        let [session, number, confirmed] = [(); 3].map(|()| testing::number(random));
+        let write =
+            write.numbered(testing::maybe(random, |_| WriteId { session: SessionId(session), number, confirmed }));
+        let mode = testing::if_not_leading(random, &write);
+        let Some(frame) = frame_of(|out| encode_request(seed, &write, mode, out)) else { continue };
+        let bytes = damaged(random, &frame);
+        let input = testing::framed(&bytes);
+        let Some(found) = compound::compound_request(&input) else { continue };
+        let asked = decode_request(bytes.clone().into()).unwrap();
+        assert_eq!((found.id, found.if_not_leading, found.input_bytes), (asked.id, asked.if_not_leading, input.len()));
+        let (mut quick, mut general) = (WriteRun::default(), WriteRun::default());
+        assert!(quick.push_simple(&found.write));
+        general.push(asked.request.unwrap()).unwrap();
+        assert_eq!(quick, general, "seed {seed}");
+        assert_eq!(WriteRun::decode(&quick.encoded().to_vec().into(), quick.admission), Some(general), "seed {seed}");
+        read += 1;
+    }
+    assert!(read > ROUNDS / 4, "{read}");
+}
+
+#[test]
+fn a_transaction_in_other_bytes_than_those_of_prost_is_no_compound_write() {
+    let is_compound = |fields: &[u8]| {
+        let length = fields.len() as u8;
+        let frame = [&[0x08, 0x04, 0x72, length + 3, 0x92, 0x02, length], fields].concat();
+        compound::compound_request(&testing::framed(&frame)).is_some()
+    };
+    assert!(is_compound(b"\x0a\x05\x0a\x01k\x18\x01\x12\x05\x0a\x03\x0a\x01k"));
+    assert!(!is_compound(b"\x0a\x05\x0a\x01k\x18\x02\x12\x05\x0a\x03\x0a\x01k"), "a flag of 2");
+    assert!(!is_compound(b"\x12\x06\x0a\x04\x0a\x81\x00k"), "a padded length");
+    assert!(!is_compound(b"\x12\x07\x0a\x05\x0a\x01k\x12\x00"), "an empty value that is written");
+    assert!(!is_compound(b"\x12\x02\x0a\x00"), "no key");
 }

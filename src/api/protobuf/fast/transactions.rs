@@ -112,14 +112,9 @@ const ELEMENTS_MAX: usize = 128;
 
 /// Reads all elements of the repeated `field`.
 fn repeated<T>(message: &mut Reader<'_>, field: u32, read: impl Fn(&mut Reader<'_>) -> Option<T>) -> Option<Vec<T>> {
-    let mut elements = Vec::new();
+    let count = message.count_next(field).filter(|count| *count <= ELEMENTS_MAX)?;
+    let mut elements = Vec::with_capacity(count);
     while let Some(mut fields) = message.message(field)? {
-        match elements.len() {
-            // Most lists have one element, and a vector would begin with room for four.
-            0 => elements.reserve_exact(1),
-            ELEMENTS_MAX => return None,
-            _ => {}
-        }
         elements.push(read(&mut fields)?);
         fields.end()?;
     }
@@ -144,7 +139,11 @@ fn condition(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option<Co
 pub fn expected(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option<Expected> {
     let how = *Comparison::ALL.get(fields.number_32(2)? as usize)?;
     Some(if let Some(exists) = fields.present_number(3)? {
-        (how == Comparison::Equal).then_some(if exists == 0 { Expected::Absent } else { Expected::Exists })?
+        (how == Comparison::Equal && exists <= 1).then_some(if exists == 0 {
+            Expected::Absent
+        } else {
+            Expected::Exists
+        })?
     } else if let Some(value) = fields.present_bytes(4)? {
         Expected::Value(how, own(value))
     } else if let Some(version) = fields.present_number(5)? {

@@ -7,7 +7,8 @@
 //! bulk load must not get `busy`.
 
 use bytes::BytesMut;
-use raftkv_api::{IfNotLeading, Operation, Reply, Request, SimpleWrite, WriteRun};
+use raftkv_api::protobuf::BorrowedWrite;
+use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteRun};
 use raftkv_base::Step;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
 
@@ -22,7 +23,7 @@ impl RequestQueue {
     #[inline]
     pub fn join_simple(
         &mut self,
-        write: &SimpleWrite<'_>,
+        write: &impl BorrowedWrite,
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
         writes_ahead: impl Fn() -> usize,

@@ -1,6 +1,7 @@
 //! Consecutive writes travel as a run, and the client notices nothing of it.
 
-use raftkv_api::{Error, ErrorCode, RUN_WRITES_MAX};
+use raftkv_api::{Action, Error, ErrorCode, RUN_WRITES_MAX, Transaction, WriteId};
+use raftkv_base::SessionId;
 use raftkv_base::limits::RUNS_LEVEL;
 
 use super::*;
@@ -115,4 +116,28 @@ fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protoc
             assert_eq!(talk.hears(), answers, "cut at {cut}");
         }
     }
+}
+
+#[test]
+fn simple_compound_and_other_writes_in_frames_share_a_run_in_their_order() {
+    let put = Request::Write(Operation::Put { key: "a".into(), value: "1".into() });
+    let numbered = put.clone().numbered(Some(WriteId { session: SessionId(7), number: 2, confirmed: 1 }));
+    let [deletes, adds] =
+        [Action::delete("b"), Action::add("b", 1)].map(|action| Transaction::new().then(action).into());
+    let writes = [put.clone(), numbered.clone(), deletes, put, adds, numbered];
+    let mut input = BytesMut::new();
+    let mut expected = raftkv_api::WriteRun::default();
+    for (id, write) in (1..).zip(writes) {
+        raftkv_wire::encode_request(id, &write, IfNotLeading::Forward, &mut input);
+        expected.push(write).unwrap();
+    }
+    let mut talk = talk();
+    talk.conversation.on_level(RUNS_LEVEL);
+    assert_eq!(talk.says(input).pending[0].request, Request::Run(Box::new(expected)));
+    talk.answer(0, puts_done(6));
+    for id in 1..=6 {
+        let answer = raftkv_wire::take_reply(talk.conversation.requests().output(), &mut None);
+        assert_eq!(answer, Ok(Some((id, put_done()))));
+    }
+    assert_eq!(talk.admission.requests(), 0);
 }
