@@ -107,6 +107,7 @@ impl OrderedPort {
     }
 
     /// Lets the dispatcher answer the oldest open reads, in batches. Returns whether a slot got its reply.
+    #[inline(always)]
     fn read_by_lease(
         &mut self,
         connection: &mut OpenConnection,
@@ -117,12 +118,29 @@ impl OrderedPort {
         let may_be_refused = may_be_refused(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
         dispatcher.follow_access(client, || connection.transport.certificate_name());
-        if may_be_refused {
-            return false;
+        !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
+    }
+
+    #[inline(always)]
+    fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
+        match self.pending.first() {
+            Some(first) => !matches!(first.request, Request::Run(_)),
+            None => client.conversation.may_have_simple_gets(),
         }
+    }
+
+    fn read_batches(
+        &mut self,
+        connection: &mut OpenConnection,
+        dispatcher: &mut Dispatcher,
+        budget: &mut TurnBudget,
+        now: Instant,
+    ) -> bool {
+        let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
         let output_before = client.conversation.requests().output().len();
         let (mut gets, mut replies) = (0, 0);
         while (gets < self.limits.connection_requests_max || !budget.is_spent())
+            && self.may_begin_with_read(client)
             && let Some(batch) = dispatcher.read_batch(client, &self.pending)
         {
             let caller = client.conversation.caller();

@@ -72,7 +72,18 @@ impl Clients {
     }
 
     /// Each turn calls this, so that a later shortage begins its own wait.
+    #[inline]
     pub(super) fn resume_pages(&mut self, table: &mut ConnectionTable) {
+        let has_room = table.memory().total_bytes() < self.limits.buffered_bytes_max / PARTS_OF_BUFFERS;
+        if has_room && self.postponed.queue.is_empty() {
+            self.postponed.full_since = None;
+        } else {
+            self.resume_fitting_pages(table);
+        }
+    }
+
+    #[inline(never)]
+    fn resume_fitting_pages(&mut self, table: &mut ConnectionTable) {
         let mut room = self.room_for_pages_bytes(table);
         while room > 0
             && let Some((origin, reply, bytes)) = self.postponed.queue.pop_front()

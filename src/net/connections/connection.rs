@@ -5,13 +5,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_api::access::Caller;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, Moment, NodeId, Step};
 use raftkv_metrics::Unwritten;
 use raftkv_shared::events::Requester;
+use raftkv_wire::input;
 
 use crate::clients::multiplexed::MultiplexedClient;
 use crate::connections::earliest;
@@ -262,7 +263,7 @@ impl OpenConnection {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     Step::BytesOut.pass(format_args!("{written} bytes to {}", self.remote));
-                    output.advance(written);
+                    input::consume(output, written);
                     total += written;
                     self.backlog.written += written as u64;
                 }
@@ -305,6 +306,16 @@ impl OpenConnection {
         } else if drained {
             backlog.due = Some((backlog.written + output_bytes as u64, now + limits.write_deadline));
         }
+    }
+
+    /// False for the usual connection between two requests. [`OpenConnection::next_check`] then finds nothing.
+    #[inline]
+    pub(super) fn may_need_check(&self) -> bool {
+        matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })
+            || self.unit.is_some()
+            || self.backlog.due.is_some()
+            || self.must_be_peer_by.is_some()
+            || self.transport.deadline().is_some()
     }
 
     /// The next time at which the loop must look at this connection, even if no event comes.

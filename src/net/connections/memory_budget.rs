@@ -135,14 +135,16 @@ impl MemoryBudget {
     #[inline]
     pub(super) fn deadline(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
         let scarce = self.scarce_since.map(|since| since + limits.jam_deadline);
-        if self.share.is_none() {
-            return scarce;
-        }
+        if self.share.is_none() { scarce } else { earliest(scarce, self.next_retry(now, limits)) }
+    }
+
+    #[inline(never)]
+    fn next_retry(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
         if self.waiting_clients.values().any(|waiting| !waiting.is_empty()) {
-            return earliest(scarce, Some(now + FREED_MEMORY_RETRY));
+            return Some(now + FREED_MEMORY_RETRY);
         }
         let holds_much = self.buffered_bytes > limits.scarce_from_bytes() / 2 / self.client_loops;
-        earliest(scarce, holds_much.then(|| now + FILLED_MEMORY_RETRY))
+        holds_much.then(|| now + FILLED_MEMORY_RETRY)
     }
 
     #[inline]

@@ -435,7 +435,11 @@ impl ConnectionTable {
         if let Some(connection) = self.slots.get_mut(id) {
             self.memory.recount(connection);
             connection.note_progress(self.now, &self.limits);
-            self.arm(id);
+            if connection.may_need_check() {
+                self.arm(id);
+            } else {
+                debug_assert_eq!(connection.next_check(&self.limits), None);
+            }
         }
     }
 

@@ -101,7 +101,7 @@ impl Conversation {
     /// Takes the bytes of one read. [`Conversation::advance`] decodes them.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
         if self.ending.is_none() {
-            let announced = self.protocol.announced_bytes(&self.input);
+            let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
             input::append(&mut self.input, bytes, announced);
         }
     }
@@ -210,6 +210,10 @@ impl Conversation {
             if let Some(hello) = self.decode(admission)? {
                 return Ok(OtherSide::Peer(hello));
             }
+            if self.requests.is_idle() {
+                self.update_protocol_user();
+                break;
+            }
             // Answers may free slots, and more input may wait for them.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
@@ -256,7 +260,7 @@ impl Conversation {
 
     /// The number of the request whose first bytes have come, if the client owes the rest.
     pub fn unit_begun(&self) -> Option<u64> {
-        (self.wants_input() && self.may_decode() && !self.input.is_empty()).then(|| {
+        (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
             // Each further byte begins the wait for the detection of the protocol anew.
             self.units + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
         })

@@ -3,10 +3,11 @@
 //! The dispatcher supplies the state, and checks the lease afterwards. Until then, the gets stay in the input, and their answers must
 //! not leave the output.
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use raftkv_api::access::Home;
 use raftkv_api::{Record, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
 use raftkv_shared::reads::{CallerView, ReadSamples};
+use raftkv_wire::input;
 use raftkv_wire::protocol::Protocol;
 
 use crate::Conversation;
@@ -36,6 +37,12 @@ struct GetCodec<'a> {
 }
 
 impl Conversation {
+    /// Whether the oldest open request is still in the input.
+    #[inline]
+    pub(crate) fn may_have_simple_gets(&self) -> bool {
+        !self.input.is_empty() && self.requests.is_idle()
+    }
+
     /// `None`: the oldest open request is no simple get in the input.
     #[inline(always)]
     pub(crate) fn simple_gets(&mut self) -> Option<SimpleGets<'_>> {
@@ -43,7 +50,7 @@ impl Conversation {
             return None;
         }
         let Conversation { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
-        let first = protocol.simple(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
+        let first = protocol.simple_get(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
         let (out, user) = requests.output_and_user();
         let codec =
             GetCodec { protocol: &mut **protocol, input, first, out, bytes_target: limits.encoded_bytes_target };
@@ -54,7 +61,7 @@ impl Conversation {
     #[inline]
     pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
         self.unconfirmed_from = None;
-        self.input.advance(gets.input_bytes);
+        input::consume(&mut self.input, gets.input_bytes);
         self.units += gets.count as u64;
     }
 
@@ -120,7 +127,7 @@ impl GetCodec<'_> {
                 let room_bytes = bytes_target.saturating_sub(out.len());
                 out.reserve(room_bytes.min(gets_ahead * (out.len() - output_start)));
             }
-            next = protocol.simple(&input[batch.input_bytes..]);
+            next = protocol.simple_get(&input[batch.input_bytes..]);
         }
         (batch.count > 0).then_some(batch)
     }

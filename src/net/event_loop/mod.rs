@@ -307,6 +307,13 @@ impl Net {
 
     fn take_messages(&mut self) {
         self.messages_taken = 0;
+        if !self.inbox.is_empty() {
+            self.drain_inbox();
+        }
+    }
+
+    #[inline(never)]
+    fn drain_inbox(&mut self) {
         for _ in 0..self.port.limits.turn_events_max {
             let Some(message) = self.inbox.drain().next() else { return };
             self.messages_taken += 1;
