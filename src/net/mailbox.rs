@@ -22,7 +22,8 @@ pub enum LoopMessage {
 pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
 /// Takes all `events`, in their order, and wakes the loop once at most.
-#[inline]
+// The calling crate is optimised for size.
+#[inline(never)]
 pub fn send_all(mailbox: &Mailbox, events: &mut Vec<ToNet>) {
     if events.is_empty() {
         return;

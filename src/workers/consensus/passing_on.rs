@@ -47,23 +47,23 @@ impl Consensus {
 
 #[inline]
 fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl EventSink) {
-    for fetch in effects.raft.fetches.drain(..) {
+    take_each(&mut effects.raft.fetches, |fetch| {
         let event = if replica.is_only_for_learners(fetch) {
             BackgroundEvent::FetchForLearners
         } else {
             BackgroundEvent::Fetch
         };
         exits.to_background(event(fetch));
-    }
+    });
     if !effects.raft.refilled.is_empty() {
         exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
     }
     if let Some(at_least) = effects.snapshot_wanted.take() {
         exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
     }
-    for (number, request) in effects.node_requests.drain(..) {
+    take_each(&mut effects.node_requests, |(number, request)| {
         exits.to_background(BackgroundEvent::Request { number, request });
-    }
+    });
     if let Some(state) = effects.frozen.take() {
         exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
     }
@@ -79,15 +79,15 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
     if let Some(right_until) = effects.raft.right_until.take() {
         exits.to_background(BackgroundEvent::StateIsWrong { right_until });
     }
-    for wanted in effects.raft.snapshot_reads.drain(..) {
+    take_each(&mut effects.raft.snapshot_reads, |wanted| {
         exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
-    }
-    for transfer in effects.raft.useless_transfers.drain(..) {
+    });
+    take_each(&mut effects.raft.useless_transfers, |transfer| {
         exits.to_background(BackgroundEvent::ForgetParts { transfer });
-    }
-    for (transfer, part) in effects.raft.snapshot_parts.drain(..) {
+    });
+    take_each(&mut effects.raft.snapshot_parts, |(transfer, part)| {
         exits.to_background(BackgroundEvent::StorePart { transfer, part });
-    }
+    });
     if let Some(old) = effects.replaced.take() {
         exits.to_background(BackgroundEvent::FreeState(old));
     }
@@ -96,5 +96,13 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
     }
     if std::mem::take(&mut effects.raft.cleared) {
         exits.to_background(BackgroundEvent::ClearMark);
+    }
+}
+
+/// These lists are nearly always empty, and even an empty drain has its cost.
+#[inline(always)]
+fn take_each<T>(list: &mut Vec<T>, take: impl FnMut(T)) {
+    if !list.is_empty() {
+        list.drain(..).for_each(take);
     }
 }
