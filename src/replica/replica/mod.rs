@@ -5,7 +5,9 @@
 //! | this one | the start, and the queries of the caller |
 //! | `turn` | the events of a turn, and the order of its steps |
 //! | `router` | passes each request to the component that serves it |
+//! | `leader_change` | holds requests while the leader changes, and releases them |
 
+mod leader_change;
 mod router;
 mod turn;
 

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_api::{Answer, Error, ErrorCode, Handling, IfNotLeading, Leader, Reply, Request};
+use raftkv_api::{Answer, Error, ErrorCode, Handling, IfNotLeading, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Role, Step, Term};
 use raftkv_shared::events::{Origin, ReplyAddress};
@@ -20,11 +20,9 @@ use crate::access::ArrivalRefusal;
 use crate::backups::{BackupStep, begin_image, read_log_page};
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::effects::{Effects, Recipient};
-use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::jobs::NodeRequest;
 use crate::members::list::members_reply;
 use crate::members::transfer::choose_successor;
-use crate::notices::notify_of_leader;
 use crate::replica::Replica;
 use crate::reply;
 use crate::route::{BackupRoute, Decision, MembersRoute, NodeRoute, ReadRoute, Route, StatusRoute, decide};
@@ -208,7 +206,14 @@ impl Replica {
 
     /// Accepts a request for the data of the cluster, forwards it, holds it, or refuses it.
     /// The client gets an answer by `deadline`.
-    fn admit(&mut self, now: Moment, recipient: Recipient, request: Request, deadline: Moment, effects: &mut Effects) {
+    pub(super) fn admit(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        request: Request,
+        deadline: Moment,
+        effects: &mut Effects,
+    ) {
         self.follow_new_leader(now, effects);
         if self.forwarder.is_overtaking(recipient, &request) {
             self.forwarder.hold(&self.cluster, now, recipient, request, deadline, effects);
@@ -463,7 +468,7 @@ impl Replica {
         }
     }
 
-    // ---- other nodes, and changes of the leader -------------------------------------------------------------
+    // ---- other nodes ----------------------------------------------------------------------------------------
 
     /// The answer of another node to a forwarded request, or to a question about itself.
     pub(super) fn on_peer_reply(
@@ -478,64 +483,6 @@ impl Replica {
         match self.node_requests.take_question(from, id) {
             Some(recipient) => effects.reply(recipient, self.cluster.reply(reply.result)),
             None => self.forwarder.on_reply(&self.cluster, now, (from, id), reply, effects),
-        }
-    }
-
-    #[inline]
-    pub(super) fn follow_new_leader(&mut self, now: Moment, effects: &mut Effects) {
-        if self.forwarder.has_leader_changed(&self.cluster) {
-            self.on_leader_changed(now, effects);
-        }
-    }
-
-    /// The requests that have waited for the new leader go on, before all newer ones.
-    #[cold]
-    fn on_leader_changed(&mut self, now: Moment, effects: &mut Effects) {
-        let before = self.forwarder.replace_leader(&self.cluster);
-        let view = self.cluster.raft().view();
-        if !self.cluster.raft().is_handing_over() {
-            // This node leads again, or will never lead in their term. The others learn that in the order of the requests.
-            for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
-                self.on_forwarded(now, recipient, term, request, effects);
-            }
-        }
-        if before == Some(self.cluster.id()) && view.role != Role::Leader {
-            // The new leader may answer later reads of these connections before this node has applied the index.
-            for (recipient, request) in self.reads.take_leader_reads() {
-                self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
-            }
-        }
-        let Some(leader) = view.leader else { return };
-        if let Some(Leader { address, .. }) = self.cluster.leader()
-            && let Some(old) = self.forwarder.replace_leader_address(&address)
-        {
-            notify_of_leader(&self.state, self.membership.cluster_name(), &old, &address, effects);
-        }
-        self.forwarder.on_new_leader(&self.cluster, now, (leader, view.term), effects);
-    }
-
-    /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
-    pub fn hold_stale(&mut self, now: Moment, effects: &mut Effects) {
-        if self.proposer.is_idle() && !self.reads.has_leader_reads() {
-            return;
-        }
-        let (term, leader) = self.cluster.raft().term_and_leader();
-        let leads_in = (leader == Some(self.cluster.id())).then_some(term);
-        let mut stale = self.proposer.take_stale(leads_in);
-        stale.append(&mut self.reads.take_stale(leads_in));
-        for (recipient, request) in stale {
-            self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
-        }
-    }
-
-    /// At the end of each turn: held requests go on if something has changed for them.
-    pub fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
-        self.follow_new_leader(now, effects);
-        if !self.forwarder.is_release_due() {
-            return;
-        }
-        for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
-            self.admit(now, recipient, request, deadline, effects);
         }
     }
 }

@@ -1,0 +1,69 @@
+//! Holds requests while the leader changes, and returns them to the router in their order.
+
+use raftkv_api::Leader;
+use raftkv_base::{Moment, Role};
+
+use crate::effects::Effects;
+use crate::forwarding::queue::{HeldForward, HeldRequest};
+use crate::notices::notify_of_leader;
+use crate::replica::Replica;
+
+impl Replica {
+    #[inline]
+    pub(super) fn follow_new_leader(&mut self, now: Moment, effects: &mut Effects) {
+        if self.forwarder.has_leader_changed(&self.cluster) {
+            self.on_leader_changed(now, effects);
+        }
+    }
+
+    /// The requests that have waited for the new leader go on, before all newer ones.
+    #[cold]
+    fn on_leader_changed(&mut self, now: Moment, effects: &mut Effects) {
+        let before = self.forwarder.replace_leader(&self.cluster);
+        let view = self.cluster.raft().view();
+        if !self.cluster.raft().is_handing_over() {
+            // This node leads again, or will never lead in their term. The others learn that in the order of the requests.
+            for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
+                self.on_forwarded(now, recipient, term, request, effects);
+            }
+        }
+        if before == Some(self.cluster.id()) && view.role != Role::Leader {
+            // The new leader may answer later reads of these connections before this node has applied the index.
+            for (recipient, request) in self.reads.take_leader_reads() {
+                self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
+            }
+        }
+        let Some(leader) = view.leader else { return };
+        if let Some(Leader { address, .. }) = self.cluster.leader()
+            && let Some(old) = self.forwarder.replace_leader_address(&address)
+        {
+            notify_of_leader(&self.state, self.membership.cluster_name(), &old, &address, effects);
+        }
+        self.forwarder.on_new_leader(&self.cluster, now, (leader, view.term), effects);
+    }
+
+    /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
+    pub fn hold_stale(&mut self, now: Moment, effects: &mut Effects) {
+        if self.proposer.is_idle() && !self.reads.has_leader_reads() {
+            return;
+        }
+        let (term, leader) = self.cluster.raft().term_and_leader();
+        let leads_in = (leader == Some(self.cluster.id())).then_some(term);
+        let mut stale = self.proposer.take_stale(leads_in);
+        stale.append(&mut self.reads.take_stale(leads_in));
+        for (recipient, request) in stale {
+            self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
+        }
+    }
+
+    /// At the end of each turn: held requests go on if something has changed for them.
+    pub fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
+        self.follow_new_leader(now, effects);
+        if !self.forwarder.is_release_due() {
+            return;
+        }
+        for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
+            self.admit(now, recipient, request, deadline, effects);
+        }
+    }
+}
