@@ -1,12 +1,13 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
-//! Other notes let the nodes take turns with their snapshots.
+//! Other notes let the nodes take turns with their snapshots, and compare their fitness to lead.
 
 use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment, NodeId};
 
 use crate::Timeline;
+use crate::probe::Probe;
 
 /// Most incidents in one [`PeerNote`].
 pub const NOTE_INCIDENTS_MAX: usize = 64;
@@ -102,4 +103,6 @@ pub enum PeerNote {
     Snapshot { sent: Moment, phase: SnapshotPhase },
     /// The leader answers `no_space` to a write that adds `wanted_bytes`. 0 ends the alarm. `sent` is as in `Snapshot`.
     SpaceAlarm { sent: Moment, wanted_bytes: u64 },
+    /// An older version reads it like `Snapshot`.
+    Probe(Box<Probe>),
 }

@@ -11,7 +11,7 @@
 // | `simple`, `run` | small requests for one key; joined writes |
 // | `record`, `range`, `paged_scan`, `expiry` | stored keys, ranges, scans and lifetimes |
 // | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
-// | `access`, `members` | users and rights; the cluster's members |
+// | `access`, `members`, `probe` | users and rights; the cluster's members, and their fitness to lead |
 // | `image`, `log`, `restored_revision` | backups and restores |
 // | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
 // | `latency`, `slow`, `incident`, `timeline` | the timing of requests |
@@ -53,6 +53,8 @@ mod paged_scan;
 pub mod past;
 #[doc(hidden)]
 pub mod prefetch;
+#[doc(hidden)]
+pub mod probe;
 #[doc(hidden)]
 pub mod protobuf;
 #[doc(hidden)]
@@ -107,7 +109,9 @@ pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 pub use paged_scan::{ListingRestarts, PagedScan};
 #[doc(inline)]
 pub use record::Value;
-pub use reports::{ContinuousBackup, OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup};
+pub use reports::{
+    ContinuousBackup, HandOver, Leadership, OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup,
+};
 #[doc(hidden)]
 pub use request::{Answer, MemberQuestion};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};

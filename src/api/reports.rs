@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Revision};
+use raftkv_base::{LogIndex, NodeId, Revision};
 
 /// The data that a node stores, and the space that they take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +27,39 @@ pub struct StoredData {
     pub progress: OperationProgress,
     /// `None`: no continuous backup has polled this node since the node's start.
     pub continuous_backup: Option<ContinuousBackup>,
+    /// `None` from an older version.
+    pub leadership: Option<Leadership>,
+}
+
+/// A node's part in the choice of the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leadership {
+    /// The node's `--leader-priority`.
+    pub priority: u32,
+    /// An operator has chosen the leader, so priorities don't count until the next election.
+    pub are_priorities_suspended: bool,
+    /// The node has given way. For this time, it gets the lead only by an election or from an operator.
+    pub back_off: Duration,
+    /// The node's last attempt since its start.
+    pub last_hand_over: Option<HandOver>,
+}
+
+/// A leadership transfer that a leader has begun, because it was slow or had a lower priority.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HandOver {
+    pub to: NodeId,
+    pub age: Duration,
+    /// A text for people, which may change between versions.
+    pub reason: String,
+}
+
+impl HandOver {
+    #[doc(hidden)]
+    pub fn new(to: NodeId, age: Duration, reason: String) -> HandOver {
+        HandOver { to, age, reason }
+    }
 }
 
 /// The service of a continuous backup, as one node knows it. The service polls one node at a time.

@@ -19,6 +19,7 @@
 //! | `dispatcher` | admission in fair shares, local reads, runs, and the way to consensus and back, for all protocols. Pure |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `mailbox` | the inbox of a loop |
+//! | `traffic` | the count of the bytes on all sockets |
 //! | `local`, `roster` | the handles for other threads; the members for them |
 //! | `settings` | the limits of a loop, so that tests can lower them |
 //! | `slots`, `warning_limit` | a table with reusable ids; a limit on repeated warnings |
@@ -58,6 +59,7 @@ mod slots;
 #[cfg(test)]
 mod tests;
 mod tls;
+pub mod traffic;
 mod warning_limit;
 
 use std::net::TcpListener;

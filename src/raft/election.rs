@@ -177,7 +177,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn may_campaign(&self, now: Moment) -> bool {
+    pub fn may_campaign(&self, now: Moment) -> bool {
         let disk_hangs = self.durability.stall(now, self.config.persist_stall).is_some();
         self.membership.may_lead(self.commit)
             && self.is_electable()

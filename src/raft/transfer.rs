@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A leader transfers its leadership at the operator's request, before its process stops, when its own disk hangs or has
-//! less room than those of a majority, and when a change of the members has taken its vote.
+//! less room than those of a majority, and when a change of the members has taken its vote. The replica also asks for a transfer
+//! when another member is much faster, or has a higher priority.
 //!
 //! If no successor leads after an election timeout, the leader accepts proposals again. `TakeOver` may still arrive later,
 //! and then depose the leader at any time. That is safe, because the leader has no lease in this term any more: it confirms

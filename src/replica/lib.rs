@@ -25,6 +25,7 @@
 //! | `scripts`, `notices` | Redis's scripts; the notices for its subscribers |
 //! | `time` | cluster time, expiry, and trims of the history |
 //! | `members` | changes of the members, and leadership transfers |
+//! | `placement` | when the leader gives way to a faster or preferred member |
 //! | `snapshots` | when the node takes a snapshot, and the clients that wait for it |
 //! | `health` | the problems of this node, and its status |
 //! | `defragmenter` | when the node defragments its memory |
@@ -50,6 +51,7 @@ mod members;
 mod mutants;
 mod node_requests;
 mod notices;
+mod placement;
 mod reads;
 mod replica;
 mod reply;

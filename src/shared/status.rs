@@ -1,10 +1,11 @@
-//! The facts about a node that its probes, answers and connections follow. Only consensus writes them.
+//! The facts about a node that its probes, answers and connections follow. Consensus writes them, except for the load.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftkv_api::ContinuousBackup;
+use raftkv_api::probe::ProcessLoad;
 use raftkv_base::{Moment, Term};
 
 use crate::users::PublishedUsersState;
@@ -21,6 +22,8 @@ pub struct NodeStatus {
     cluster_second: AtomicU64,
     /// The time of the last poll of a continuous backup, and its lag then.
     backup_lag: Mutex<Option<(Moment, Duration)>>,
+    /// The monitor thread writes it.
+    process_load: Mutex<ProcessLoad>,
     pub conditions: NodeConditions,
     pub users_state: PublishedUsersState,
 }
@@ -67,6 +70,14 @@ impl NodeStatus {
 
     pub fn leaderless_since(&self) -> Option<Moment> {
         Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
+    }
+
+    pub fn publish_process_load(&self, load: ProcessLoad) {
+        *self.process_load.lock() = load;
+    }
+
+    pub fn process_load(&self) -> ProcessLoad {
+        *self.process_load.lock()
     }
 
     pub fn publish_backup_lag(&self, now: Moment, lag: Duration) {

@@ -6,14 +6,16 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv::base::Operation;
 use raftkv::wire;
+use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::common::site::eventually;
 use crate::common::{PATIENCE, Processes, RAFTKV};
 
 /// Runs the program against one node. Returns the exit status and everything that it printed.
@@ -139,6 +141,52 @@ fn the_named_node_takes_over_and_no_request_fails() {
     assert!(status == Some(0) && text.contains(&format!("node {leader} at")), "it leads already: {text}");
     let (status, text) = raftkv(&cluster, leader, &["transfer", "9"]);
     assert!(status == Some(1) && text.contains("; node 9: it is no voter"), "{text}");
+}
+
+#[test]
+fn the_lead_returns_to_the_preferred_node_and_no_request_fails() {
+    let mut cluster = Processes::start(3);
+    let old = cluster.leader();
+    let preferred = old % 3 + 1;
+    cluster.kill(preferred);
+    cluster.add_options(preferred, &["--leader-priority", "5"]);
+    cluster.spawn(preferred);
+    let mut writers = [old, preferred % 3 + 1].map(|node| Writer::connect(&cluster.address(node)).expect("it runs"));
+    let deadline = Instant::now() + PATIENCE;
+    for turn in 0.. {
+        let reply = writers[turn % 2].write().expect("the node keeps its connection");
+        assert!(reply.result.is_ok() && Instant::now() < deadline, "{reply:?}");
+        if reply.leader.is_some_and(|leader| leader.id.get() as usize == preferred) {
+            break;
+        }
+    }
+    assert_eq!(raftkv(&cluster, old, &["transfer", &old.to_string()]).0, Some(0));
+    eventually("the new leader learns of the suspension", || {
+        let stored = cluster.client().storage(&cluster.address(old)).expect("the node answers");
+        stored.leadership.is_some_and(|leadership| leadership.are_priorities_suspended)
+    });
+    let (_, text) = raftkv(&cluster, old, &["status"]);
+    assert!(text.contains(&format!("leader priority of node {preferred}: 5, suspended")), "{text}");
+}
+
+/// The stops are long, so that the other nodes are much faster even on a busy machine.
+#[test]
+fn a_starved_leader_gives_way_and_says_why() {
+    const REASON: &str = "its processor is starved";
+    let mut cluster =
+        Processes::start_with(3, &["--election-timeout-min-ms", "600", "--election-timeout-max-ms", "900"]);
+    let slow = cluster.leader();
+    let deadline = Instant::now() + PATIENCE;
+    while !cluster.log(slow).contains(REASON) {
+        assert!(Instant::now() < deadline, "{}", cluster.log(slow));
+        for (signal, lasts_ms) in [(Signal::STOP, 140), (Signal::CONT, 20)] {
+            cluster.signal(slow, signal);
+            thread::sleep(Duration::from_millis(lasts_ms));
+        }
+    }
+    eventually("another node leads", || cluster.leader() != slow);
+    let (_, text) = raftkv(&cluster, slow, &["status"]);
+    assert!(text.contains(REASON) && text.contains(&format!("back-off of node {slow}")), "{text}");
 }
 
 /// The write that the dead leader had accepted has an unknown outcome. All others wait for the next leader.

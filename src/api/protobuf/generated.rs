@@ -936,7 +936,7 @@ pub struct ImageChunk {
     pub bytes: u64,
 }
 /// The data that a node stores, and the space that they take, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Storage {
     /// Absent: the node has no snapshot.
     #[prost(message, optional, tag = "1")]
@@ -961,6 +961,30 @@ pub struct Storage {
     /// Absent: no continuous backup has polled this node since the node's start.
     #[prost(message, optional, tag = "10")]
     pub continuous_backup: ::core::option::Option<ContinuousBackup>,
+    #[prost(message, optional, tag = "11")]
+    pub leadership: ::core::option::Option<Leadership>,
+}
+/// A node's part in the choice of the leader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Leadership {
+    #[prost(uint32, tag = "1")]
+    pub priority: u32,
+    #[prost(bool, tag = "2")]
+    pub are_priorities_suspended: bool,
+    #[prost(uint64, tag = "3")]
+    pub back_off_ms: u64,
+    #[prost(message, optional, tag = "4")]
+    pub last_hand_over: ::core::option::Option<HandOver>,
+}
+/// A leadership transfer that a leader has begun, because it was slow or had a lower priority.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandOver {
+    #[prost(uint32, tag = "1")]
+    pub to: u32,
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ContinuousBackup {
@@ -1462,7 +1486,7 @@ pub mod peer_frame {
         Subscribers(::prost::bytes::Bytes),
     }
 }
-/// Evidence about slow and traced requests, and turns for snapshots. No safety depends on it.
+/// Evidence about slow and traced requests, turns for snapshots, and probes. No safety depends on it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
     #[prost(oneof = "peer_note::Note", tags = "1, 2, 3")]
@@ -1503,6 +1527,33 @@ pub struct Incidents {
     /// In place of incidents: the leader answers no_space to a write that adds this much. 0 ends the alarm.
     #[prost(uint64, optional, tag = "4")]
     pub wanted_bytes: ::core::option::Option<u64>,
+    /// In place of incidents.
+    #[prost(message, optional, tag = "5")]
+    pub probe: ::core::option::Option<Probe>,
+}
+/// How well the sender could lead. src/api/probe.rs describes the fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Probe {
+    #[prost(uint64, optional, tag = "1")]
+    pub echo_ns: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "2")]
+    pub suspended_term: u64,
+    #[prost(uint32, tag = "3")]
+    pub priority: u32,
+    #[prost(bool, tag = "4")]
+    pub is_ready: bool,
+    #[prost(uint64, optional, tag = "5")]
+    pub quorum_round_trip_ns: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "6")]
+    pub median_delay_ns: u64,
+    #[prost(uint64, tag = "7")]
+    pub high_delay_ns: u64,
+    #[prost(uint32, tag = "8")]
+    pub used_millicores: u32,
+    #[prost(uint32, tag = "9")]
+    pub allowed_millicores: u32,
+    #[prost(uint64, tag = "10")]
+    pub bytes_per_second: u64,
 }
 /// An interval in which something took long. src/api/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

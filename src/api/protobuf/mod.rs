@@ -69,6 +69,7 @@ mod leases;
 mod legacy;
 pub mod log;
 mod members;
+mod probe;
 mod reports;
 pub mod routines;
 mod runs;

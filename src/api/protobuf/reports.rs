@@ -8,8 +8,8 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
-    ContinuousBackup, Latency, Leader, OperationProgress, PeerStatus, Percentiles, Report, ScrubStatus, StageLatency,
-    Status, StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, Latency, Leader, Leadership, OperationProgress, PeerStatus, Percentiles, Report,
+    ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
 };
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
@@ -178,6 +178,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         certificate_expires_ms,
         progress: OperationProgress { snapshot: writing, backup: reading, install, defragmentation },
         continuous_backup,
+        ref leadership,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -206,6 +207,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
             since_poll_ms: whole_ms(since_poll),
             lag_ms: whole_ms(lag),
         }),
+        leadership: leadership.as_ref().map(leadership_to_proto),
     }
 }
 
@@ -221,6 +223,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         certificate_expires_ms,
         progress,
         continuous_backup,
+        ref leadership,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -256,6 +259,33 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         continuous_backup: continuous_backup.map(|proto::ContinuousBackup { since_poll_ms, lag_ms }| {
             ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
         }),
+        leadership: leadership.as_ref().map(leadership_from_proto),
+    }
+}
+
+fn leadership_to_proto(leadership: &Leadership) -> proto::Leadership {
+    let hand_over = |last: &HandOver| proto::HandOver {
+        to: last.to.get(),
+        age_ms: whole_ms(last.age),
+        reason: last.reason.clone(),
+    };
+    proto::Leadership {
+        priority: leadership.priority,
+        are_priorities_suspended: leadership.are_priorities_suspended,
+        back_off_ms: whole_ms(leadership.back_off),
+        last_hand_over: leadership.last_hand_over.as_ref().map(hand_over),
+    }
+}
+
+fn leadership_from_proto(said: &proto::Leadership) -> Leadership {
+    let hand_over = |last: &proto::HandOver| {
+        Some(HandOver::new(NodeId::new(last.to)?, Duration::from_millis(last.age_ms), last.reason.clone()))
+    };
+    Leadership {
+        priority: said.priority,
+        are_priorities_suspended: said.are_priorities_suspended,
+        back_off: Duration::from_millis(said.back_off_ms),
+        last_hand_over: said.last_hand_over.as_ref().and_then(hand_over),
     }
 }
 

@@ -9,10 +9,11 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
+use super::probe::{probe_from_proto, probe_to_proto};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
 use crate::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
-fn nanos(time: Duration) -> u64 {
+pub(super) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -113,6 +114,11 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
             let wanted_bytes = Some(*wanted_bytes);
             Note::Incidents(proto::Incidents { sent_ns: sent.0, wanted_bytes, ..Default::default() })
         }
+        PeerNote::Probe(probe) => Note::Incidents(proto::Incidents {
+            sent_ns: probe.sent.0,
+            probe: Some(probe_to_proto(probe)),
+            ..Default::default()
+        }),
         PeerNote::Trace { id } => Note::Trace(*id),
         PeerNote::Snapshot { sent, phase } => {
             let snapshot = Some(proto::SnapshotPhase {
@@ -134,6 +140,9 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         Some(Incident { kind, from: Moment(from_ns), to: Moment(to_ns), figure })
     };
     Ok(match note.note.ok_or_else(|| BadFrame::new("a note of a kind that this version does not know"))? {
+        Note::Incidents(proto::Incidents { sent_ns, probe: Some(probe), .. }) => {
+            PeerNote::Probe(Box::new(probe_from_proto(Moment(sent_ns), probe)))
+        }
         Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
             PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }
         }

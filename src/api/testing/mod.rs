@@ -321,6 +321,14 @@ fn storage(random: &mut Random) -> StoredData {
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
+    made.leadership = maybe(random, |random| crate::Leadership {
+        priority: random.next() as u32,
+        are_priorities_suspended: flag(random),
+        back_off: Duration::from_millis(number(random)),
+        last_hand_over: maybe(random, |random| {
+            crate::HandOver::new(any_node(random), Duration::from_millis(number(random)), text(random))
+        }),
+    });
     made.continuous_backup = maybe(random, |random| {
         crate::ContinuousBackup::new(Duration::from_millis(number(random)), Duration::from_millis(number(random)))
     });

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Moment, Random};
+use raftkv_base::{LogIndex, Moment, Random, Term};
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
+use crate::probe::{Fitness, Probe, ProcessLoad};
 use crate::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
@@ -51,6 +52,28 @@ pub fn slow_list(random: &mut Random) -> SlowList {
     SlowList { id: any_node(random), threshold: maybe(random, time), requests: several(random, request) }
 }
 
+fn probe(random: &mut Random) -> Probe {
+    let load = ProcessLoad {
+        median_delay: time(random),
+        high_delay: time(random),
+        used_millicores: random.next() as u32,
+        allowed_millicores: random.next() as u32,
+        bytes_per_second: number(random),
+    };
+    let fitness = Fitness {
+        priority: random.next() as u32,
+        is_ready: flag(random),
+        quorum_round_trip: maybe(random, time),
+        load,
+    };
+    Probe {
+        sent: Moment(number(random)),
+        echo: maybe(random, number).map(Moment),
+        fitness,
+        suspended_term: Term(number(random)),
+    }
+}
+
 pub fn peer_note(random: &mut Random) -> PeerNote {
     let incident = |random: &mut Random| Incident {
         kind: one_of(random, &IncidentKind::ALL),
@@ -58,7 +81,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         to: Moment(number(random)),
         figure: number(random),
     };
-    match random.below(7) {
+    match random.below(8) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -68,6 +91,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         },
         4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
         5 => PeerNote::SpaceAlarm { sent: Moment(number(random)), wanted_bytes: number(random) },
+        6 => PeerNote::Probe(Box::new(probe(random))),
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

@@ -18,7 +18,7 @@ use crate::{Exit, VERSION, output};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A node that is stopped with SIGTERM or Ctrl-C hands over by itself. This command is for a machine that is about to become \
-slow, or if a certain node is to lead.
+slow, or if a certain node is to lead. It suspends --leader-priority until the next election.
 
 Examples:
   raftkv transfer                  the node that can lead soonest takes over

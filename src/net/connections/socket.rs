@@ -14,6 +14,8 @@ use mio::{Interest, Registry, Token};
 use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::traffic;
+
 /// If the other side vanishes without closing the connection, the kernel ends the connection after two minutes. After
 /// one minute of silence, it sends a probe every 15 seconds. It gives up after four probes without an answer. With the
 /// system's default times, a vanished client would keep its connection for more than two hours.
@@ -117,7 +119,7 @@ impl AsFd for Socket {
 
 impl Read for Socket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        (&*SockRef::from(&*self)).read(into)
+        (&*SockRef::from(&*self)).read(into).inspect(|bytes| traffic::count(*bytes))
     }
 }
 
@@ -128,10 +130,11 @@ impl Write for Socket {
 
     /// `send` is faster than `writev`, which passes through the kernel's layer for files.
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match slices {
+        let written = match slices {
             [only] => self.0.write(only),
             _ => self.0.write_vectored(slices),
-        }
+        };
+        written.inspect(|bytes| traffic::count(*bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {

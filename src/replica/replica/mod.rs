@@ -34,6 +34,7 @@ use crate::members::transfer::Transfers;
 use crate::members::urls::MemberUrls;
 use crate::members::{MembershipManager, is_only_for_learners};
 use crate::node_requests::NodeRequests;
+use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
 use crate::scripts::Scripts;
 use crate::snapshots::SnapshotScheduler;
@@ -99,6 +100,7 @@ pub struct Replica {
     auditor: Auditor,
     membership: MembershipManager,
     transfers: Transfers,
+    placement: LeaderPlacement,
     urls: MemberUrls,
 
     snapshots: SnapshotScheduler,
@@ -119,6 +121,7 @@ impl Replica {
         config.shared.served.write().me = Some(cluster.me());
         let mut replica = Replica {
             state: StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start)),
+            placement: LeaderPlacement::new(cluster.id()),
             cluster,
             time: ClusterTime::at_start(),
             proposer: Proposer::default(),
@@ -179,6 +182,12 @@ impl Replica {
         if self.cluster.peers().is_empty() {
             self.cluster.raft_mut().campaign_after(until);
         }
+        self
+    }
+
+    /// Lets this node exchange probes, and give way to a faster member or to one with a higher `priority`.
+    pub fn placing_leader(mut self, priority: u32) -> Replica {
+        self.placement.enable(priority);
         self
     }
 
@@ -414,6 +423,7 @@ impl Replica {
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
         stored.continuous_backup = self.state.shared().status.continuous_backup(now);
+        stored.leadership = self.placement.report(&self.cluster, now);
         stored
     }
 }

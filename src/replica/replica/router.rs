@@ -378,6 +378,7 @@ impl Replica {
                 }
             }
             MembersRoute::Transfer { to } if to == Some(self.cluster.id()) => {
+                self.placement.suspend_priorities(&self.cluster);
                 self.answer_with_status(now, recipient, effects)
             }
             MembersRoute::Transfer { to } => match choose_successor(&self.cluster, now, to) {

@@ -52,6 +52,9 @@ impl Replica {
             FromNet::Told { note: PeerNote::SpaceAlarm { wanted_bytes, .. }, .. } => {
                 self.budget.on_alarm_note(&self.cluster, now, wanted_bytes)
             }
+            FromNet::Told { from, note: PeerNote::Probe(probe) } => {
+                self.placement.on_probe(&self.cluster, now, from, &probe)
+            }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
@@ -203,7 +206,11 @@ impl Replica {
         self.health.warn_of_refusals(&self.state, now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
         for recipient in self.transfers.tick(&self.cluster, now, effects) {
+            self.placement.suspend_priorities(&self.cluster);
             self.answer_with_status(now, recipient, effects);
+        }
+        if let Some(to) = self.placement.tick(&self.cluster, &self.state, now, effects) {
+            self.hand_over(now, to, effects);
         }
         self.expire_requests(now, now, "it did not answer in time", effects);
         self.snapshots.requests().expire(&self.cluster, &self.state, now, effects);

@@ -7,6 +7,7 @@ mod former_leader;
 mod images;
 mod installing;
 mod members;
+mod placement;
 mod problems;
 mod routines;
 mod runs;

@@ -80,7 +80,7 @@ impl CoreParts {
             shared,
         };
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
-        let replica = replica.running_scripts(more.interpreter.is_some());
+        let replica = replica.running_scripts(more.interpreter.is_some()).placing_leader(more.leader_priority);
         let replica = replica.dated_by(|_| raftkv_clock::unix_ms(std::time::SystemTime::now()));
         let replica = replica.awaiting_peers(now + self.peers_awaited).guarded(AccessSettings {
             secret: Secret::new(random_bytes::<32>()),

@@ -3,9 +3,11 @@
 //! | file | content |
 //! |---|---|
 //! | `memory` | the limit on memory, and the used memory |
-//! | `processor` | the time for which a processor quota has stopped the process |
+//! | `processor` | the processor quota, and the time for which it has stopped the process |
+//! | `monitor` | the thread that measures the scheduling delay and the load |
 //! | `machine` | facts about the machine, for a support archive |
 
 pub mod machine;
 pub mod memory;
+pub mod monitor;
 pub(crate) mod processor;

@@ -1,8 +1,8 @@
-//! The time for which a processor quota has stopped this process. Reads the files of the control groups, so only Linux has
-//! this figure. The background thread reads it.
+//! The processor quota, and the time for which it has stopped this process. Reads the files of the control groups, so only
+//! Linux has these figures. The background and monitor threads read them.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::memory::group_folders;
@@ -13,7 +13,7 @@ pub struct QuotaFiles(Vec<PathBuf>);
 
 impl QuotaFiles {
     pub fn find() -> QuotaFiles {
-        let folders = group_folders("cpu", &|path| fs::read_to_string(path).ok());
+        let folders = group_folders("cpu", &read);
         QuotaFiles(folders.into_iter().map(|folder| folder.join("cpu.stat")).filter(|file| file.exists()).collect())
     }
 
@@ -22,6 +22,39 @@ impl QuotaFiles {
         let times = self.0.iter().filter_map(|file| throttled_in(&fs::read_to_string(file).ok()?));
         times.reduce(Duration::saturating_add)
     }
+}
+
+/// Follows the smallest quota of this process's control groups, also when the process moves to another group.
+#[derive(Debug, Default)]
+pub struct Quota {
+    /// The content of `/proc/self/cgroup` for which `folders` holds.
+    groups: Option<String>,
+    folders: Vec<PathBuf>,
+}
+
+impl Quota {
+    /// `None`: no group has a quota.
+    pub fn read_millicores(&mut self) -> Option<u32> {
+        let groups = read(Path::new("/proc/self/cgroup"));
+        if groups != self.groups {
+            self.groups = groups;
+            self.folders = group_folders("cpu", &read);
+        }
+        self.folders.iter().filter_map(|folder| millicores_in(|file| read(&folder.join(file)))).min()
+    }
+}
+
+fn read(path: &Path) -> Option<String> {
+    fs::read_to_string(path).ok()
+}
+
+/// A group without a quota has `max` in version 2 of control groups, and -1 in version 1.
+fn millicores_in(read: impl Fn(&str) -> Option<String>) -> Option<u32> {
+    let text = read("cpu.max").or_else(|| Some(read("cpu.cfs_quota_us")? + &read("cpu.cfs_period_us")?))?;
+    let mut numbers = text.split_ascii_whitespace().map_while(|word| word.parse::<u64>().ok());
+    let quota_us = numbers.next()?;
+    let period_us = numbers.next()?;
+    u32::try_from(quota_us.saturating_mul(1000).checked_div(period_us)?).ok()
 }
 
 /// Version 1 of control groups counts nanoseconds, and version 2 microseconds.
@@ -34,6 +67,17 @@ fn throttled_in(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_quota_is_read_in_both_versions() {
+        let of = |files: &[(&str, &str)]| {
+            millicores_in(|wanted| files.iter().find(|(name, _)| *name == wanted).map(|(_, text)| format!("{text}\n")))
+        };
+        assert_eq!(of(&[("cpu.max", "10000 50000")]), Some(200));
+        assert_eq!(of(&[("cpu.max", "max 100000")]), None);
+        assert_eq!(of(&[("cpu.cfs_quota_us", "150000"), ("cpu.cfs_period_us", "100000")]), Some(1500));
+        assert_eq!(of(&[("cpu.cfs_quota_us", "-1"), ("cpu.cfs_period_us", "100000")]), None);
+    }
 
     #[test]
     fn both_versions_are_read_and_a_group_without_a_quota_has_no_figure() {

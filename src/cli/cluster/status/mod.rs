@@ -1,6 +1,7 @@
 //! `raftkv status`: a table of all nodes, what they store, and whether there is a leader.
 
 pub(crate) mod latency;
+mod leadership;
 pub(crate) mod safe_to_stop;
 pub(crate) mod storage;
 

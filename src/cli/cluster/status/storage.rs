@@ -9,6 +9,7 @@ use raftkv_client::{Census, Client, Seen};
 use raftkv_http::json::{backup_json, storage_json};
 use serde_json::{Value, json};
 
+use super::leadership;
 use crate::output::complain;
 use crate::output::table::{aligned, brief_span};
 use crate::output::utc::Utc;
@@ -110,7 +111,10 @@ impl Stored<'_> {
                 Utc::of_unix_ms(storage.certificate_expires_ms?)
             ))
         };
-        let notes: String = self.known().filter_map(expiry).chain(self.known().filter_map(progress)).collect();
+        let mut notes: String = self.known().filter_map(expiry).chain(self.known().filter_map(progress)).collect();
+        notes.extend(
+            self.known().filter_map(|(seen, storage)| Some(leadership::lines(seen.id?, storage.leadership.as_ref()?))),
+        );
         format!("\n{}\ncontinuous backup: {continuous}\nlast backup: {backup}\n{notes}", aligned(&rows))
     }
 
@@ -122,6 +126,8 @@ impl Stored<'_> {
                 mark_withheld(node);
             }
             node["storage"] = storage.as_ref().map_or(Value::Null, storage_json);
+            let placement = storage.as_ref().and_then(|storage| storage.leadership.as_ref());
+            node["leadership"] = placement.map_or(Value::Null, leadership::to_json);
         }
         let last = self.last_backup().map(|(node, backup)| {
             let mut last = backup_json(&backup);

@@ -28,6 +28,7 @@ const TIMEOUT_MS: RangeInclusive<u64> = 1..=checks::TIMEOUT_OPTION_MAX.as_millis
 const HEARTBEAT_MS: RangeInclusive<u64> = 1..=30_000;
 const LEASE_PROMISE_MS: RangeInclusive<u64> = 1..=limits::PROMISE_MAX.as_millis() as u64;
 const LEASE_DRIFT_PERCENT: RangeInclusive<u64> = 0..=90;
+const LEADER_PRIORITY: RangeInclusive<u64> = 0..=u32::MAX as u64;
 const SLOW_MS: RangeInclusive<u64> = 0..=600_000;
 const REQUEST_TIMEOUT_MS: RangeInclusive<u64> = 1..=600_000;
 const SPIN_US: RangeInclusive<u64> = 0..=100_000;
@@ -102,6 +103,11 @@ pub struct NodeArgs {
 
     #[command(flatten)]
     pub access: AccessArgs,
+
+    /// The lead moves to the healthy voter with the highest priority. raftkv transfer suspends priorities until the next
+    /// election
+    #[arg(long, value_name = "N", value_parser = number::<u32>(LEADER_PRIORITY), default_value_t = 0)]
+    pub leader_priority: u32,
 
     /// Shortest election timeout, in milliseconds
     #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(TIMEOUT_MS))]
@@ -390,6 +396,7 @@ impl NodeArgs {
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
         more.net_threads = self.net_threads;
+        more.leader_priority = self.leader_priority;
         more.join = self.join.iter().map(Address::to_string).collect();
         self.access.fill(&mut more)?;
         Ok(more)

@@ -137,6 +137,17 @@ fn leases_follow_the_election_timeout_and_can_be_turned_off() {
 }
 
 #[test]
+fn a_leader_priority_is_a_whole_number_and_zero_by_default() {
+    let priority = |options| parse(options).more_settings().unwrap().leader_priority;
+    assert_eq!([priority("--id 1"), priority("--id 1 --leader-priority 7")], [0, 7]);
+    for wrong in ["-1", "high", "4294967296"] {
+        let arguments = ["node", "--id", "1", &format!("--leader-priority={wrong}")];
+        let error = Wrapped::try_parse_from(arguments).map(|_| ()).unwrap_err().to_string();
+        assert!(error.contains("from 0 to 4294967295"), "{error}");
+    }
+}
+
+#[test]
 fn what_is_no_number_is_told_the_range() {
     let numbers = ["segment-mib", "heartbeat-ms", "connections-max", "scrub-hours", "buffered-mib"];
     for (option, range) in numbers.iter().zip(["4 to 1024", "1 to 30000", "1 to 1000000", "0 to 8760", "48 to "]) {

@@ -117,7 +117,10 @@ impl Peers {
         note: PeerNote,
     ) {
         let urgency = match note {
-            PeerNote::Incidents { .. } | PeerNote::Snapshot { .. } | PeerNote::SpaceAlarm { .. } => Urgency::Control,
+            PeerNote::Incidents { .. }
+            | PeerNote::Snapshot { .. }
+            | PeerNote::SpaceAlarm { .. }
+            | PeerNote::Probe(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
         };
         let frame = PeerFrame::Note(note);

@@ -184,6 +184,7 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         interpreter: _,
         tls: _,
         tls_mode: _,
+        leader_priority: _,
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other
         history: _,                // with zero, the leader trims at each tick
         slow_threshold: _,         // with zero, the node lists each request

@@ -35,6 +35,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         history,
         slow_threshold,
         net_threads,
+        leader_priority,
         tls,
         tls_mode,
     } = more;
@@ -47,6 +48,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         fact("budget for the history", format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs())),
         fact("threshold of slow requests", slow_threshold.map_or("adaptive".to_string(), raftkv_base::brief)),
         fact("threads for the clients of each port", net_threads.to_string()),
+        fact("leader priority", leader_priority.to_string()),
         fact("TLS", tls.as_ref().map_or("off", |_| tls_mode.as_str())),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]

@@ -105,6 +105,9 @@ pub struct MoreSettings {
     /// The number of event loops that serve the clients of each port, from 1 to [`bounds::NET_THREADS_MAX`]. With several, one
     /// more loop accepts the connections and keeps the links of peers. Has no effect in an embedded cluster.
     pub net_threads: usize,
+    /// The lead moves to the healthy voter with the highest priority. Has no effect in an embedded cluster, whose nodes share
+    /// their settings.
+    pub leader_priority: u32,
     /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
     pub tls: Option<TlsFiles>,
     pub tls_mode: TlsMode,
@@ -133,6 +136,7 @@ impl Default for MoreSettings {
             history: HistoryBudget::default(),
             slow_threshold: None,
             net_threads: 1,
+            leader_priority: 0,
             tls: None,
             http_url: String::new(),
             rescue_password: None,

@@ -42,6 +42,7 @@ use raftkv_tls::Certificates;
 use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::End;
+use raftkv_workers::host::monitor;
 use warnings::about_the_options;
 
 use super::core::{Core, CoreParts, OpenedCore};
@@ -242,6 +243,8 @@ impl Node {
         let tls = config.tls.clone();
         let reloading = tls.as_ref().map(|tls| CertificateReloader::begin(tls.certificates.clone())).transpose();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
+        monitor::spawn(&opened.shared, config.seed, raftkv_net::traffic::total_bytes)
+            .map_err(|source| io("the monitor thread can't be started", source))?;
         let unprepared = |source| io("the network loop can't be set up", source);
         let first = Net::new(config, ToConsensus::boxed(&opened.inbox), peer_credit.clone()).map_err(unprepared)?;
         let (counters, roster, shared) = (first.0.counters(), first.0.roster(), opened.shared.clone());

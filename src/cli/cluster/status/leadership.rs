@@ -1,0 +1,35 @@
+//! The lines of `raftkv status` about leader placement: priorities, and the reasons of hand-overs.
+
+use raftkv_api::{HandOver, Leadership};
+use raftkv_base::{NodeId, whole_ms};
+use serde_json::{Value, json};
+
+use crate::output::table::brief_span;
+
+/// Empty for a node without a priority that has never given way.
+pub fn lines(node: NodeId, leadership: &Leadership) -> String {
+    let mut lines = String::new();
+    if leadership.priority > 0 {
+        let suspension =
+            if leadership.are_priorities_suspended { ", suspended by a transfer until the next election" } else { "" };
+        lines += &format!("leader priority of node {node}: {}{suspension}\n", leadership.priority);
+    }
+    if let Some(HandOver { to, age, reason, .. }) = &leadership.last_hand_over {
+        lines += &format!("node {node} offered the lead to node {to} {} ago: {reason}\n", brief_span(*age));
+    }
+    if !leadership.back_off.is_zero() {
+        lines += &format!("back-off of node {node}: {} left\n", brief_span(leadership.back_off));
+    }
+    lines
+}
+
+pub fn to_json(leadership: &Leadership) -> Value {
+    let hand_over =
+        |last: &HandOver| json!({ "to": last.to.get(), "age_ms": whole_ms(last.age), "reason": last.reason });
+    json!({
+        "priority": leadership.priority,
+        "priorities_suspended": leadership.are_priorities_suspended,
+        "back_off_ms": whole_ms(leadership.back_off),
+        "last_hand_over": leadership.last_hand_over.as_ref().map_or(Value::Null, hand_over),
+    })
+}

@@ -1,0 +1,49 @@
+//! How probes and transfers reach leader placement.
+
+use raftkv_api::incident::PeerNote;
+use raftkv_api::probe::{Fitness, Probe};
+
+use super::*;
+
+fn leader() -> Rig {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    rig.replica = rig.replica.placing_leader(0);
+    rig
+}
+
+/// Whether the leader hands over within 3 s, while node 2 reports a higher priority.
+fn hands_over(rig: &mut Rig, is_ready: bool, suspended_term: Term) -> bool {
+    let fitness = Fitness { priority: 1, is_ready, quorum_round_trip: Some(Duration::ZERO), ..Fitness::default() };
+    (0..60).any(|_| {
+        rig.now = rig.now + Duration::from_millis(50);
+        commit(rig);
+        let probe = Probe { sent: Moment(u64::MAX), echo: Some(rig.now), fitness, suspended_term };
+        rig.on_net(FromNet::Told { from: node(2), note: PeerNote::Probe(Box::new(probe)) });
+        rig.tick()
+            .net
+            .iter()
+            .any(|event| matches!(event, ToNet::Send { message: Message { body: Body::TakeOver { .. }, .. } }))
+    })
+}
+
+#[test]
+fn only_a_ready_member_gets_the_lead_and_a_failed_attempt_is_not_repeated_at_once() {
+    let mut rig = leader();
+    assert!(!hands_over(&mut rig, false, Term::ZERO));
+    assert!(hands_over(&mut rig, true, Term::ZERO));
+    assert!(!hands_over(&mut rig, true, Term::ZERO));
+    assert_eq!(rig.replica.view().leader, Some(node(1)));
+}
+
+#[test]
+fn a_suspension_holds_only_in_its_term() {
+    assert!(!hands_over(&mut leader(), true, Term(2)));
+    assert!(hands_over(&mut leader(), true, Term(1)));
+}
+
+#[test]
+fn a_transfer_to_the_leader_itself_suspends_priorities() {
+    let mut rig = leader();
+    rig.ask(Request::Transfer { to: Some(node(1)) });
+    assert!(!hands_over(&mut rig, true, Term::ZERO));
+}
