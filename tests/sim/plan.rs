@@ -230,6 +230,8 @@ pub struct Plan {
     pub read_stands: Delay,
     /// The number of loops for the clients of each node. With several, the loops answer confirmed reads.
     pub net_threads: u32,
+    /// Whether the nodes exchange probes. Each start of a node then draws its leader priority.
+    pub has_priorities: bool,
     /// A known sequence of faults that replaces the random ones.
     pub drill: Option<Drill>,
 }
@@ -257,7 +259,8 @@ impl Plan {
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
         let net_threads = [1, 1, 2, 4][Random::new(seed ^ 0x6c_6f6f_7073).below(4) as usize];
-        Plan { leases, levels, snapshots, net_threads, ..plan }
+        let has_priorities = plan.drill.is_none() && Random::new(seed ^ 0x7072_696f).below(4) == 0;
+        Plan { leases, levels, snapshots, net_threads, has_priorities, ..plan }
     }
 
     /// The other clients and the operator don't log in, so they stay away. A wrong value in memory needs a key of those clients.
@@ -442,6 +445,7 @@ impl Plan {
             histories: Vec::new(),
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
             net_threads: 1,
+            has_priorities: false,
             drill: None,
             nemeses,
         }

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_api::incident::PeerNote;
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::NodeId;
 use raftkv_net::Urgency;
@@ -38,6 +39,9 @@ impl World {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
             ToNet::WatchSignal(_) => self.on_watch_signal(at),
+            ToNet::Tell { to: Some(to), note: note @ PeerNote::Probe(_) } => {
+                self.queue_for(at, to, Urgency::Control, &PeerFrame::Note(note));
+            }
             ToNet::Dismiss(_) => {}
             ToNet::SetMembers { members } => self.on_set_members(at, members),
             ToNet::Notices(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}

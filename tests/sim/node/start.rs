@@ -125,7 +125,10 @@ impl World {
         let access =
             AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };
         let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]).guarded(access);
-        let replica = replica.running_scripts(true);
+        let mut replica = replica.running_scripts(true);
+        if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::LABELS_LEVEL {
+            replica = replica.placing_leader((seed % 3) as u32);
+        }
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
