@@ -38,4 +38,6 @@ pub struct Probe {
     pub fitness: Fitness,
     /// The last term whose leader an operator has chosen, or zero. Priorities don't count in that term.
     pub suspended_term: Term,
+    /// A light client has lately written at the sender. All nodes then keep their windows small.
+    pub has_light_writers: bool,
 }

@@ -1554,6 +1554,8 @@ pub struct Probe {
     pub allowed_millicores: u32,
     #[prost(uint64, tag = "10")]
     pub bytes_per_second: u64,
+    #[prost(bool, tag = "11")]
+    pub has_light_writers: bool,
 }
 /// An interval in which something took long. src/api/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

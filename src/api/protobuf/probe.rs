@@ -14,6 +14,7 @@ pub fn probe_to_proto(probe: &Probe) -> proto::Probe {
     proto::Probe {
         echo_ns: probe.echo.map(|echo| echo.0),
         suspended_term: probe.suspended_term.0,
+        has_light_writers: probe.has_light_writers,
         priority,
         is_ready,
         quorum_round_trip_ns: quorum_round_trip.map(nanos),
@@ -39,5 +40,6 @@ pub fn probe_from_proto(sent: Moment, probe: proto::Probe) -> Probe {
         echo: probe.echo_ns.map(Moment),
         fitness: Fitness { priority: probe.priority, is_ready: probe.is_ready, quorum_round_trip, load },
         suspended_term: Term(probe.suspended_term),
+        has_light_writers: probe.has_light_writers,
     }
 }

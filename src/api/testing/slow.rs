@@ -71,6 +71,7 @@ fn probe(random: &mut Random) -> Probe {
         echo: maybe(random, number).map(Moment),
         fitness,
         suspended_term: Term(number(random)),
+        has_light_writers: random.below(2) == 0,
     }
 }
 

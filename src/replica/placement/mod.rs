@@ -101,9 +101,10 @@ impl LeaderPlacement {
             load: state.shared().status.process_load(),
         };
         log::trace!("{fitness:?}");
+        let has_light_writers = state.shared().light_writers.has_own(state.shared().status.cluster_second());
         for (peer, _) in cluster.peers().iter() {
             let echo = self.probes.echo(now, *peer);
-            let probe = Probe { sent: now, echo, fitness, suspended_term: self.suspended_term };
+            let probe = Probe { sent: now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
             effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::Probe(Box::new(probe)) });
         }
         self.policy.observe_leader(now, view.term, view.leader);

@@ -139,7 +139,11 @@ impl Model {
             let sent = machines[from].runs_at(self.now);
             for to in (0..3).filter(|to| *to != from) {
                 let echo = member.probes.echo(sent, self.ids[to]);
-                in_flight.push((from, to, Probe { sent, echo, fitness, suspended_term: Term::ZERO }));
+                in_flight.push((
+                    from,
+                    to,
+                    Probe { sent, echo, fitness, suspended_term: Term::ZERO, has_light_writers: false },
+                ));
             }
             fitness
         });

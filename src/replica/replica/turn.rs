@@ -53,6 +53,9 @@ impl Replica {
                 self.budget.on_alarm_note(&self.cluster, now, wanted_bytes)
             }
             FromNet::Told { from, note: PeerNote::Probe(probe) } => {
+                if probe.has_light_writers {
+                    self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
+                }
                 self.placement.on_probe(&self.cluster, now, from, &probe)
             }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes

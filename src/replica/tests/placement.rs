@@ -17,7 +17,8 @@ fn hands_over(rig: &mut Rig, is_ready: bool, suspended_term: Term) -> bool {
     (0..60).any(|_| {
         rig.now = rig.now + Duration::from_millis(50);
         commit(rig);
-        let probe = Probe { sent: Moment(u64::MAX), echo: Some(rig.now), fitness, suspended_term };
+        let probe =
+            Probe { sent: Moment(u64::MAX), echo: Some(rig.now), fitness, suspended_term, has_light_writers: false };
         rig.on_net(FromNet::Told { from: node(2), note: PeerNote::Probe(Box::new(probe)) });
         rig.tick()
             .net
@@ -46,4 +47,29 @@ fn a_transfer_to_the_leader_itself_suspends_priorities() {
     let mut rig = leader();
     rig.ask(Request::Transfer { to: Some(node(1)) });
     assert!(!hands_over(&mut rig, true, Term::ZERO));
+}
+
+#[test]
+fn probes_tell_of_the_own_light_writers_and_not_of_those_of_a_peer() {
+    let tells = |rig: &mut Rig| {
+        rig.now = rig.now + Duration::from_millis(250);
+        rig.tick().net.iter().find_map(|event| match event {
+            ToNet::Tell { note: PeerNote::Probe(probe), .. } => Some(probe.has_light_writers),
+            _ => None,
+        })
+    };
+    let mut rig = leader();
+    let second = rig.shared.status.cluster_second();
+    let probe = Probe {
+        sent: rig.now,
+        echo: None,
+        fitness: Fitness::default(),
+        suspended_term: Term::ZERO,
+        has_light_writers: true,
+    };
+    rig.on_net(FromNet::Told { from: node(2), note: PeerNote::Probe(Box::new(probe)) });
+    assert!(rig.shared.light_writers.has_any(second));
+    assert_eq!(tells(&mut rig), Some(false));
+    rig.shared.light_writers.note_own(second);
+    assert_eq!(tells(&mut rig), Some(true));
 }
