@@ -50,6 +50,20 @@ impl OutgoingQueue {
     }
 
     #[inline]
+    pub fn queued_at(&self) -> Moment {
+        self.queued_at
+    }
+
+    /// The request that `push` adds has waited `since` another time than the next requests.
+    #[inline]
+    pub fn with_queued_at<T>(&mut self, since: Moment, push: impl FnOnce(&mut OutgoingQueue) -> T) -> T {
+        let next = std::mem::replace(&mut self.queued_at, since);
+        let pushed = push(self);
+        self.queued_at = next;
+        pushed
+    }
+
+    #[inline]
     pub fn push_request(
         &mut self,
         client: ConnectionId,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::{Answer, ReadBy, Request, WriteRun};
+use raftkv_base::Moment;
 use raftkv_shared::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use smallvec::{SmallVec, smallvec};
 
@@ -41,6 +42,9 @@ pub(super) struct Tickets {
     /// The get and the run that further calls of this batch may join.
     get: Option<(Request, Calls, Charge)>,
     run: Option<(Box<WriteRun>, Calls, Charge)>,
+    /// The times since which the first calls of `get` and `run` have waited for the scheduler, or zero.
+    get_queued_at: Moment,
+    run_queued_at: Moment,
     /// The client of `get` and `run`. Only its own requests join them.
     requester: Requester,
 }
@@ -53,6 +57,8 @@ impl Tickets {
             polls: BTreeMap::new(),
             get: None,
             run: None,
+            get_queued_at: Moment::ZERO,
+            run_queued_at: Moment::ZERO,
             requester: Requester::ANONYMOUS,
         }
     }
@@ -87,6 +93,7 @@ impl Tickets {
             Ok(Joined::New(run)) => {
                 self.issue_run(outgoing);
                 self.run = Some((run, smallvec![call], charge));
+                self.run_queued_at = outgoing.queued_at();
             }
             Err(write) => {
                 self.issue(write, smallvec![call], TicketKind::Write, charge, outgoing);
@@ -104,6 +111,7 @@ impl Tickets {
             _ => {
                 self.issue_get(outgoing);
                 self.get = Some((get, smallvec![call], charge));
+                self.get_queued_at = outgoing.queued_at();
             }
         }
     }
@@ -140,13 +148,17 @@ impl Tickets {
 
     fn issue_get(&mut self, outgoing: &mut OutgoingQueue) {
         if let Some((get, calls, charge)) = self.get.take() {
-            self.issue(get, calls, TicketKind::Read, charge, outgoing);
+            outgoing.with_queued_at(self.get_queued_at, |outgoing| {
+                self.issue(get, calls, TicketKind::Read, charge, outgoing)
+            });
         }
     }
 
     fn issue_run(&mut self, outgoing: &mut OutgoingQueue) {
         if let Some((run, calls, charge)) = self.run.take() {
-            self.issue(Request::Run(run), calls, TicketKind::Run, charge, outgoing);
+            outgoing.with_queued_at(self.run_queued_at, |outgoing| {
+                self.issue(Request::Run(run), calls, TicketKind::Run, charge, outgoing)
+            });
         }
     }
 
