@@ -115,7 +115,7 @@ pub use reports::{
 #[doc(hidden)]
 pub use request::{Answer, MemberQuestion};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
-pub use slow::{Cause, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
+pub use slow::{Cause, ClientShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
 pub use timeline::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 #[doc(hidden)]
 pub use watch_cursor::WatchCursor;

@@ -1,4 +1,5 @@
-//! The answer to [`super::Request::Slow`]: the slow requests of one node's clients, each with its main cause.
+//! The answer to [`super::Request::Slow`]: the slow requests of one node's clients, each with its main cause, and the
+//! clients with the largest shares.
 
 use std::time::Duration;
 
@@ -29,12 +30,35 @@ pub struct SlowList {
     pub threshold: Option<Duration>,
     /// The newest request comes first.
     pub requests: Vec<SlowRequest>,
+    /// The clients that have caused the most work in the last 20 to 30 seconds. The largest share comes first.
+    pub shares: Vec<ClientShare>,
 }
 
 impl SlowList {
     #[doc(hidden)]
     pub fn new(id: NodeId, threshold: Option<Duration>, requests: Vec<SlowRequest>) -> SlowList {
-        SlowList { id, threshold, requests }
+        SlowList { id, threshold, requests, shares: Vec::new() }
+    }
+}
+
+/// The estimated part of a node's recent work that one user has caused from one address.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientShare {
+    /// `None`: the client has no user, or the asker may not see it.
+    pub user: Option<String>,
+    /// An IP address. `None`: the node does not know it, or the asker may not see it.
+    pub address: Option<String>,
+    /// Thousandths of the cost of all clients.
+    pub permille: u32,
+    /// The bytes received and sent. Other work counts as the bytes that take as long.
+    pub cost_bytes_per_second: u64,
+}
+
+impl ClientShare {
+    /// The share, from 0 to 1.
+    pub fn ratio(&self) -> f64 {
+        f64::from(self.permille) / 1000.0
     }
 }
 
@@ -83,14 +107,16 @@ pub enum Cause {
     Pause,
     ProcessorQuota,
     SlowClient,
+    /// The request waited for its turn, because the node's admission window was full.
+    Admission,
 }
 
 impl Cause {
     /// In the order of their numbers.
     #[doc(hidden)]
-    pub const ALL: [Cause; 9] = {
+    pub const ALL: [Cause; 10] = {
         use Cause::*;
-        [Unknown, Fsync, Link, Election, Snapshot, LargeRequest, Pause, ProcessorQuota, SlowClient]
+        [Unknown, Fsync, Link, Election, Snapshot, LargeRequest, Pause, ProcessorQuota, SlowClient, Admission]
     };
 
     /// The name in JSON and in metrics.
@@ -105,6 +131,7 @@ impl Cause {
             Cause::Pause => "pause",
             Cause::ProcessorQuota => "processor_quota",
             Cause::SlowClient => "slow_client",
+            Cause::Admission => "admission",
         }
     }
 }

@@ -100,11 +100,13 @@ pub enum SpanKind {
     ApplyToReply,
     /// The answer waits for room in the client's socket.
     Unread,
+    /// The request waits for its turn, because the node's admission window is full.
+    AdmissionWait,
 }
 
 impl SpanKind {
     #[doc(hidden)]
-    pub const ALL: [SpanKind; 13] = {
+    pub const ALL: [SpanKind; 14] = {
         use SpanKind::*;
         [
             Decode,
@@ -120,6 +122,7 @@ impl SpanKind {
             ReadByLease,
             ApplyToReply,
             Unread,
+            AdmissionWait,
         ]
     };
 
@@ -139,6 +142,7 @@ impl SpanKind {
             SpanKind::ReadByLease => "read by lease",
             SpanKind::ApplyToReply => "apply to reply",
             SpanKind::Unread => "unread",
+            SpanKind::AdmissionWait => "admission wait",
         }
     }
 }

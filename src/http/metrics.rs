@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use raftkv_api::access::AccessMode;
-use raftkv_api::{CapacityLimit, Cause, CloseReason, ErrorCode, Status, StoredData};
+use raftkv_api::{CapacityLimit, Cause, ClientShare, CloseReason, ErrorCode, Status, StoredData};
 use raftkv_base::{Members, Role};
 use raftkv_metrics::slow::Recorder;
 use raftkv_metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
@@ -23,6 +23,21 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     site.stages.iter().for_each(|stages| out.stages(stages, &site.roster.get().known.members));
     site.stages.iter().for_each(|stages| out.slow(&stages.recorder));
     resident().into_iter().for_each(|bytes| out.process(bytes));
+    out.0
+}
+
+/// The rank tells apart the clients whose names are withheld.
+pub fn shares_text(shares: &[ClientShare]) -> String {
+    let labelled = (1u64..).zip(shares).map(|(rank, share)| {
+        let user = label("user", share.user.as_deref().unwrap_or_default());
+        let address = label("address", share.address.as_deref().unwrap_or_default());
+        ([label("rank", rank), user, address].join(","), share)
+    });
+    let mut out = Exposition::default();
+    out.head("client_share_ratio", "gauge", "The largest shares of clients in this node's recent work.");
+    labelled.clone().for_each(|(labels, share)| out.sample("client_share_ratio", &labels, share.ratio()));
+    let costs = labelled.map(|(labels, share)| (labels, share.cost_bytes_per_second));
+    out.family("client_cost_bytes_per_second", "The recent cost of the clients with the largest shares.", costs);
     out.0
 }
 
@@ -140,6 +155,13 @@ impl Exposition {
         let errors =
             ErrorCode::ALL.iter().map(|code| (label("code", code), site.total(|counters| counters.errors(*code))));
         self.family("request_errors_total", "Admitted requests that got an error.", errors);
+        let waiting = present(|counters| &counters.waiting_requests);
+        self.one("admission_waiting_requests", "Requests that wait for their turn.", waiting);
+        let windows = [
+            (label("kind", "read"), present(|counters| &counters.read_window_bytes)),
+            (label("kind", "write"), present(|counters| &counters.write_window_bytes)),
+        ];
+        self.family("admission_window_bytes", "The cost that all event loops together admit at a time.", windows);
         self.one("watchers", "Watches that wait for a change.", present(|counters| &counters.watchers));
         self.one("connections", "Open connections of clients and peers.", present(|counters| &counters.open));
         self.one("connections_accepted_total", "Accepted connections.", events(|counters| &counters.accepted));
@@ -211,5 +233,19 @@ impl Exposition {
             self.sample("stage_duration_seconds_sum", &labels, buckets.sum.as_secs_f64());
             self.sample("stage_duration_seconds_count", &labels, buckets.cumulative[BUCKET_BOUNDS_US.len()]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_user_stays_inside_its_label() {
+        let mut share = ClientShare::default();
+        share.user = Some("a\"\\\n".to_string());
+        share.permille = 250;
+        let text = shares_text(&[share]);
+        assert!(text.contains(r#"raftkv_client_share_ratio{rank="1",user="a\"\\\n",address=""} 0.25"#), "{text}");
     }
 }

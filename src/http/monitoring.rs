@@ -40,7 +40,17 @@ fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled 
 
 pub fn metrics() -> Handled {
     with_facts(|status, stored, site| {
-        respond(HttpResponse::new(200, "text/plain; version=0.0.4; charset=utf-8", metrics::text(status, stored, site)))
+        let text = metrics::text(status, stored, site);
+        let finish = |text: String| respond(HttpResponse::new(200, "text/plain; version=0.0.4; charset=utf-8", text));
+        // The same thread reports the storage and the shares. If it hangs, a scrape must not wait for it twice.
+        if stored.is_none() {
+            return finish(text);
+        }
+        // The list names only the clients that the caller may see.
+        ask(Request::Slow(SlowCommand::List), move |list, _| match list {
+            Ok(Outcome::Slow(list)) => finish(text + &metrics::shares_text(&list.shares)),
+            _ => finish(text),
+        })
     })
 }
 

@@ -29,6 +29,11 @@ pub struct NetCounters {
     pub writes: AtomicU64,
     /// Number of polls that wait for a change.
     pub watchers: AtomicUsize,
+    /// Number of requests that wait for admission.
+    pub waiting_requests: AtomicUsize,
+    /// The admission windows that follow the measured delays.
+    pub read_window_bytes: AtomicUsize,
+    pub write_window_bytes: AtomicUsize,
     errors: [AtomicU64; ErrorCode::ALL.len()],
     closed: [AtomicU64; CloseReason::ALL.len()],
     /// In the first loop of a port: the counters of the port's other loops.

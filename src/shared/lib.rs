@@ -8,11 +8,13 @@
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
+//! | [`client_shares`] | the recent cost of each client, for operators |
 //! | [`counters`] | the counts of refusals and logins |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
 mod charge;
+pub mod client_shares;
 pub mod counters;
 pub mod events;
 pub mod fair_queue;
@@ -32,6 +34,7 @@ pub struct SharedState {
     pub watch_index: watch_index::WatchIndex,
     pub redis: raftkv_redis::SharedRedis,
     pub read_samples: reads::ReadSamples,
+    pub client_shares: client_shares::ClientShares,
     pub refusals: counters::RefusalCounts,
     pub access_counters: counters::AccessCounters,
 }

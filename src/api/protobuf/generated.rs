@@ -1304,6 +1304,21 @@ pub struct SlowList {
     /// The newest comes first.
     #[prost(message, repeated, tag = "3")]
     pub requests: ::prost::alloc::vec::Vec<SlowRequest>,
+    /// The largest comes first.
+    #[prost(message, repeated, tag = "4")]
+    pub shares: ::prost::alloc::vec::Vec<ClientShare>,
+}
+/// A client's part of the node's recent work. The user and the address are absent if the asker may not see them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientShare {
+    #[prost(string, optional, tag = "1")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "3")]
+    pub permille: u32,
+    #[prost(uint64, tag = "4")]
+    pub cost_bytes_per_second: u64,
 }
 /// The client, the user and the key are absent if the asker may not see them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1328,7 +1343,7 @@ pub struct SlowRequest {
     pub requests: u32,
     #[prost(message, optional, tag = "9")]
     pub timeline: ::core::option::Option<Timeline>,
-    /// 0 unknown, 1 fsync, 2 link, 3 election, 4 snapshot, 5 large request, 6 pause, 7 processor quota, 8 slow client.
+    /// 0 unknown, 1 fsync, 2 link, 3 election, 4 snapshot, 5 large request, 6 pause, 7 processor quota, 8 slow client, 9 admission.
     #[prost(uint32, tag = "10")]
     pub cause: u32,
     #[prost(uint32, tag = "11")]
@@ -1376,7 +1391,7 @@ pub struct Span {
     #[prost(uint32, tag = "1")]
     pub node: u32,
     /// 1 decode, 2 inbox wait, 3 held, 4 forward, 5 append to durable, 6 fsync, 7 send to ack, 8 append to commit,
-    /// 9 commit to apply, 10 consensus, 11 read by lease, 12 apply to reply, 13 unread.
+    /// 9 commit to apply, 10 consensus, 11 read by lease, 12 apply to reply, 13 unread, 14 admission wait.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
     #[prost(uint32, tag = "3")]

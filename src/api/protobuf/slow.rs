@@ -11,7 +11,7 @@ use super::generated as proto;
 use super::generated::peer_note::Note;
 use super::probe::{probe_from_proto, probe_to_proto};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
-use crate::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
+use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 pub(super) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
@@ -72,7 +72,14 @@ pub fn list_to_proto(list: &SlowList) -> proto::SlowList {
         is_settled: slow.is_settled,
     };
     let requests = list.requests.iter().map(request).collect();
-    proto::SlowList { id: list.id.get(), threshold_ns: list.threshold.map(nanos), requests }
+    let share = |share: &ClientShare| proto::ClientShare {
+        user: share.user.clone(),
+        address: share.address.clone(),
+        permille: share.permille,
+        cost_bytes_per_second: share.cost_bytes_per_second,
+    };
+    let shares = list.shares.iter().map(share).collect();
+    proto::SlowList { id: list.id.get(), threshold_ns: list.threshold.map(nanos), requests, shares }
 }
 
 pub fn list_from_proto(list: proto::SlowList) -> Result<SlowList, BadFrame> {
@@ -91,10 +98,17 @@ pub fn list_from_proto(list: proto::SlowList) -> Result<SlowList, BadFrame> {
         sentence: slow.sentence,
         is_settled: slow.is_settled,
     };
+    let share = |share: proto::ClientShare| ClientShare {
+        user: share.user,
+        address: share.address,
+        permille: share.permille,
+        cost_bytes_per_second: share.cost_bytes_per_second,
+    };
     Ok(SlowList {
         id: node_id("the id in a list of slow requests", list.id)?,
         threshold: list.threshold_ns.map(Duration::from_nanos),
         requests: list.requests.into_iter().map(request).collect(),
+        shares: list.shares.into_iter().map(share).collect(),
     })
 }
 

@@ -7,7 +7,7 @@ use raftkv_base::{LogIndex, Moment, Random, Term};
 use super::{any_node, bytes, flag, maybe, number, several, text};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
 use crate::probe::{Fitness, Probe, ProcessLoad};
-use crate::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
+use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
     Duration::from_nanos(number(random))
@@ -49,7 +49,18 @@ pub fn slow_list(random: &mut Random) -> SlowList {
         sentence: text(random),
         is_settled: flag(random),
     };
-    SlowList { id: any_node(random), threshold: maybe(random, time), requests: several(random, request) }
+    let share = |random: &mut Random| ClientShare {
+        user: maybe(random, text),
+        address: maybe(random, text),
+        permille: random.next() as u32,
+        cost_bytes_per_second: number(random),
+    };
+    SlowList {
+        id: any_node(random),
+        threshold: maybe(random, time),
+        requests: several(random, request),
+        shares: several(random, share),
+    }
 }
 
 fn probe(random: &mut Random) -> Probe {

@@ -1,10 +1,10 @@
-//! `raftkv slow`: shows the slow requests of all nodes, each with its main cause.
+//! `raftkv slow`: shows the slow requests of all nodes, each with its main cause, and the clients with the largest shares.
 
 use std::fmt::Write as _;
 
 use clap::Args;
 use raftkv_api::{SlowList, SlowRequest};
-use raftkv_base::{NodeId, brief, counted};
+use raftkv_base::{NodeId, brief, counted, mebibytes};
 use raftkv_client::{Client, Error, Seen};
 use raftkv_http::json::slow_json;
 use raftkv_wire::{Quotes, key_text, sentence};
@@ -19,7 +19,7 @@ use crate::{Exit, output};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Each node lists the requests of its own clients, in all protocols. The node's option --slow-ms sets the threshold. \
-raftkv manual slow explains the causes.
+Each node also names the clients with the largest shares of its recent work. raftkv manual slow explains the causes.
 
 Examples:
   raftkv slow
@@ -89,7 +89,7 @@ fn node_json(list: &NodeList) -> Value {
     node
 }
 
-/// The slowest requests in the order of their arrival, and then a line for each node.
+/// The slowest requests in the order of their arrival, the largest shares, and then a line for each node.
 fn text(lists: &[NodeList], limit: usize) -> String {
     let lists = || lists.iter().filter_map(|list| list.answer.as_ref().ok());
     let mut all: Vec<_> = lists().flat_map(|list| list.requests.iter().map(|slow| (list.id, slow))).collect();
@@ -98,6 +98,7 @@ fn text(lists: &[NodeList], limit: usize) -> String {
     all.truncate(limit);
     all.sort_by_key(|(_, slow)| slow.arrived_ms);
     let mut out: String = all.into_iter().map(|(node, slow)| request_text(node, slow)).collect();
+    out.extend(lists().filter(|list| !list.shares.is_empty()).map(shares_text));
     for (list, threshold) in lists().filter_map(|list| Some((list, list.threshold?))) {
         let count = counted(list.requests.len() as u64, "request", "requests");
         writeln!(out, "node {}: {count} of {} or more", list.id, brief(threshold)).expect("a string grows");
@@ -108,6 +109,22 @@ fn text(lists: &[NodeList], limit: usize) -> String {
     out
 }
 
+fn shares_text(list: &SlowList) -> String {
+    let mut out = format!("largest shares of the recent work of node {}:\n", list.id);
+    for share in &list.shares {
+        let mut who = format!("client {}", share.address.as_deref().unwrap_or("not shown"));
+        who.extend(share.user.as_deref().map(user_text));
+        let cost = mebibytes(share.cost_bytes_per_second);
+        writeln!(out, "  {:5.1} %  {}  (cost: {cost}/s)", 100.0 * share.ratio(), sentence(&who))
+            .expect("a string grows");
+    }
+    out + "\n"
+}
+
+fn user_text(user: &str) -> String {
+    format!(", user {}", key_text(user.as_bytes(), Quotes::IfNeeded))
+}
+
 fn request_text(node: NodeId, slow: &SlowRequest) -> String {
     let mut what = slow.command.clone();
     what.extend(slow.key.as_ref().map(|key| format!(" {}", key_text(key, Quotes::Always))));
@@ -115,7 +132,7 @@ fn request_text(node: NodeId, slow: &SlowRequest) -> String {
     what.extend((slow.requests > 1).then(|| format!(" and {} more", slow.requests - 1)));
     let mut who = format!("node {node}");
     who.extend(slow.client.as_ref().map(|client| format!(", client {client}")));
-    who.extend(slow.user.as_ref().map(|user| format!(", user {}", key_text(user.as_bytes(), Quotes::IfNeeded))));
+    who.extend(slow.user.as_deref().map(user_text));
     let stages = slow.timeline.spans.iter().map(|span| {
         let place = if span.node == node { String::new() } else { format!(" on node {}", span.node) };
         format!("{}{place} {}", span.label(), brief(span.took))

@@ -194,6 +194,9 @@ fn without_keys(mut list: SlowList) -> SlowList {
         slow.is_key_cut = false;
         slow.user = None;
     }
+    for share in &mut list.shares {
+        share.user = None;
+    }
     list
 }
 
@@ -219,7 +222,7 @@ cluster.txt              all nodes, as raftkv status shows them
 client.txt               the machine on which raftkv support ran
 nodeN/status.json        the role, the log, the peers and the problems of node N
 nodeN/latency.json       how long each stage of a request takes
-nodeN/slow.json          the slow requests and their causes, without keys and users
+nodeN/slow.json          the slow requests, their causes and the largest shares, without keys and users
 nodeN/storage.json       the last snapshot and backup, and the size of the log, the data and the disk
 nodeN/report.txt         the version and the settings of the node, and facts about its machine
 nodeN/log.txt            the last lines of its log

@@ -1,8 +1,8 @@
-//! Slow requests and timelines as JSON. Pure.
+//! Slow requests, the shares of clients and timelines as JSON. Pure.
 
 use std::time::Duration;
 
-use raftkv_api::{SlowList, SlowRequest, Span, Timeline};
+use raftkv_api::{ClientShare, SlowList, SlowRequest, Span, Timeline};
 use raftkv_base::NodeId;
 use serde_json::{Value, json};
 
@@ -14,7 +14,17 @@ fn nanos(time: Duration) -> u64 {
 
 pub fn slow_json(list: &SlowList) -> Value {
     let requests: Value = list.requests.iter().map(request_json).collect();
-    json!({ "id": list.id.get(), "threshold_ns": list.threshold.map(nanos), "requests": requests })
+    let shares: Value = list.shares.iter().map(share_json).collect();
+    json!({ "id": list.id.get(), "threshold_ns": list.threshold.map(nanos), "requests": requests, "shares": shares })
+}
+
+fn share_json(share: &ClientShare) -> Value {
+    json!({
+        "user": share.user,
+        "address": share.address,
+        "ratio": share.ratio(),
+        "cost_bytes_per_second": share.cost_bytes_per_second,
+    })
 }
 
 fn request_json(slow: &SlowRequest) -> Value {

@@ -11,8 +11,9 @@
 //! | 5 | a pause of the node that completed the majority, or a snapshot that it installed | while the leader waited for it |
 //! | 6 | a long command on the leader | always |
 //! | 7 | an fsync of the node that completed the majority | while the leader waited for it |
-//! | 8 | a backlog of any of these nodes | for a large entry, if there is one. Otherwise as unknown: it only rules out the links |
-//! | 9 | the link to that node, then the link to the leader | if the far node reports incidents, and has reported none |
+//! | 8 | a full admission window | while the request waited for its turn |
+//! | 9 | a backlog of any of these nodes | for a large entry, if there is one. Otherwise as unknown: it only rules out the links |
+//! | 10 | the link to that node, then the link to the leader | if the far node reports incidents, and has reported none |
 //!
 //! A candidate is the main cause only with half of the request's time. A processor quota or a snapshot on the candidate's node
 //! then takes its place, because both cause pauses and long fsyncs.
@@ -67,6 +68,7 @@ pub(super) enum Candidate {
     LargeItself { bytes: u64 },
     LongCommand,
     Fsync,
+    Admission,
     Backlog,
     Link { from: NodeId },
 }
@@ -112,6 +114,7 @@ fn cause_of(candidate: Candidate) -> Cause {
         Candidate::InstalledSnapshot | Candidate::WrittenSnapshot => Cause::Snapshot,
         Candidate::LargeAhead { .. } | Candidate::LargeItself { .. } | Candidate::LongCommand => Cause::LargeRequest,
         Candidate::Fsync => Cause::Fsync,
+        Candidate::Admission => Cause::Admission,
         Candidate::Backlog => Cause::Unknown,
         Candidate::Link { .. } => Cause::Link,
     }
@@ -161,6 +164,9 @@ impl<'a> Analysis<'a> {
         self.assign_to_majority(Candidate::InstalledSnapshot, IncidentKind::InstallingSnapshot);
         self.assign(Candidate::LongCommand, leader, IncidentKind::LongCommand, whole);
         self.assign_to_majority(Candidate::Fsync, IncidentKind::Fsync);
+        if self.timing.was_queued {
+            self.explain(Candidate::Admission, id, (self.timing.began, self.timing.handed_on));
+        }
         self.assign_to_work_on(large);
         self.assign_to_majority(Candidate::Backlog, IncidentKind::Backlog);
         // A follower's backlog may be its own disk, which no forwarded request waits for. It still rules out the links.
@@ -296,7 +302,7 @@ impl<'a> Analysis<'a> {
             timeline.spans.push(span(id, SpanKind::Unread, self.whole));
             return timeline;
         }
-        timeline.spans.push(span(id, SpanKind::Decode, (began, handed_on)));
+        timeline.spans.push(self.timing.first_span(id));
         timeline.spans.push(span(id, SpanKind::Consensus, (handed_on, ready)));
         if let Some(&(node, waited)) = self.commits.iter().max_by_key(|(_, (from, to))| to.since(*from)) {
             timeline.majority_by = Some(node);

@@ -21,6 +21,10 @@ const INCIDENTS_MAX: usize = 4096;
 const MERGED_INCIDENTS_MAX: usize = 16;
 /// Most sightings without a final cause. Further slow requests only raise the counters.
 const UNSETTLED_MAX: usize = 256;
+/// The same for requests that have waited for admission. They have their own bound, so that they hide no other request.
+const QUEUED_MAX: usize = 32;
+/// The queued requests of one client share a sighting if they end within the same period of this length.
+const QUEUED_PERIOD_NS: u64 = 1_000_000_000;
 /// An incident of less than half of the threshold is no main cause by itself, so nobody notes it. The upper bound lets
 /// nodes with different thresholds explain each other's requests.
 const INCIDENT_MIN_NS: (u64, u64) = (1_000_000, 10_000_000);
@@ -46,6 +50,8 @@ struct Recorded {
     unreported: Vec<Incident>,
     reporting_peers: BTreeMap<NodeId, Moment>,
     unsettled: Vec<Unsettled>,
+    /// The unsettled sightings of requests that have waited for admission.
+    queued: Vec<Unsettled>,
     timings: u64,
     /// The part of consensus in each traced request whose answer is on its way to the net thread.
     timelines: BTreeMap<u32, Timeline>,
@@ -174,7 +180,9 @@ impl Recorder {
     pub fn on_ended(&self, timing: &RequestTiming) {
         let took_ns = timing.ended.0.saturating_sub(timing.began.0);
         if timing.summary.is_write && timing.leader.is_some() {
-            self.last_write_ns.store(took_ns, Relaxed);
+            // A flood's own wait must not raise the threshold for the other clients.
+            let admitted = if timing.was_queued { timing.handed_on } else { timing.began };
+            self.last_write_ns.store(timing.ended.0.saturating_sub(admitted.0), Relaxed);
         }
         if took_ns >= self.threshold_ns.load(Relaxed) {
             self.add_timing(timing);
@@ -186,6 +194,9 @@ impl Recorder {
         let mut recorded = self.recorded.lock();
         recorded.timings += 1;
         let new = Unsettled { number: recorded.timings, timing: *timing, weight: timing.requests.into() };
+        if timing.was_queued {
+            return self.add_queued(&mut recorded.queued, new);
+        }
         if recorded.unsettled.len() < UNSETTLED_MAX {
             return recorded.unsettled.push(new);
         }
@@ -199,13 +210,34 @@ impl Recorder {
         }
     }
 
+    /// The slowest request of a client in a period stands for its other ones.
+    fn add_queued(&self, queued: &mut Vec<Unsettled>, new: Unsettled) {
+        let group = |timing: &RequestTiming| (timing.caller, timing.client.ip(), timing.ended.0 / QUEUED_PERIOD_NS);
+        if let Some(kept) = queued.iter_mut().rfind(|kept| group(&kept.timing) == group(&new.timing)) {
+            let faster = if new.timing.took() > kept.timing.took() { std::mem::replace(kept, new) } else { new };
+            kept.weight += faster.weight;
+        } else if queued.len() < QUEUED_MAX {
+            queued.push(new);
+        } else if new.timing.handed_on.since(new.timing.began) * 2 >= new.timing.took() {
+            self.count(Cause::Admission, new.weight);
+        } else {
+            self.count(Cause::Unknown, new.weight);
+        }
+    }
+
     pub fn unsettled(&self) -> Vec<Unsettled> {
-        self.recorded.lock().unsettled.clone()
+        let recorded = self.recorded.lock();
+        [&recorded.unsettled[..], &recorded.queued[..]].concat()
     }
 
     /// Removes the sightings that have ended by `until`.
     pub fn take_unsettled(&self, until: Moment) -> Vec<Unsettled> {
-        self.recorded.lock().unsettled.extract_if(.., |open| open.timing.ended <= until).collect()
+        let Recorded { unsettled, queued, .. } = &mut *self.recorded.lock();
+        let mut taken = Vec::new();
+        for sightings in [unsettled, queued] {
+            taken.extend(sightings.extract_if(.., |open| open.timing.ended <= until));
+        }
+        taken
     }
 
     pub fn count(&self, cause: Cause, requests: u64) {

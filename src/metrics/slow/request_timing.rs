@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use raftkv_api::access::{Caller, Need, Needs, Right};
-use raftkv_api::{Handling, Request, SLOW_KEY_BYTES_MAX};
+use raftkv_api::{Handling, Request, SLOW_KEY_BYTES_MAX, Span, SpanKind};
 use raftkv_base::{Moment, NodeId};
 
 /// A request without its values.
@@ -72,8 +72,10 @@ pub struct RequestTiming {
     pub caller: Caller,
     /// The number of the client's requests that were handled as one.
     pub requests: u32,
-    /// The loop woke up for the request.
+    /// The loop woke up for the request. After a wait for admission, it is the start of that wait.
     pub began: Moment,
+    /// The request has waited for admission from `began` until `handed_on`.
+    pub was_queued: bool,
     /// The loop gave the request to consensus.
     pub handed_on: Moment,
     /// Consensus had the answer.
@@ -96,6 +98,7 @@ impl RequestTiming {
             caller,
             requests: 1,
             began: now,
+            was_queued: false,
             handed_on: now,
             ready: now,
             ended: now,
@@ -106,5 +109,11 @@ impl RequestTiming {
 
     pub fn took(&self) -> Duration {
         self.ended.since(self.began)
+    }
+
+    /// The stage before consensus. `node`: this node.
+    pub fn first_span(&self, node: NodeId) -> Span {
+        let kind = if self.was_queued { SpanKind::AdmissionWait } else { SpanKind::Decode };
+        Span::new(node, kind, None, Duration::ZERO, self.handed_on.since(self.began))
     }
 }

@@ -28,6 +28,11 @@ pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
         }
         Candidate::LongCommand => format!("A script or a command with very many keys occupied node {node} for {time}."),
         Candidate::Fsync => format!("The request waited {time} for an fsync on node {node}."),
+        Candidate::Admission => {
+            format!(
+                "The request waited {time} for its turn, because clients sent more work than node {node} could admit."
+            )
+        }
         Candidate::Backlog => format!("The cause is unknown: node {node} was busy for {time}."),
         Candidate::Link { from } => format!("The link from node {from} to node {node} delayed the request by {time}."),
     }

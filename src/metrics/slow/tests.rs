@@ -202,3 +202,30 @@ fn the_threshold_follows_the_usual_write_and_not_a_burst() {
     (21..=200).for_each(|second| threshold.on_write(Moment(second * 1000 * MS), Duration::from_micros(300)));
     assert_eq!(threshold.get(), Duration::from_millis(10));
 }
+
+/// The write has waited for admission during its first 80 ms.
+fn queued() -> RequestTiming {
+    RequestTiming { was_queued: true, handed_on: Moment(1080 * MS), ..write() }
+}
+
+#[test]
+fn the_wait_for_admission_is_the_cause_unless_a_stall_explains_it() {
+    assert_eq!(blamed(&queued(), &[(1, Backlog, 900, 1200, 0)]), (Cause::Admission, Some(1)));
+    assert_eq!(blamed(&queued(), &[(1, Election, 900, 1070, 0)]), (Cause::Election, None));
+    assert_eq!(blamed(&RequestTiming { was_queued: false, ..queued() }, &[]), UNKNOWN);
+    let first = attribute(&queued(), &evidence(&[]), SETTLED).timeline.spans[0];
+    assert_eq!((first.kind, first.took), (SpanKind::AdmissionWait, Duration::from_millis(80)));
+}
+
+#[test]
+fn the_queued_requests_of_a_flood_are_counted_and_hide_no_other_request() {
+    let recorder = Recorder::default();
+    (0..500).for_each(|late_ms| recorder.on_ended(&RequestTiming { ended: Moment((1100 + late_ms) * MS), ..queued() }));
+    (1..=500).for_each(|caller| recorder.on_ended(&RequestTiming { caller: Caller(caller), ..queued() }));
+    assert_eq!(recorder.take_last_write(), Some(Duration::from_millis(20)), "the threshold ignores the wait");
+    recorder.on_ended(&write());
+    let kept = recorder.take_unsettled(SETTLED);
+    let first = [0, 1, 2].map(|place| (kept[place].weight, kept[place].timing.took().as_millis()));
+    assert_eq!((first, kept.len()), ([(1, 100), (500, 599), (1, 100)], 33));
+    assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>() + recorder.counted(Cause::Admission), 1001);
+}

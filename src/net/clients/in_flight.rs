@@ -49,6 +49,8 @@ pub struct Handoff<'a> {
     pub client: SocketAddr,
     /// The start of this turn.
     pub began: Moment,
+    /// The start of the request's wait for admission, or zero.
+    pub queued_at: Moment,
     pub handed_on: Moment,
     pub is_traced: bool,
 }
@@ -84,16 +86,19 @@ impl InFlightRequests {
 
     #[inline]
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
-        let &Handoff { request, origin, client, began, handed_on, is_traced } = handoff;
+        let &Handoff { request, origin, client, began, queued_at, handed_on, is_traced } = handoff;
         let summary = RequestSummary::of(request);
         if self.stages.is_none() || (summary.is_none() && !is_traced) {
             return InFlightId::NONE;
         }
+        let was_queued = queued_at != Moment::ZERO;
+        // Several connections share the reading `handed_on`, so it may be the older one.
+        let began = if was_queued { queued_at.min(handed_on) } else { began };
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
         let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
         let entry = InFlightRequest {
-            timing: RequestTiming { handed_on, requests, ..arrived },
+            timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
             may_be_slow: summary.is_some(),
         };
         if let Some(place) = self.free.pop() {
@@ -168,14 +173,15 @@ impl InFlightRequests {
     #[cold]
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
         let (stages, place) = (self.stages.as_ref()?, id.place()?);
-        let RequestTiming { began, handed_on, ready, .. } = self.table[place as usize % REQUESTS_MAX].timing;
+        let timing = &self.table[place as usize % REQUESTS_MAX].timing;
+        let RequestTiming { began, handed_on, ready, .. } = *timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
         if timeline.spans.is_empty() {
             timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));
         }
-        timeline.spans.insert(0, span(SpanKind::Decode, began, handed_on));
+        timeline.spans.insert(0, timing.first_span(node));
         timeline.spans.push(span(SpanKind::ApplyToReply, ready, now));
         timeline.took = now.since(began);
         Some(timeline)

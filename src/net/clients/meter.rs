@@ -75,6 +75,7 @@ impl RequestMeter {
         origin: &mut Origin,
         request: &Request,
         connection: Option<&mut OpenConnection>,
+        queued_at: Moment,
         now: Instant,
     ) -> Moment {
         let handed_on = self.stages.hand_on(now, origin.requests);
@@ -86,6 +87,7 @@ impl RequestMeter {
                 origin,
                 client: connection.remote,
                 began,
+                queued_at,
                 handed_on,
                 is_traced,
             });

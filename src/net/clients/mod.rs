@@ -6,7 +6,7 @@
 //! | `ordered`, `multiplexed` | the steps of one connection on the node's own port, and on the HTTP port |
 //! | `closing`, `lingering` | the reasons to end a connection; its last steps |
 //! | `recipients` | the dispatcher's way to the connections |
-//! | `budget` | the bound on the work of a turn |
+//! | `budget`, `cost_sampler` | the bound on the work of a turn; samples of that work, which show each client's share |
 //! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
 //! | `notices` | messages for the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
@@ -15,6 +15,7 @@
 mod bounded_cache;
 mod budget;
 mod closing;
+mod cost_sampler;
 pub(crate) mod in_flight;
 mod lingering;
 mod meter;
@@ -45,6 +46,7 @@ use raftkv_shared::fair_queue::Flow;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
+use crate::clients::cost_sampler::CostSampler;
 use crate::clients::meter::RequestMeter;
 use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::notices::{Notices, deliver_notice};
@@ -98,6 +100,7 @@ pub struct Clients {
     dispatcher: Dispatcher,
     meter: RequestMeter,
     budget: TurnBudget,
+    sampler: CostSampler,
     notices: Notices,
     watches: LoopWatches,
     postponed: PostponedPages,
@@ -111,6 +114,8 @@ pub struct Clients {
 impl Clients {
     pub fn new(loop_id: LoopId, handles: &PortHandles, port: ClientPort, counters: Arc<NetCounters>) -> Clients {
         let PortHandles { limits, shared, .. } = handles;
+        let dispatcher = Dispatcher::new(loop_id, Arc::clone(shared), counters, limits.requests_max);
+        dispatcher.publish_gauges();
         Clients {
             node: handles.node,
             limits: Arc::clone(limits),
@@ -118,9 +123,10 @@ impl Clients {
             port,
             phase: LoopPhase::Running,
             clock: handles.clock,
-            dispatcher: Dispatcher::new(loop_id, Arc::clone(shared), counters, limits.requests_max),
+            dispatcher,
             meter: RequestMeter::new(loop_id, handles),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
+            sampler: CostSampler::new(loop_id.0.into()),
             notices: Notices::default(),
             watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
             postponed: PostponedPages::default(),
@@ -214,6 +220,13 @@ impl Clients {
 
     /// Reads from a client, and passes its requests on. [`Clients::finish`] writes the answers of this turn.
     pub fn serve(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let spent_before = self.budget.spent_bytes();
+        self.read(table, consensus, id);
+        self.count_cost(table, id, spent_before);
+    }
+
+    #[inline]
+    fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
             let Some(connection) = table.readable_client(id) else { return };
             if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
@@ -250,6 +263,13 @@ impl Clients {
     /// Goes on with the TLS handshake of a connection that is [`ConnectionRole::Arriving`]. Returns whether the handshake is complete.
     #[inline(never)]
     pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
+        let spent_before = self.budget.spent_bytes();
+        let is_complete = self.continue_handshake(table, id);
+        self.count_cost(table, id, spent_before);
+        is_complete
+    }
+
+    fn continue_handshake(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
         let Some(connection) = table.get_mut(id).filter(|connection| connection.readable) else { return false };
         self.budget.spend_handshake();
         match connection.transport.go_on_with_handshake(&mut self.chunk) {
@@ -336,7 +356,7 @@ impl Clients {
             if let Outgoing::Event {
                 event: FromNet::Request { origin, request, handed_on, .. },
                 client: Some(id),
-                ..
+                queued_at,
             } = &mut outgoing
             {
                 let mut connection = table.get_mut(*id);
@@ -349,7 +369,7 @@ impl Clients {
                     own_replies.push((*origin, reply));
                     continue;
                 }
-                *handed_on = self.meter.on_request(origin, request, connection, now);
+                *handed_on = self.meter.on_request(origin, request, connection, *queued_at, now);
             }
             self.watches.pass_on(now, outgoing, consensus);
         }
@@ -383,8 +403,11 @@ impl Clients {
 
     /// Encodes and writes the answers of a connection, and decides its next step.
     pub fn finish(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let spent_before = self.budget.spent_bytes();
         self.encode_answers(table, consensus, id);
-        match self.write(table, id) {
+        let next = self.write(table, id);
+        self.count_cost(table, id, spent_before);
+        match next {
             NextStep::Wait => {}
             NextStep::Continue => table.make_ready(id),
             NextStep::Read => {

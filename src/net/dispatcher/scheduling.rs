@@ -1,5 +1,7 @@
 //! Passes each request through the scheduler: at once if its window has room, and otherwise in its turn. Pure.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request};
 use raftkv_base::Moment;
 use raftkv_shared::events::{Charge, ConnectionId, Lane, Requester};
@@ -23,6 +25,13 @@ impl Dispatcher {
     /// The cost that this loop may have with consensus in `lane`.
     pub fn window_of(&self, lane: Lane) -> u64 {
         self.scheduler.window_of(lane)
+    }
+
+    /// A tick of the scheduler follows each change of these figures, so other turns need not publish them.
+    pub(crate) fn publish_gauges(&self) {
+        self.counters.waiting_requests.store(self.waiting.count(), Relaxed);
+        self.counters.read_window_bytes.store(self.window_of(Lane::Reads) as usize, Relaxed);
+        self.counters.write_window_bytes.store(self.window_of(Lane::Writes) as usize, Relaxed);
     }
 
     pub fn flow_of(&mut self, requester: Requester, id: ConnectionId) -> Flow {
@@ -157,6 +166,7 @@ impl Dispatcher {
     pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
         if self.scheduler.needs_tick() {
             self.admit_in_turn(clock(), recipients);
+            self.publish_gauges();
         }
     }
 

@@ -1,6 +1,7 @@
 //! The dispatcher, without a loop.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -110,6 +111,29 @@ fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
     let [(second, _)] = requests(&mut dispatcher)[..] else { panic!("a later get needs a later answer") };
     assert_eq!(answer(&mut dispatcher, first, value_at(1)), [(1, Ok(value_at(1))), (2, Ok(value_at(1)))]);
     assert_eq!(answer(&mut dispatcher, second, value_at(2)), [(3, Ok(value_at(2)))]);
+}
+
+#[test]
+fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    // Three such requests fill the window.
+    dispatcher.set_work_min(1 << 20);
+    for call in 1..=5 {
+        let clock = || Moment(call.into());
+        let caller = raftkv_api::access::Caller(call.into());
+        let mut context =
+            RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &clock, Remote::LOCAL);
+        assert_eq!(context.ask(CallTag { call, part: 0 }, caller, put()), None);
+    }
+    dispatcher.admit_waiting(|| Moment(100), &mut Connections::default());
+    assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 2);
+    for (origin, _) in requests(&mut dispatcher) {
+        answer(&mut dispatcher, origin, Outcome::Run(vec![Ok(Outcome::Put { revision: Revision(1) })]));
+    }
+    dispatcher.admit_waiting(|| Moment(200), &mut Connections::default());
+    assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 0);
+    let since = |event| if let Outgoing::Event { queued_at, .. } = event { Some(queued_at.0) } else { None };
+    assert_eq!(take_events(&mut dispatcher).filter_map(since).collect::<Vec<_>>(), [4, 5]);
 }
 
 #[test]

@@ -120,6 +120,7 @@ fn look_into_prefixes(browser: &Browser, client: &mut Client) {
 /// The page's node has no clients with keys, so the request comes from the list of the leader.
 fn see_the_other_nodes(browser: &Browser, site: &Site, leader: usize) {
     browser.shows("#slow p", "on node 1, 2, 3");
+    browser.shows("#shares", "127.0.0.1");
     browser.shows(&format!("#nodes > :nth-child({leader})"), "disk free");
     let keys = format!(
         "fetch('v1/node?id={leader}').then((it) => it.json()).then((it) => (it.slow?.requests ?? []).map((slow) => slow.key))"

@@ -1,8 +1,9 @@
-//! The slow requests of each protocol, in `SLOWLOG` and at `/v1/slow`.
+//! The slow requests of each protocol, in `SLOWLOG` and at `/v1/slow`, and the largest shares.
 
 use raftkv_etcd::messages::etcdserverpb::{PutRequest, PutResponse};
 use serde_json::Value;
 
+use crate::common::commands::{succeed, text};
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::foreign::grpc::client::GrpcClient;
@@ -42,4 +43,22 @@ fn each_protocol_adds_its_requests_and_each_view_shows_them() {
     assert!(redis.ask("SLOWLOG HELP").flat().contains("RESET"));
     redis.expect("SLOWLOG LEN", &format!(":{}", requests.len()));
     redis.expect("SLOWLOG RESET;SLOWLOG LEN", ":0");
+}
+
+#[test]
+fn each_view_names_a_client_with_many_short_connections() {
+    let site = Site::prepare(1).start(&[]);
+    let put = format!("PUT a {}", "v".repeat(4000));
+    for _ in 0..20 {
+        netcat(&site.cluster, 1).say(&put).hear("OK");
+    }
+    let list: Value = serde_json::from_str(&site.succeed("curl -f $HTTP/v1/slow")).unwrap();
+    assert_eq!(list["shares"][0]["address"], "127.0.0.1");
+    site.expect(
+        "curl -f $HTTP/metrics",
+        0,
+        "raftkv_client_share_ratio{rank=\"1\",user=\"\",address=\"127.0.0.1\"} 1\n",
+    );
+    let shown = succeed(&site.cluster, &["slow"], "");
+    assert!(text(&shown).contains("node 1:\n  100.0 %  client 127.0.0.1  (cost: "), "{}", text(&shown));
 }

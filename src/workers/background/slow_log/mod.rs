@@ -1,6 +1,12 @@
 //! The list of slow requests. The background thread finds their causes, adapts the threshold, and watches the processor
 //! quota. So none of this work delays a request.
+//!
+//! | file | content |
+//! |---|---|
+//! | `shares` | the clients with the largest shares |
+//! | `visibility` | the keys, users and addresses that the asker may see |
 
+mod shares;
 mod visibility;
 
 use std::sync::Arc;
@@ -9,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::incident::{Incident, IncidentKind};
-use raftkv_api::{SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
+use raftkv_api::{SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest, SpanKind};
 use raftkv_base::{Moment, NodeId};
 use raftkv_clock::unix_ms;
 use raftkv_metrics::Stages;
@@ -26,6 +32,9 @@ const QUOTA_STEP_INTERVAL: Duration = Duration::from_millis(100);
 const NEWEST_KEPT: usize = SLOW_REQUESTS_MAX / 2;
 /// After this time, a request gives way before all faster ones.
 const RECENT_MS: u64 = 3_600_000;
+/// Most listed requests that have waited for admission: of all clients, and of one user at one address.
+const QUEUED_KEPT: usize = SLOW_REQUESTS_MAX / 4;
+const CLIENT_QUEUED_KEPT: usize = 3;
 
 pub struct SlowLog {
     id: NodeId,
@@ -96,8 +105,14 @@ impl SlowLog {
         let mut requests = self.settled.clone();
         self.explain(&unsettled, now).into_iter().for_each(|slow| keep(&mut requests, slow));
         requests.sort_by_key(|slow| std::cmp::Reverse(slow.number));
-        visibility::withhold(&mut requests, &self.shared, caller);
-        SlowList::new(self.id, Some(recorder.threshold()), requests)
+        let mut list = SlowList::new(self.id, Some(recorder.threshold()), requests);
+        list.shares = shares::largest(&self.shared.client_shares.recent(now), |caller| self.user_of(caller));
+        visibility::withhold(&mut list, &self.shared, caller);
+        list
+    }
+
+    fn user_of(&self, caller: Caller) -> Option<String> {
+        self.shared.served.access().identity_of(caller).map(|identity| identity.user)
     }
 
     /// Returns the time of the sample. The quota may stop this thread too, so the clock is read after the figure.
@@ -121,7 +136,7 @@ impl SlowLog {
             slow.number = *number;
             slow.arrived_ms = date.checked_sub(now.since(timing.began)).map_or(0, unix_ms);
             slow.client = Some(timing.client.to_string());
-            slow.user = self.shared.served.access().identity_of(timing.caller).map(|identity| identity.user);
+            slow.user = self.user_of(timing.caller);
             slow.command = timing.summary.command.to_string();
             slow.key = timing.summary.key().map(Bytes::copy_from_slice);
             slow.is_key_cut = timing.summary.is_key_cut();
@@ -140,12 +155,33 @@ impl SlowLog {
 /// Adds a request. A full list drops a request of its older half: an outdated request, or else the fastest.
 fn keep(list: &mut Vec<SlowRequest>, slow: SlowRequest) {
     let recent_from_ms = slow.arrived_ms.saturating_sub(RECENT_MS);
+    if was_queued(&slow) {
+        make_room(list, CLIENT_QUEUED_KEPT, &|kept| was_queued(kept) && client_of(kept) == client_of(&slow));
+        make_room(list, QUEUED_KEPT, &was_queued);
+    }
     list.push(slow);
     if list.len() > SLOW_REQUESTS_MAX {
         let older = list[..list.len() - NEWEST_KEPT].iter().enumerate();
         let least = older.min_by_key(|(_, slow)| (slow.arrived_ms >= recent_from_ms, slow.timeline.took));
         list.remove(least.expect("the list is full").0);
     }
+}
+
+/// Drops the oldest request of a group that has reached its limit.
+fn make_room(list: &mut Vec<SlowRequest>, limit: usize, is_in_group: &dyn Fn(&SlowRequest) -> bool) {
+    if let Some(oldest) = (0..list.len()).rev().filter(|place| is_in_group(&list[*place])).nth(limit - 1) {
+        list.remove(oldest);
+    }
+}
+
+fn was_queued(slow: &SlowRequest) -> bool {
+    slow.timeline.spans.first().is_some_and(|span| span.kind == SpanKind::AdmissionWait)
+}
+
+/// The user, and the address without its port.
+fn client_of(slow: &SlowRequest) -> (Option<&str>, Option<&str>) {
+    let host = slow.client.as_deref().and_then(|client| client.rsplit_once(':')).map(|(host, _)| host);
+    (slow.user.as_deref(), host)
 }
 
 #[cfg(test)]
@@ -157,6 +193,33 @@ mod tests {
         slow.arrived_ms = arrived_ms;
         slow.timeline.took = Duration::from_millis(took_ms);
         keep(list, slow);
+    }
+
+    fn add_queued(list: &mut Vec<SlowRequest>, host: u8, port: u16) {
+        let mut slow = SlowRequest::default();
+        let took = Duration::from_secs(1);
+        slow.client = Some(format!("10.0.0.{host}:{port}"));
+        slow.timeline.took = took;
+        slow.timeline.spans.push(raftkv_api::Span::new(
+            NodeId::new(1).unwrap(),
+            SpanKind::AdmissionWait,
+            None,
+            Duration::ZERO,
+            took,
+        ));
+        keep(list, slow);
+    }
+
+    #[test]
+    fn the_queued_requests_of_a_flood_displace_only_each_other() {
+        let mut list = Vec::new();
+        add(&mut list, 0, 10);
+        add_queued(&mut list, 1, 1);
+        (1..=200).for_each(|port| add_queued(&mut list, 2, port));
+        let clients: Vec<_> = list.iter().filter_map(|slow| slow.client.as_deref()).collect();
+        assert_eq!(clients, ["10.0.0.1:1", "10.0.0.2:198", "10.0.0.2:199", "10.0.0.2:200"]);
+        (1..=200).for_each(|host| add_queued(&mut list, host, 1));
+        assert_eq!((list.len(), was_queued(&list[0])), (1 + QUEUED_KEPT, false));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Takes the keys and the users that the asker may not see out of a list of slow requests.
+//! Takes the keys and the users that the asker may not see out of a list of slow requests and its shares.
 //!
 //! | part | is shown |
 //! |---|---|
@@ -7,11 +7,11 @@
 //!
 //! A node that can't trust its rules shows neither.
 
-use raftkv_api::SlowRequest;
+use raftkv_api::SlowList;
 use raftkv_api::access::{Caller, Home, Need, Permission, Privilege, Right};
 use raftkv_shared::SharedState;
 
-pub(super) fn withhold(requests: &mut [SlowRequest], shared: &SharedState, caller: Caller) {
+pub(super) fn withhold(list: &mut SlowList, shared: &SharedState, caller: Caller) {
     let is_sound = shared.served.sound_revision().is_some();
     let store = shared.served.store();
     let authorizer = store.view().authorizer(caller);
@@ -19,9 +19,18 @@ pub(super) fn withhold(requests: &mut [SlowRequest], shared: &SharedState, calle
     let home = authorizer.rights().map_or_else(Home::default, |rights| rights.home.clone());
     let is_root = authorizer.decide(&Need { operation: "see", right: Right::Privilege(Privilege::Root) }).is_ok();
     let sees_all_users = is_root || (!authorizer.is_enforcing() && home.is_none());
-    for slow in requests {
-        let is_own = authorizer.rights().is_some_and(|rights| slow.user.as_ref() == Some(&rights.user));
-        if !(is_sound && (sees_all_users || is_own)) {
+    let may_see = |user: Option<&String>| {
+        let is_own = authorizer.rights().is_some_and(|rights| user == Some(&rights.user));
+        is_sound && (sees_all_users || is_own)
+    };
+    for share in &mut list.shares {
+        if !may_see(share.user.as_ref()) {
+            share.user = None;
+            share.address = None;
+        }
+    }
+    for slow in &mut list.requests {
+        if !may_see(slow.user.as_ref()) {
             slow.user = None;
             slow.client = None;
         }

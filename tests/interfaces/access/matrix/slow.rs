@@ -4,7 +4,7 @@ use raftkv::api::{KeyRange, Outcome, Request, SlowCommand};
 use raftkv::base::access::AccessMode;
 use raftkv::base::access::Permission::Read;
 
-use crate::access::guarded::{Guarded, put, tenant, user};
+use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
 use crate::common::site::Site;
 
 /// The puts in the list, oldest first, each as `key user`. A dash stands for a withheld part.
@@ -41,4 +41,11 @@ fn the_list_shows_only_readable_keys_and_the_own_name() {
     assert_eq!(seen_by(&cluster, "watcher"), ["- -"; 4]);
     assert_eq!(seen_by(&cluster, "reader"), ["- -", "- -", "a -", "- -"]);
     assert_eq!(seen_by(&cluster, "bob"), ["- -", "b bob", "- -", "- -"]);
+
+    cluster.link(1, Some("ann")).ask(&put("a", &"v".repeat(500_000))).unwrap();
+    let named = r#"{rank="1",user="ann",address="127.0.0.1"}"#;
+    let withheld = r#"{rank="1",user="",address=""}"#;
+    for (name, labels) in [("root", named), ("ann", named), ("bob", withheld), ("watcher", withheld)] {
+        cluster.site.expect(&format!("curl -f -u{name}:{PASSWORD} $HTTP/metrics"), 0, labels);
+    }
 }

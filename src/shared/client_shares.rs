@@ -1,0 +1,138 @@
+//! The recent cost of each client's work on this node, in bounded memory. It only informs operators: no scheduler reads it. Pure.
+//!
+//! Each period has a table of heavy hitters (the Space-Saving algorithm). In a full table, a new client replaces the entry with the
+//! least upper bound. So a client's counted cost is never too high, and lacks at most one [`CLIENTS_MAX`]th of the total.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftkv_base::Moment;
+
+use crate::events::Requester;
+
+/// Most clients in the table of one period.
+pub const CLIENTS_MAX: usize = 64;
+const PERIOD_NS: u64 = 10_000_000_000;
+/// The present period is one of them.
+const PERIODS: u64 = 3;
+
+#[derive(Debug, Default)]
+pub struct ClientShares(Mutex<[CostPeriod; PERIODS as usize]>);
+
+#[derive(Debug, Default)]
+struct CostPeriod {
+    /// The time of the first cost in this period.
+    began: Moment,
+    clients: Vec<ClientCost>,
+}
+
+#[derive(Debug)]
+struct ClientCost {
+    requester: Requester,
+    bytes: u64,
+    /// Includes the costs of the replaced clients. So the sum over a table is the cost of all clients.
+    bytes_max: u64,
+}
+
+/// The costs of the last 20 to 30 seconds.
+#[derive(Debug, Default)]
+pub struct RecentCosts {
+    /// A client appears once for each period.
+    pub clients: Vec<(Requester, u64)>,
+    /// Includes the clients that the tables have dropped.
+    pub total_bytes: u64,
+    /// The time since the first of these costs.
+    pub time: Duration,
+}
+
+fn period_of(time: Moment) -> u64 {
+    time.0 / PERIOD_NS
+}
+
+impl ClientShares {
+    /// Takes a lock, so callers add sums or samples instead of single requests.
+    pub fn add(&self, now: Moment, requester: Requester, cost_bytes: u64) {
+        let mut periods = self.0.lock();
+        let period = &mut periods[(period_of(now) % PERIODS) as usize];
+        if period.clients.is_empty() || period_of(period.began) < period_of(now) {
+            period.began = now;
+            period.clients.clear();
+        }
+        let client = period.entry(requester);
+        client.bytes += cost_bytes;
+        client.bytes_max += cost_bytes;
+    }
+
+    pub fn recent(&self, now: Moment) -> RecentCosts {
+        let mut recent = RecentCosts::default();
+        for period in self.0.lock().iter().filter(|period| period_of(period.began) + PERIODS > period_of(now)) {
+            for client in &period.clients {
+                recent.clients.push((client.requester, client.bytes));
+                recent.total_bytes += client.bytes_max;
+                recent.time = recent.time.max(now.since(period.began));
+            }
+        }
+        recent
+    }
+}
+
+impl CostPeriod {
+    fn entry(&mut self, requester: Requester) -> &mut ClientCost {
+        if let Some(place) = self.clients.iter().position(|client| client.requester == requester) {
+            return &mut self.clients[place];
+        }
+        if self.clients.len() < CLIENTS_MAX {
+            self.clients.push(ClientCost { requester, bytes: 0, bytes_max: 0 });
+            return self.clients.last_mut().expect("it was just added");
+        }
+        let least = self.clients.iter_mut().min_by_key(|client| client.bytes_max).expect("the table is full");
+        least.requester = requester;
+        least.bytes = 0;
+        least
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::access::Caller;
+
+    use super::*;
+
+    fn client(number: u64) -> Requester {
+        Requester::local(Caller(number))
+    }
+
+    fn second(number: u64) -> Moment {
+        Moment::ZERO + Duration::from_secs(number)
+    }
+
+    #[test]
+    fn a_large_client_stays_among_thousands_and_no_client_inherits_a_cost() {
+        let shares = ClientShares::default();
+        for number in 1..=2000 {
+            shares.add(second(1), client(number), 100);
+            if number > 1000 {
+                shares.add(second(1), client(0), 10);
+            }
+        }
+        let recent = shares.recent(second(1));
+        assert_eq!((recent.clients.len(), recent.total_bytes), (CLIENTS_MAX, 210_000));
+        let large: Vec<_> = recent.clients.iter().filter(|(_, bytes)| *bytes > 100).collect();
+        let [&(requester, bytes)] = large[..] else { panic!("{large:?}") };
+        assert_eq!(requester, client(0));
+        assert!((10_000 - 210_000 / CLIENTS_MAX as u64..=10_000).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn a_cost_counts_for_three_periods() {
+        let shares = ClientShares::default();
+        shares.add(second(105), client(1), 1);
+        shares.add(second(115), client(1), 2);
+        let at = |now| (shares.recent(second(now)).total_bytes, shares.recent(second(now)).time.as_secs());
+        assert_eq!([at(129), at(130), at(140)], [(3, 24), (2, 15), (0, 0)]);
+        shares.add(second(131), client(1), 4);
+        assert_eq!(at(131), (6, 16));
+    }
+}
