@@ -13,7 +13,7 @@ use raftkv_api::{Cause, Timeline};
 use raftkv_base::{Moment, NodeId};
 
 use super::threshold::THRESHOLD_MIN;
-use super::{Evidence, RequestTiming};
+use super::{Evidence, LARGE_BYTES, RequestTiming};
 
 /// The incidents of all nodes together. A new one displaces the oldest.
 const INCIDENTS_MAX: usize = 4096;
@@ -210,9 +210,12 @@ impl Recorder {
         }
     }
 
-    /// The slowest request of a client in a period stands for its other ones.
+    /// The slowest request of a client in a period stands for its other ones. Large requests stand for no small one that they delay.
     fn add_queued(&self, queued: &mut Vec<Unsettled>, new: Unsettled) {
-        let group = |timing: &RequestTiming| (timing.caller, timing.client.ip(), timing.ended.0 / QUEUED_PERIOD_NS);
+        let group = |timing: &RequestTiming| {
+            let is_large = timing.summary.bytes as usize >= LARGE_BYTES;
+            (timing.caller, timing.client.ip(), is_large, timing.ended.0 / QUEUED_PERIOD_NS)
+        };
         if let Some(kept) = queued.iter_mut().rfind(|kept| group(&kept.timing) == group(&new.timing)) {
             let faster = if new.timing.took() > kept.timing.took() { std::mem::replace(kept, new) } else { new };
             kept.weight += faster.weight;
