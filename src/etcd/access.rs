@@ -4,7 +4,7 @@ use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
 use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
 
-use crate::call::CallHost;
+use crate::host::CallHost;
 use crate::state::confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{CallIo, Context, Continuation, StepResult, ask, run};

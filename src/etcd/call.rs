@@ -4,27 +4,25 @@
 //! |---|---|---|
 //! | waiting | what it waits for | any, as the handler decides |
 //! | asking | all answers | the same; backing off, if the node has done nothing for a transient reason |
-//! | asking | no answer in time | ended |
+//! | asking | no answer in time, counted from the end of the wait for the scheduler | ended |
 //! | backing off | the end of a pause | asking, with the same requests |
 //! | any | [`Call::cancel`], or the client's deadline | ended |
 //!
 //! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC retries during an election and during
 //! an overload, unless its client asks for a leader.
+//!
+//! A call of gRPC that is canceled, or past its deadline, withdraws the requests that still wait for the scheduler.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
-use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
-use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
+use raftkv_api::access::{Caller, Secret};
+use raftkv_api::{ErrorCode, Request};
+use raftkv_base::Moment;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
-use raftkv_base::{Members, Moment, NodeId, Revision};
-use raftkv_kv::View;
-use raftkv_shared::watch_index::WatchIndex;
 
-use crate::access::ReadNeeds;
-use crate::messages::etcdserverpb::ResponseHeader;
+use crate::host::CallHost;
 use crate::methods::{self, CallShape, Method};
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
@@ -35,64 +33,6 @@ pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most steps of a call in one run.
 const RUN_STEPS_MAX: usize = 8;
-
-/// The node, as one call sees it.
-pub trait CallHost {
-    fn now(&self) -> Moment;
-    /// The time of day.
-    fn unix_ms(&self) -> u64;
-    /// A client reads a range that begins with `key`.
-    fn note_read(&self, key: &[u8]);
-    /// A header without a revision.
-    fn header(&self) -> ResponseHeader;
-    fn members(&self) -> Arc<Members>;
-    /// The URL of a member's HTTP port, from its last handshake. Empty: it has no such port.
-    fn url_of(&self, member: NodeId) -> Option<String>;
-    fn leaderless_since(&self) -> Option<Moment>;
-    /// The node answers each request within this time, unless it hangs.
-    fn answers_within(&self) -> Duration;
-    /// The highest noted revision, or 0. It includes each write that this port has acknowledged.
-    fn known_revision(&self) -> Revision;
-    fn note_revision(&self, revision: Revision);
-    /// Whether the port has memory for further large answers.
-    fn has_memory(&self) -> bool;
-    /// Whether writes get `no_space`.
-    fn is_full(&self) -> bool;
-    /// Whether the node's state differs from the majority's.
-    fn is_diverged(&self) -> bool;
-    /// Whether the cluster has removed this node. Its state then falls behind for ever.
-    fn is_removed(&self) -> bool;
-    fn count_refusal(&self, limit: CapacityLimit);
-    /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
-    /// state refuse `needs`.
-    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
-    /// The revision of the state in [`CallHost::read`].
-    fn sound_revision(&self) -> Option<Revision>;
-    /// Returns the answer if it is there at once. Otherwise [`Call::on_answer`] gets it, with the same `part`.
-    fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer>;
-    /// Makes the node answer the waiting poll of this call now.
-    fn end_wait(&mut self);
-    fn watch_index(&self) -> WatchIndex;
-
-    /// The number of changes of users and roles that this node has applied. The methods below use the same rules, which may lag.
-    fn access_changes(&self) -> u64;
-    fn access_mode(&self) -> AccessMode;
-    /// Authentication is off, and no user has a home.
-    fn ignores_logins(&self) -> bool;
-    /// `None`: the token is unknown or has ended, or the node ignores logins.
-    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
-    /// The user of the connection's certificate.
-    fn certified_user(&mut self) -> Option<Arc<Identity>>;
-    /// Succeeds if this node has each change of the users that was acknowledged before the read with this `answer`.
-    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
-    /// The error for a call without a user, if this node may only lack the user of the connection's certificate.
-    fn doubt_about_certificate(&self) -> Option<Error>;
-    /// `None`: the cluster has no signing key yet.
-    fn sign_login(&self, caller: Caller) -> Option<String>;
-    fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
-    /// Whether the caller has the rights, and consensus need not count or report the read.
-    fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool;
-}
 
 /// The gateway keeps some behaviour of its released versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +70,8 @@ pub struct Call {
 
 struct ClientDeadline {
     at: Moment,
-    /// The call has sent a write to the node.
-    may_have_written: bool,
+    /// The writes that the call has sent, without those that have certainly had no effect.
+    possible_writes: u32,
 }
 
 enum CallState {
@@ -159,6 +99,14 @@ struct PendingRequests {
     deadline: Moment,
     /// The only request is a poll that still waits.
     is_waiting: bool,
+    /// A request may have waited for the scheduler since the last sweep.
+    was_queued: bool,
+}
+
+impl PendingRequests {
+    fn unanswered_writes(&self) -> u32 {
+        self.parts.iter().map(|sent| u32::from(sent.answer.is_none() && sent.request.is_write())).sum()
+    }
 }
 
 struct SentRequest {
@@ -196,7 +144,7 @@ impl Call {
 
     /// From this time on, the call sends no request to the node. It ends at the next sweep, at the latest.
     pub fn set_deadline(&mut self, at: Moment) {
-        self.deadline = Some(ClientDeadline { at, may_have_written: false });
+        self.deadline = Some(ClientDeadline { at, possible_writes: 0 });
     }
 
     pub fn has_ended(&self) -> bool {
@@ -246,8 +194,14 @@ impl Call {
     /// Ends the call after its deadline, or if the node hangs, or lacks the leader that the client requires.
     pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
-        if let Some(status) = self.expiry(now).filter(|_| !self.is_joining_queue()) {
-            return self.fail(node, status);
+        if self.is_expired(now) && (self.withdraw(node) || !self.is_joining_queue()) {
+            return self.fail(node, self.deadline_status());
+        }
+        if let CallState::Asking(pending) = &mut self.state
+            && pending.was_queued
+        {
+            pending.deadline = pending.deadline.max(now + node.answers_within());
+            pending.was_queued = node.is_queued();
         }
         let has_lost_leader = self.exchange.options.requires_leader
             && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
@@ -263,15 +217,33 @@ impl Call {
         }
     }
 
+    fn is_expired(&self, now: Moment) -> bool {
+        self.deadline.as_ref().is_some_and(|deadline| deadline.at <= now)
+    }
+
     /// The status of a call whose deadline has passed. The deadline may be that of a proxy, so the client may still listen.
-    fn expiry(&self, now: Moment) -> Option<CallError> {
-        let deadline = self.deadline.as_ref().filter(|deadline| deadline.at <= now)?;
+    #[cold]
+    fn deadline_status(&self) -> CallError {
+        let may_have_written = self.deadline.as_ref().is_some_and(|deadline| deadline.possible_writes > 0);
         // The only writes of a stream are keep-alives, which a client may repeat.
-        Some(if deadline.may_have_written && !self.method.shape().has_output_stream() {
+        if may_have_written && !self.method.shape().has_output_stream() {
             CallError::of(ErrorCode::OutcomeUnknown, "the call has reached its grpc-timeout")
         } else {
             CallError::new(Code::DeadlineExceeded, "context deadline exceeded")
-        })
+        }
+    }
+
+    /// Drops the requests that wait for the scheduler, and returns whether no other request is open. The call must end afterwards.
+    /// A call sends its clean-up request only at its end, so that request is never dropped.
+    fn withdraw(&mut self, node: &mut dyn CallHost) -> bool {
+        let CallState::Asking(pending) = &self.state else { return false };
+        if self.exchange.options.dialect != Dialect::Grpc || pending.open == 0 || node.withdraw() < pending.open {
+            return false;
+        }
+        if let Some(deadline) = &mut self.deadline {
+            deadline.possible_writes -= pending.unanswered_writes();
+        }
+        true
     }
 
     /// A waiter for a lock can withdraw its key only after the answer to its put.
@@ -293,6 +265,7 @@ impl Call {
 
     /// The client has given up, or is gone.
     pub fn cancel(mut self, node: &mut dyn CallHost) {
+        self.withdraw(node);
         self.fail(node, CallError::unexpected());
     }
 
@@ -367,12 +340,22 @@ impl Call {
             Err(status) => return self.end(Err(status), node),
         };
         let now = node.now();
-        self.send(PendingRequests { caller, parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
+        let pending = PendingRequests {
+            caller,
+            parts,
+            open: 0,
+            then,
+            since: now,
+            deadline: now,
+            is_waiting: false,
+            was_queued: false,
+        };
+        self.send(pending, node);
     }
 
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
-            node.ask(u16::MAX, self.exchange.caller(), request);
+            node.ask(u16::MAX, self.exchange.caller(), request, None);
             // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }
@@ -386,18 +369,21 @@ impl Call {
     /// Asks the requests that have no answer.
     fn send(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         let now = node.now();
-        if let Some(status) = self.expiry(now) {
-            return self.end(Err(status), node);
+        if self.is_expired(now) {
+            return self.end(Err(self.deadline_status()), node);
         }
+        let mut drop_at = None;
         if let Some(deadline) = &mut self.deadline {
-            deadline.may_have_written |= pending.parts.iter().any(|sent| sent.request.is_write());
+            deadline.possible_writes = deadline.possible_writes.saturating_add(pending.unanswered_writes());
+            drop_at = (self.exchange.options.dialect == Dialect::Grpc).then_some(deadline.at);
         }
         let wait = pending.parts.first().and_then(|first| first.request.describe().wait());
         for (part, sent) in (0..).zip(&mut pending.parts).filter(|(_, sent)| sent.answer.is_none()) {
-            sent.answer = node.ask(part, pending.caller, sent.request.clone());
+            sent.answer = node.ask(part, pending.caller, sent.request.clone(), drop_at);
             pending.open += usize::from(sent.answer.is_none());
         }
         pending.is_waiting = wait.is_some();
+        pending.was_queued = pending.open > 0 && node.is_queued();
         pending.deadline = now + node.answers_within() + wait.unwrap_or_default();
         self.state = CallState::Asking(pending);
     }
@@ -408,9 +394,9 @@ impl Call {
             self.state = CallState::Asking(PendingRequests { is_waiting: false, ..pending });
             return;
         }
-        if self.reset_transient_errors(&mut pending, node.now()) {
-            self.state = CallState::BackingOff { pending, is_due: false };
-            return;
+        let has_error = pending.parts.iter().any(|sent| matches!(sent.answer, Some(Err(_))));
+        if has_error && self.reset_transient_errors(&mut pending, node) {
+            return self.back_off(pending, node);
         }
         let mut answers = pending.parts.into_iter().filter_map(|sent| sent.answer);
         match pending.then {
@@ -419,12 +405,29 @@ impl Call {
         }
     }
 
-    /// Returns whether a request must be asked again. These errors say that the node has done nothing.
-    fn reset_transient_errors(&self, pending: &mut PendingRequests, now: Moment) -> bool {
+    /// The requests without an answer have had no effect.
+    #[cold]
+    fn back_off(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
+        if let Some(deadline) = &mut self.deadline {
+            deadline.possible_writes -= pending.unanswered_writes();
+        }
+        if self.is_expired(node.sample_clock()) {
+            return self.end(Err(self.deadline_status()), node);
+        }
+        self.state = CallState::BackingOff { pending, is_due: false };
+    }
+
+    /// Returns whether a request has lost its answer. These errors say that the node has done nothing.
+    #[cold]
+    fn reset_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
         let CallOptions { dialect, requires_leader } = self.exchange.options;
+        let may_retry = node.now().since(pending.since) < RETRY_TIME_MAX;
         let is_transient = |code| match code {
-            ErrorCode::NoLeader | ErrorCode::NotLeader => !requires_leader,
-            other => other == ErrorCode::Busy,
+            ErrorCode::NoLeader | ErrorCode::NotLeader => may_retry && !requires_leader,
+            ErrorCode::Busy => may_retry,
+            // The scheduler may have seen the deadline pass after the start of this turn.
+            ErrorCode::Timeout => self.is_expired(node.sample_clock()),
+            _ => false,
         };
         let mut needs_retry = false;
         for SentRequest { request, answer } in &mut pending.parts {
@@ -432,7 +435,6 @@ impl Call {
                 && is_transient(error.code)
                 && dialect == Dialect::Grpc
                 && request.describe().wait().is_none()
-                && now.since(pending.since) < RETRY_TIME_MAX
             {
                 *answer = None;
                 needs_retry = true;

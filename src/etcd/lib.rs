@@ -14,6 +14,7 @@
 //! | file | content |
 //! |---|---|
 //! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
+//! | `host` | the node, as a call sees it |
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
 //! | `status`, `answer` | errors; messages that are written in pieces |
 //! | `state` | waits for a state that is new enough |
@@ -31,6 +32,7 @@ mod call;
 mod cluster;
 mod compaction;
 mod election;
+mod host;
 mod lease;
 mod maintenance;
 pub mod messages;
@@ -50,7 +52,8 @@ mod watch;
 
 pub use access::ReadNeeds;
 pub use answer::PREFIX_BYTES;
-pub use call::{Call, CallHost, CallOptions, CallProgress, Dialect};
+pub use call::{Call, CallOptions, CallProgress, Dialect};
+pub use host::CallHost;
 pub use maintenance::ETCD_VERSION;
 pub use methods::{CallShape, Method};
 pub use status::{CallError, Code};

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftkv_api::access::Privilege;
 use raftkv_api::{KeyRange, Order, Outcome, Request, StoredData};
 use raftkv_base::Revision;
+use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_kv::{RangeWalk, Version, View};
 
 use crate::access::{ReadNeeds, require_root};
@@ -110,7 +111,7 @@ impl SlicedRead for Hashing {
         ReadNeeds::Privilege("hash all keys", Privilege::Root)
     }
 
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
         let at = *self.at.get_or_insert(view.revision());
         self.begun.get_or_insert((view.revision(), view.compacted()));
         view.check_uncompacted(at)?;
@@ -130,7 +131,9 @@ impl SlicedRead for Hashing {
             true
         };
         let walk = RangeWalk { range: &self.rest, order: Order::Ascending, earliest: at };
-        let Some(next) = view.walk(walk, |_| at, &mut 0, add) else { return Ok(true) };
+        let Some(next) = view.walk(walk, |_| at, visits, add) else { return Ok(true) };
+        // A slice of a few large values takes as long as any other.
+        *visits = SCAN_VISITS_MAX.max(*visits);
         self.rest.start = Bytes::copy_from_slice(next);
         Ok(false)
     }

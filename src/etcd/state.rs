@@ -8,7 +8,7 @@ use raftkv_base::{Moment, Revision, Role};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
-use crate::call::CallHost;
+use crate::host::CallHost;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 
@@ -61,8 +61,8 @@ pub(crate) trait SlicedRead: Sized + Send + 'static {
     /// The rules of each slice's state must grant these rights.
     fn needs(&self) -> ReadNeeds;
 
-    /// Does a bounded part of the work. Returns whether the work is complete.
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError>;
+    /// Does a bounded part of the work, and adds its cost to `visits`. Returns whether the work is complete.
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError>;
 
     fn gathered_bytes(&self) -> usize {
         0
@@ -90,7 +90,10 @@ impl<R: SlicedRead> Slices<R> {
     fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         // If the first user comes after this look, the read is refused, and runs again with its real needs.
         let needs = if cx.has_users() { self.reading.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
-        let read = cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
+        let mut visits = 0;
+        let read =
+            cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view, &mut visits)));
+        cx.node.count_visits(cx.call.caller(), visits);
         let result = match read.map(Option::flatten) {
             Ok(Some(result)) => result,
             Ok(None) => return self.await_state(cx, then),
@@ -151,7 +154,8 @@ impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> SlicedRead fo
         self.needs.clone()
     }
 
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
+        *visits += 1;
         self.result = self.read.take().map(|read| read(view));
         Ok(true)
     }

@@ -13,7 +13,8 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::answer::put_prefix;
-use crate::call::{CallHost, CallOptions, Dialect};
+use crate::call::{CallOptions, Dialect};
+use crate::host::CallHost;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::state::when_applied;
 use crate::status::{CallError, Code};

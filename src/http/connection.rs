@@ -3,12 +3,15 @@
 //! | state | event | next state |
 //! |---|---|---|
 //! | idle | a part of a request | reading |
+//! | reading | a large body, while queued requests take the port's memory | throttled |
+//! | throttled | free memory, or the end of the backlog | reading |
 //! | idle, reading | a complete request | answering |
 //! | answering | the end of the answer | idle; finished after the last request, or after a stream |
 //! | idle, reading | the deadline, or the client's end | finished |
 
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
@@ -21,13 +24,15 @@ use raftkv_wire::input::take_with;
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::exchange::HttpExchange;
 use super::http2::Http2Connection;
-use super::port::Site;
+use super::port::{PAUSE, Site, has_memory};
 use super::request::RequestParser;
 use super::response::{HttpProgress, HttpResponse};
 use crate::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
 /// A connection takes this many steps before the next one has its turn.
 const TURN_STEPS_MAX: usize = 4;
+/// A longer body stays in the socket while queued requests take the port's memory.
+const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
 
 pub struct HttpConnection {
     site: Arc<Site>,
@@ -51,6 +56,8 @@ pub struct HttpConnection {
 enum HttpState {
     Idle,
     Reading,
+    /// The client's deadline stands still, with this time left.
+    Throttled(Duration),
     Answering,
     Finished,
     Broken(CloseReason),
@@ -91,6 +98,11 @@ impl HttpConnection {
     fn step(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         match self.state {
             HttpState::Idle | HttpState::Reading => self.read_request(out, context),
+            HttpState::Throttled(time_left) => {
+                self.state = HttpState::Reading;
+                self.until = context.port.now + time_left;
+                self.read_request(out, context);
+            }
             HttpState::Answering if self.input_ended && self.exchange.waits_for_others() => self.on_close(context),
             HttpState::Answering => {
                 let progress = self.with_exchange(context, |exchange, node| exchange.step(out, node));
@@ -106,7 +118,10 @@ impl HttpConnection {
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }
-        let Some(taken) = taken.transpose() else { return self.await_request(out, context.port.now) };
+        let Some(taken) = taken.transpose() else {
+            self.await_request(out, context.port.now);
+            return self.admit_body(context);
+        };
         let request = taken.as_ref().ok();
         self.is_last = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
         self.is_last |= context.shared().status.conditions.has(NodeCondition::Removed);
@@ -131,6 +146,21 @@ impl HttpConnection {
             _ if self.input_ended || now >= self.until => HttpState::Finished,
             waiting => waiting,
         };
+    }
+
+    /// During a backlog, a large body takes all its memory at once, or waits. Otherwise incomplete bodies would fill the port.
+    fn admit_body(&mut self, context: &RequestContext<'_>) {
+        let Some(bytes) = self.parser.awaited_body_bytes() else { return };
+        let needs_memory = !self.input.is_empty() && bytes > self.input.capacity().max(SMALL_BODY_BYTES_MAX);
+        if !(needs_memory && self.state == HttpState::Reading && context.has_backlog()) {
+            return;
+        }
+        if has_memory(&context.port) {
+            self.input.reserve(bytes - self.input.len());
+        } else {
+            self.state = HttpState::Throttled(self.until.since(context.port.now));
+            self.until = context.port.now + PAUSE;
+        }
     }
 
     fn on_progress(&mut self, progress: HttpProgress, out: &mut BytesMut, now: Moment) {

@@ -66,6 +66,10 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.port.now
     }
 
+    fn sample_clock(&self) -> Moment {
+        self.context.sample_clock()
+    }
+
     fn unix_ms(&self) -> u64 {
         raftkv_clock::unix_ms(SystemTime::now())
     }
@@ -140,8 +144,20 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().served.sound_revision()
     }
 
-    fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer> {
-        self.context.ask(CallTag { call: self.call, part }, caller, request)
+    fn count_visits(&mut self, caller: Caller, visits: usize) {
+        self.context.count_visits(caller, visits);
+    }
+
+    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+        self.context.ask_until(CallTag { call: self.call, part }, caller, request, deadline)
+    }
+
+    fn is_queued(&self) -> bool {
+        self.context.has_backlog() && self.context.is_queued(self.call)
+    }
+
+    fn withdraw(&mut self) -> usize {
+        self.context.withdraw(self.call)
     }
 
     fn end_wait(&mut self) {

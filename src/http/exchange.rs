@@ -6,7 +6,7 @@
 //! | performing | a step asks the node | asking |
 //! | performing | a write's answer may be larger than the free buffers | awaiting room |
 //! | awaiting room | room; or the deadline | asking; or performing, with `busy` |
-//! | asking | the answer, or the deadline | answered |
+//! | asking | the answer; or the deadline, which does not count the wait for the scheduler | answered |
 //! | answered | memory for the answer's text, or the deadline | performing |
 //! | performing | a request of the gateway | calling |
 //! | performing, calling | the end of the answer | idle |
@@ -25,7 +25,7 @@ use raftkv_shared::events::result_cost_bytes;
 use super::etcd_node::EtcdNode;
 use super::gateway::GatewayCall;
 use super::login::{HttpUser, after_login, challenge};
-use super::port::{PAUSE, Site, has_memory};
+use super::port::{PAUSE, SPARE_MEMORY_END_BYTES, SWEEP_INTERVAL, Site, has_memory};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
 use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_probe, is_watch, route};
@@ -36,6 +36,8 @@ const KEY_COPIES: usize = 3;
 
 /// A large answer waits this long for memory. Then the loop may close the connections that hold it.
 const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
+/// An answer up to this size need not wait while large requests and answers take half of the memory.
+const SMALL_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
 pub struct HttpExchange {
@@ -44,6 +46,8 @@ pub struct HttpExchange {
     until: Moment,
     /// Numbers the requests to the node, so that a late answer is never taken for that of the next request.
     question: u16,
+    /// The request has waited for the scheduler at the last step.
+    was_queued: bool,
     is_streaming: bool,
     /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.
     has_watch: bool,
@@ -133,6 +137,10 @@ impl HttpExchange {
         match take(&mut self.state) {
             ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
             ExchangeState::AwaitingRoom(request, then) => self.ask(*request, then, node),
+            asking @ ExchangeState::Asking { .. } if self.was_queued => {
+                self.until = node.context.port.now + node.site.node_timeout;
+                self.await_answer(asking, node)
+            }
             ExchangeState::Asking { then, if_lost } if node.context.port.now >= self.until => {
                 self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
             }
@@ -169,6 +177,12 @@ impl HttpExchange {
     fn wait_in(&mut self, state: ExchangeState, until: Moment) -> HttpProgress {
         self.state = state;
         HttpProgress::Waits(until)
+    }
+
+    /// No event reports that a request leaves the scheduler, so the exchange looks again.
+    fn await_answer(&mut self, asking: ExchangeState, node: &EtcdNode<'_, '_>) -> HttpProgress {
+        self.was_queued = node.context.is_queued(node.call);
+        self.wait_in(asking, if self.was_queued { node.context.port.now + SWEEP_INTERVAL } else { self.until })
     }
 
     fn take_answer(&mut self, answer: Answer, then: Continuation) -> HttpProgress {
@@ -226,6 +240,10 @@ impl HttpExchange {
         let is_only = site.promised_bytes.load(Relaxed) == 0;
         let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
         if wanted_bytes > 0 && context.port.buffered_bytes + wanted_bytes > room_bytes {
+            // The writes that hold the room may only be waiting for their turn.
+            if !is_only && context.has_backlog() {
+                self.until = now + site.node_timeout;
+            }
             if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
                 return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
             }
@@ -240,7 +258,7 @@ impl HttpExchange {
         self.question = self.question.wrapping_add(1);
         match context.ask(CallTag { call: *call, part: self.question }, self.user.caller(), request) {
             Some(answer) => self.take_answer(answer, then),
-            None => self.wait_in(ExchangeState::Asking { then, if_lost }, self.until),
+            None => self.await_answer(ExchangeState::Asking { then, if_lost }, node),
         }
     }
 
@@ -253,7 +271,7 @@ impl HttpExchange {
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
         let port = &node.context.port;
-        if self.promised_bytes == 0 && !has_memory(port) && result_cost_bytes(&answer) >= COUNTED_AT_ONCE_BYTES {
+        if self.promised_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
             self.until = self.until.min(port.now + MEMORY_AWAITED_MAX);
             if port.now < self.until {
                 return self.wait_in(ExchangeState::Answered(answer, then), port.now + PAUSE);
@@ -263,6 +281,13 @@ impl HttpExchange {
         self.user.on_answer(&mut answer);
         let handled = then(*answer, node.site);
         self.perform(handled, out, node)
+    }
+
+    fn fits_spare_memory(&self, answer: &Answer, node: &EtcdNode<'_, '_>) -> bool {
+        let bytes = result_cost_bytes(answer);
+        let used_bytes = node.context.port.buffered_bytes.saturating_sub(node.site.promised_bytes.load(Relaxed));
+        bytes < COUNTED_AT_ONCE_BYTES
+            || (bytes <= SMALL_ANSWER_BYTES_MAX && !self.has_watch && used_bytes < SPARE_MEMORY_END_BYTES)
     }
 
     fn release_promise(&mut self, site: &Site) {

@@ -21,6 +21,8 @@ use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 pub const PAUSE: Duration = Duration::from_millis(10);
 /// A connection looks at the deadlines of its calls this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// Between the limit of [`has_memory`] and this one, the port still serves small answers, and one large request at a time.
+pub const SPARE_MEMORY_END_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 32 * 23;
 
 pub struct HttpSettings {
     pub listener: TcpListener,
@@ -49,6 +51,8 @@ pub struct Site {
     pub ready_at: Mutex<Option<Instant>>,
     /// The room that writes in progress hold for their answers.
     pub promised_bytes: AtomicUsize,
+    /// The number of connections in HTTP/2 that have reserved memory for a large request.
+    pub uploading_connections: AtomicUsize,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: AtomicU64,
 }

@@ -128,6 +128,11 @@ impl RequestParser {
         self.begun.as_ref().map_or(0, |(request, _)| HTTP_HEAD_BYTES_MAX + request.body.capacity())
     }
 
+    /// The `Content-Length` of the request whose body is incomplete.
+    pub(crate) fn awaited_body_bytes(&self) -> Option<usize> {
+        if let Some((_, BodyLength::Bytes(bytes))) = self.begun { Some(bytes) } else { None }
+    }
+
     /// Takes the next request from `input`, if it is complete.
     pub fn take(&mut self, input: &mut BytesMut) -> Result<Option<HttpRequest>, HttpError> {
         if self.begun.is_none()

@@ -11,6 +11,9 @@ use raftkv_kv::{RangeWalk, View};
 
 use super::read::ReadAt;
 
+/// The searches for the ends of a range take as long as this many visits.
+const SEARCH_VISITS: usize = 16;
+
 pub(super) struct Counting {
     count: isize,
     strategy: CountStrategy,
@@ -34,8 +37,15 @@ impl Counting {
     }
 
     /// Returns the count after the last slice. The caller has checked that the instant is readable.
-    pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Option<usize> {
-        let (count, visits) = (&mut self.count, &mut 0);
+    pub fn count_some(
+        &mut self,
+        view: View<'_>,
+        range: &KeyRange,
+        instant: &ReadAt,
+        visits: &mut usize,
+    ) -> Option<usize> {
+        *visits += SEARCH_VISITS;
+        let count = &mut self.count;
         match &mut self.strategy {
             CountStrategy::Walking(rest) => {
                 let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: instant.earliest() };

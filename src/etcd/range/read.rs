@@ -284,9 +284,10 @@ impl RangeRead {
         true
     }
 
-    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>) -> RangeStage {
-        let (maker, visits) = (&mut RecordMaker::default(), &mut 0);
+    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>, visits: &mut usize) -> RangeStage {
+        let maker = &mut RecordMaker::default();
         if let Some(key) = self.query.range.only_key() {
+            *visits += 1;
             if let Some(version) = view.version_at(key, self.instant.of_key(key), visits) {
                 self.take(view, version, maker);
             }
@@ -317,20 +318,22 @@ impl SlicedRead for RangeRead {
         ReadNeeds::Range(self.query.range.clone())
     }
 
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
         if self.store_revision.is_none() {
             self.begin(view)?;
         }
         view.check_revision(self.instant.earliest())?;
         if let RangeStage::Walking(rest) = &mut self.stage {
             let rest = rest.take();
-            self.stage = self.walk(view, rest);
+            self.stage = self.walk(view, rest, visits);
         }
         if let RangeStage::Ordering = self.stage {
+            let ordered = self.pairs.len();
             self.stage = self.order(view);
+            *visits += self.pairs.len() - ordered;
         }
         if let RangeStage::Counting(counting) = &mut self.stage
-            && let Some(count) = counting.count_some(view, &self.query.range, &self.instant)
+            && let Some(count) = counting.count_some(view, &self.query.range, &self.instant, visits)
         {
             self.count = count;
             self.stage = RangeStage::Complete;

@@ -2,6 +2,7 @@
 
 mod leaderless;
 mod node;
+mod overload;
 mod resuming;
 mod txn;
 

@@ -32,6 +32,10 @@ pub struct Follower {
     pub is_readable: bool,
     /// Writes get their results, but confirmations time out.
     pub is_stalled: bool,
+    /// Writes wait in `queued`, each with its deadline.
+    pub is_overloaded: bool,
+    pub queued: Vec<(Request, Option<Moment>)>,
+    pub visits: usize,
     /// The poll that waits for a change.
     poll: Option<Request>,
 }
@@ -61,6 +65,9 @@ impl Follower {
             leaderless_since: None,
             is_readable: true,
             is_stalled: false,
+            is_overloaded: false,
+            queued: Vec::new(),
+            visits: 0,
             poll: None,
         }
     }
@@ -141,7 +148,7 @@ impl Follower {
         Some(answer)
     }
 
-    fn write(&mut self, request: Request) -> Outcome {
+    pub fn write(&mut self, request: Request) -> Outcome {
         self.last_write = Some(request.clone());
         let command = Command::of_write(request);
         let result = self.leader.apply(&command);
@@ -277,7 +284,27 @@ impl CallHost for Follower {
         true
     }
 
-    fn ask(&mut self, _: u16, _: access::Caller, request: Request) -> Option<Answer> {
+    fn sample_clock(&self) -> Moment {
+        self.now
+    }
+
+    fn count_visits(&mut self, _: access::Caller, visits: usize) {
+        self.visits += visits;
+    }
+
+    fn is_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    fn withdraw(&mut self) -> usize {
+        std::mem::take(&mut self.queued).len()
+    }
+
+    fn ask(&mut self, _: u16, _: access::Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+        if self.is_overloaded && request.is_write() {
+            self.queued.push((request, deadline));
+            return None;
+        }
         if let Request::Changes(_) = request {
             self.poll = Some(request);
             return None;

@@ -176,9 +176,9 @@ impl SlicedRead for TxnReport {
         ReadNeeds::Ranges(self.reads.iter().map(|read| read.range().clone()).collect())
     }
 
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
         for read in self.reads[self.done..].iter_mut().take(SLICE_KEYS_MAX) {
-            if !read.read_some(view)? {
+            if !read.read_some(view, visits)? {
                 break;
             }
             self.done += 1;

@@ -132,7 +132,9 @@ impl WatchStream {
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer::new(header, dialect, &mut cx.call.out);
         // `work` judges the range of each watch.
-        match read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?.transpose()? {
+        let work = read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?;
+        cx.node.count_visits(self.caller, writer.visits);
+        match work.transpose()? {
             None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
             Some(work) => {
                 self.stalled_since = None;

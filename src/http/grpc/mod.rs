@@ -142,7 +142,9 @@ impl GrpcStream {
         loop {
             match self.inbound.pass_to(&mut self.call, &mut turn.work_bytes) {
                 Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) if turn.has_room => turn.http2.set_window(turn.id, self.inbound.reserve()),
+                Ok(InputState::NeedsMemory) if turn.room.try_take(&turn.node) => {
+                    turn.http2.set_window(turn.id, self.inbound.reserve())
+                }
                 Ok(InputState::NeedsMemory | InputState::NeedsTurn) => break,
                 Err(status) => return self.call.fail(&mut turn.node, status),
             }

@@ -7,9 +7,11 @@
 //! | `plain` | a stream with a request for any path of HTTP/1 |
 //! | `table` | finds a stream by its id |
 //! | `turns` | the order in which the streams send |
+//! | `uploads` | when a large request gets its window |
 //!
-//! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory. A call
-//! writes only a little ahead of its client. While the calls of a connection hold too much unsent output, the others wait.
+//! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory, and
+//! when the message would not merely wait for the scheduler. A call writes only a little ahead of its client. While the calls of a
+//! connection hold too much unsent output, the others wait.
 //! A stream that makes no progress is reset, unless it is a stream of events and harms no other call.
 
 mod head;
@@ -18,8 +20,10 @@ mod responder;
 mod streams;
 mod table;
 mod turns;
+mod uploads;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
@@ -33,12 +37,12 @@ use streams::{OpenStreams, Stream};
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
-use super::port::{PAUSE, SWEEP_INTERVAL, Site, has_memory};
+use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use crate::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
 
-/// A connection runs this many calls, or writes this much, before the next one has its turn.
+/// A connection runs this many calls, or does this much work, before the next one has its turn.
 const TURN_CALLS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 256 * 1024;
 /// The connection reads nothing while more frames wait for its client.
@@ -63,6 +67,8 @@ pub struct Http2Connection {
     /// A removed node sends nothing before the first request. gRPC's balancers wait for the server's settings, and so choose other
     /// nodes. An operator's curl or browser does not wait.
     withholds_settings: bool,
+    /// The connection counts in [`Site::uploading_connections`].
+    is_uploading: bool,
     end: Option<ConnectionPhase>,
 }
 
@@ -86,6 +92,7 @@ impl Http2Connection {
             pauses_until: None,
             sweep_at: None,
             active_at: Moment::ZERO,
+            is_uploading: false,
             end: None,
         }
     }
@@ -118,6 +125,7 @@ impl Http2Connection {
     }
 
     fn end_pauses(&mut self) {
+        self.pausing.sort_unstable();
         for id in self.pausing.drain(..) {
             self.streams.change(id, |stream| {
                 stream.is_pausing = false;
@@ -130,7 +138,7 @@ impl Http2Connection {
     }
 
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
-        let backpressure = self.streams.backpressure();
+        let backpressure = self.streams.backpressure(&context.port);
         self.streams.change_all(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
@@ -138,22 +146,44 @@ impl Http2Connection {
                 call: id.cast_unsigned(),
                 known_users: &mut self.known_users,
             });
-            if stream.count_stalled(backpressure[stream.class as usize]) == STALLED_SWEEPS_MAX {
+            if stream.count_stalled(backpressure[stream.class as usize], context) == STALLED_SWEEPS_MAX {
                 self.http2.reset(id);
             }
         });
     }
 
+    fn publish_uploads(&mut self) {
+        let is_uploading = self.streams.reserved_bytes() > 0;
+        if is_uploading && !self.is_uploading {
+            self.site.uploading_connections.fetch_add(1, Relaxed);
+        } else if self.is_uploading && !is_uploading {
+            self.site.uploading_connections.fetch_sub(1, Relaxed);
+        }
+        self.is_uploading = is_uploading;
+    }
+
+    /// A count writes almost nothing, so the visited keys end the turn too.
+    fn run_ready(&mut self, context: &mut RequestContext<'_>) {
+        let work_bytes_max = context.work_bytes() + TURN_BYTES_MAX;
+        let mut made_bytes = 0;
+        for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
+            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
+            if made_bytes + context.work_bytes() >= work_bytes_max {
+                break;
+            }
+        }
+    }
+
     /// Runs a stream. Returns [`StreamTurn::work_bytes`].
     fn run(&mut self, id: StreamId, context: &mut RequestContext<'_>) -> usize {
         let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
-        let backpressure = streams.backpressure();
+        let backpressure = streams.backpressure(&context.port);
         let mut turn = StreamTurn {
             id,
             http2,
             last_user,
             has_backpressure: false,
-            has_room: streams.has_room_for_message() && has_memory(&context.port),
+            room: streams.offer_room(id),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
             is_long_lived: false,
@@ -166,6 +196,9 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
+        if turn.room.is_awaited() {
+            streams.await_room(id);
+        }
         if turn.is_long_lived {
             streams.mark_long_lived(id);
         }
@@ -222,18 +255,13 @@ impl MultiplexedProtocol for Http2Connection {
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(context);
         }
-        let mut made_bytes = 0;
-        for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
-            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
-            if made_bytes >= TURN_BYTES_MAX {
-                break;
-            }
-        }
+        self.run_ready(context);
         if self.send(out).is_err() {
             self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
         } else if self.http2.is_over() {
             self.end = Some(ConnectionPhase::Finished);
         }
+        self.publish_uploads();
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -252,6 +280,7 @@ impl MultiplexedProtocol for Http2Connection {
     fn on_close(&mut self, context: &mut RequestContext<'_>) {
         self.end.get_or_insert(ConnectionPhase::Finished);
         self.streams.close_all();
+        self.publish_uploads();
         self.cancel_closed(context);
     }
 

@@ -99,7 +99,7 @@ impl Upload {
         if self.reserved_bytes > 0 || 2 * request.body.len() < GRPC_STREAM_WINDOW_BYTES {
             return;
         }
-        if turn.has_room {
+        if turn.room.try_take(&turn.node) {
             self.reserved_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
             request.body.reserve(self.reserved_bytes - request.body.len());
             turn.http2.set_window(turn.id, 2 * self.reserved_bytes as u32);

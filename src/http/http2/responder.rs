@@ -5,6 +5,7 @@ use raftkv_api::Answer;
 use raftkv_http2::{Connection, Header, StreamId};
 
 use super::plain::PlainStream;
+use super::uploads::UploadRoom;
 use crate::etcd_node::EtcdNode;
 use crate::grpc::GrpcStream;
 use crate::login::HttpUser;
@@ -31,8 +32,7 @@ pub struct StreamTurn<'a, 'v> {
     pub last_user: &'a mut HttpUser,
     /// The client reads too little for further answers of this stream's class.
     pub has_backpressure: bool,
-    /// A large request may take its memory.
-    pub has_room: bool,
+    pub room: UploadRoom,
     /// The stream must run again after a pause.
     pub must_pause: bool,
     pub is_long_lived: bool,

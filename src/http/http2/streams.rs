@@ -4,17 +4,22 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use raftkv_http2::{Connection, Header, StreamId, Streams};
+use raftkv_net::{PortState, RequestContext};
 
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
 use super::table::StreamTable;
 use super::turns::{Quantum, Round};
+use super::uploads::UploadRoom;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
+use crate::port::has_memory;
 
 /// An estimate of the memory of a stream in the library, and in the table here.
 const STREAM_OVERHEAD_BYTES: usize = 768;
 /// A plain answer is encoded at once. It counts as at most this much unsent output, so that it can't hold up all other answers.
 const PLAIN_UNSENT_BYTES_MAX: usize = GRPC_CONNECTION_BYTES_MAX / 4;
+/// While the port is short of memory, a connection makes no further bulk answer above this unsent output.
+const SCARCE_UNSENT_BYTES_MAX: usize = 512 * 1024;
 
 #[derive(Default)]
 pub struct OpenStreams {
@@ -27,6 +32,8 @@ pub struct OpenStreams {
     /// The sum of [`Stream::counted`] in each [`TrafficClass`].
     totals: [StreamMemory; 2],
     long_lived: usize,
+    /// The oldest stream whose large request waits for memory. Younger streams get none before it.
+    first_awaiting_room: Option<StreamId>,
     round: Round,
     has_gone_away: bool,
 }
@@ -59,8 +66,9 @@ impl StreamMemory {
 
 impl Stream {
     /// Returns the number of sweeps for which the client has neither continued its request, nor read its pending output.
-    pub fn count_stalled(&mut self, has_backpressure: bool) -> u32 {
-        let owes_input = self.responder.owes_input();
+    /// A throttled client can't continue its request.
+    pub fn count_stalled(&mut self, has_backpressure: bool, context: &RequestContext<'_>) -> u32 {
+        let owes_input = self.responder.owes_input() && !context.is_throttled();
         let owes_reading =
             !self.responder.output().is_empty() && (has_backpressure || !self.responder.has_output_stream());
         self.stuck_sweeps = if owes_input || owes_reading { self.stuck_sweeps + 1 } else { 0 };
@@ -110,8 +118,10 @@ impl OpenStreams {
     }
 
     /// For each [`TrafficClass`], whether the client reads too little for further answers.
-    pub fn backpressure(&self) -> [bool; 2] {
-        self.totals.map(|total| total.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX)
+    pub fn backpressure(&self, port: &PortState) -> [bool; 2] {
+        let [bulk, interactive] = &self.totals;
+        let bulk_bytes_max = if has_memory(port) { GRPC_CONNECTION_BYTES_MAX } else { SCARCE_UNSENT_BYTES_MAX };
+        [bulk.unsent_bytes >= bulk_bytes_max, interactive.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX]
     }
 
     /// A plain request turns out to be a watch only when it is routed.
@@ -144,8 +154,18 @@ impl OpenStreams {
         }
     }
 
-    pub fn has_room_for_message(&self) -> bool {
-        self.totals.iter().map(|total| total.reserved_bytes).sum::<usize>() < GRPC_CONNECTION_BYTES_MAX
+    pub fn reserved_bytes(&self) -> usize {
+        self.totals.iter().map(|total| total.reserved_bytes).sum()
+    }
+
+    /// The stream is about to run. It keeps its place only by another call of [`OpenStreams::await_room`].
+    pub fn offer_room(&mut self, id: StreamId) -> UploadRoom {
+        self.first_awaiting_room.take_if(|first| *first == id);
+        UploadRoom::new(self.reserved_bytes(), self.first_awaiting_room.filter(|first| *first < id))
+    }
+
+    pub fn await_room(&mut self, id: StreamId) {
+        self.first_awaiting_room = Some(self.first_awaiting_room.map_or(id, |first| first.min(id)));
     }
 
     pub fn ready_count(&self) -> usize {
@@ -236,6 +256,7 @@ impl Streams for OpenStreams {
     fn on_close(&mut self, id: StreamId) {
         let Some(mut stream) = self.all.remove(id) else { return };
         self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
+        self.first_awaiting_room.take_if(|first| *first == id);
         self.long_lived -= usize::from(stream.is_long_lived);
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();

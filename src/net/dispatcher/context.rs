@@ -138,6 +138,27 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.work_bytes += visits * (SCAN_COST_BYTES / SCAN_VISITS_MAX);
     }
 
+    /// A running total of the work that the requests and the visits have caused.
+    #[inline]
+    pub fn work_bytes(&self) -> usize {
+        self.dispatcher.work_bytes
+    }
+
+    /// The present time, which may be later than [`PortState::now`].
+    pub fn sample_clock(&self) -> Moment {
+        (self.clock)()
+    }
+
+    /// Whether requests of any connection wait for their turn. Their memory becomes free without the help of a client.
+    pub fn has_backlog(&self) -> bool {
+        self.dispatcher.waiting.count() > 0
+    }
+
+    /// Whether the node keeps the client from sending, because its earlier calls wait for their turn.
+    pub fn is_throttled(&self) -> bool {
+        !self.may_receive_large() || self.dispatcher.waiting.is_over_share(self.connection)
+    }
+
     /// Whether a request of this call still waits for its turn.
     pub fn is_queued(&self, call: u32) -> bool {
         self.dispatcher.waiting.find_call(self.connection, call).is_some()
