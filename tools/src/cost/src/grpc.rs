@@ -6,6 +6,7 @@
 //! message: | 0: not compressed | length: u32 | protobuf |
 //! ```
 
+use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
@@ -25,8 +26,10 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// The window for the answers of a whole measurement. The node's window of 16 MiB holds all requests.
+/// The window for the answers of a whole measurement. The node's window of 16 MiB holds each batch.
 const WINDOW_BYTES: u32 = 1 << 30;
+const INITIAL_WINDOW_SETTING: &[u8] = &[0, 4];
+const MESSAGE_PREFIX_BYTES: usize = 5;
 /// The headers after the path. The first call enters them into HPACK's table.
 const FIRST_HEADERS_END: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
 /// Later calls name all headers by their index, as real clients do.
@@ -38,8 +41,8 @@ pub struct Method {
     pub path: &'static str,
     /// Encodes the request with this number.
     pub request: fn(u64) -> Vec<u8>,
-    /// Each response must contain this text.
-    pub response_part: &'static str,
+    /// Checks a response.
+    pub is_expected: fn(&[u8]) -> bool,
 }
 
 /// All calls of one connection must have the same method.
@@ -53,6 +56,7 @@ pub struct GrpcTalk {
 struct Frame {
     kind: u8,
     flags: u8,
+    stream: u32,
     payload: Vec<u8>,
 }
 
@@ -62,7 +66,8 @@ impl GrpcTalk {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         let window = frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
-        socket.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), &window].concat())?;
+        let settings = frame(SETTINGS, 0, 0, &[INITIAL_WINDOW_SETTING, &WINDOW_BYTES.to_be_bytes()].concat());
+        socket.write_all(&[PREFACE, &settings, &window].concat())?;
         let token_header = token.map(|token| [b"\x40\x05token", &[token.len() as u8][..], token.as_bytes()].concat());
         let mut talk =
             GrpcTalk { stream: BufReader::new(socket), calls: 0, token_header: token_header.unwrap_or_default() };
@@ -76,18 +81,19 @@ impl GrpcTalk {
     pub fn batch(&mut self, method: Method, numbers: Range<u64>) -> io::Result<()> {
         let calls: Vec<Vec<u8>> = numbers.map(|number| self.next_call(method, number)).collect();
         self.stream.get_mut().write_all(&calls.concat())?;
-        let (mut ended, mut answered) = (0, 0);
+        let mut bodies = BTreeMap::<u32, Vec<u8>>::new();
+        let mut ended = 0;
         while ended < calls.len() {
-            let Frame { kind, flags, payload } = self.read_frame()?;
+            let Frame { kind, flags, stream, payload } = self.read_frame()?;
             match kind {
-                DATA if !payload.is_empty() && String::from_utf8_lossy(&payload).contains(method.response_part) => {
-                    answered += 1
-                }
+                DATA => bodies.entry(stream).or_default().extend_from_slice(&payload),
                 HEADERS if flags & END_STREAM != 0 => ended += 1,
                 RST_STREAM | GOAWAY => return Err(io::Error::other(format!("the node aborts a call: {payload:?}"))),
                 _ => {}
             }
         }
+        let answered =
+            bodies.values().filter(|body| body.get(MESSAGE_PREFIX_BYTES..).is_some_and(method.is_expected)).count();
         if answered != ended {
             return Err(io::Error::other(format!("{answered} of {ended} calls have the expected response")));
         }
@@ -113,7 +119,8 @@ impl GrpcTalk {
         self.stream.read_exact(&mut head)?;
         let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
         self.stream.read_exact(&mut payload)?;
-        Ok(Frame { kind: head[3], flags: head[4], payload })
+        let [_, _, _, kind, flags, stream @ ..] = head;
+        Ok(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload })
     }
 }
 

@@ -3,6 +3,7 @@
 use raftkv_api::{Action, Condition, Operation, Request, Transaction};
 
 use crate::grpc::Method;
+use crate::kubernetes;
 
 pub const KEYS: u64 = 10_000;
 /// Requests in flight in a pipeline.
@@ -51,12 +52,18 @@ pub enum Setting {
     AtFollower,
     /// A pipeline of a user, with authentication.
     AsUser,
+    /// The node holds Kubernetes' objects, and gets this many calls, each after the answer to the last one.
+    Kubernetes { calls: u64 },
 }
 
 impl Setting {
     /// The number of requests in flight, and the number of batches that are counted.
     pub fn depth_and_batches(self) -> (u64, u64) {
-        if self == Setting::Single { (1, 2560) } else { (DEPTH, 100) }
+        match self {
+            Setting::Single => (1, 2560),
+            Setting::Kubernetes { calls } => (1, calls),
+            _ => (DEPTH, 100),
+        }
     }
 }
 
@@ -66,11 +73,14 @@ const SET: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE]), "+OK
 const SET_EX: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE, "EX", "3600"]), "+OK");
 const GET_RESP: Kind = Kind::Resp(|number| words(&["GET", &key(number)]), "$128");
 const INCR: Kind = Kind::Resp(|number| words(&["INCR", &key(number).replace("key", "sum")]), ":");
-const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request: put_request, response_part: "" });
-const GET_GRPC: Kind =
-    Kind::Grpc(Method { path: "/etcdserverpb.KV/Range", request: range_request, response_part: VALUE });
+const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request: put_request, is_expected: |_| true });
+const GET_GRPC: Kind = Kind::Grpc(Method {
+    path: "/etcdserverpb.KV/Range",
+    request: range_request,
+    is_expected: |response| String::from_utf8_lossy(response).contains(VALUE),
+});
 
-pub const ALL: [Load; 26] = [
+pub const ALL: [Load; 28] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -79,16 +89,18 @@ pub const ALL: [Load; 26] = [
     load("GET in RESP", GET_RESP, Setting::Pipelined, Some(1750)),
     load("SET ... EX", SET_EX, Setting::Pipelined, Some(7700)),
     load("INCR", INCR, Setting::Pipelined, Some(3850)),
-    load("PUT in a session", Kind::InSession(put), Setting::Pipelined, None),
+    load("PUT in a session", Kind::InSession(put), Setting::Pipelined, Some(6500)),
     load("conditional PUT", Kind::Frame(|number| transaction(number, 1)), Setting::Pipelined, None),
-    load("transaction of 10 PUTs", Kind::Frame(|number| transaction(number, 10)), Setting::Pipelined, None),
+    load("transaction of 10 PUTs", Kind::Frame(|number| transaction(number, 10)), Setting::Pipelined, Some(45_000)),
     load("PUT at a follower", Kind::Frame(put), Setting::AtFollower, None),
     load("PUT by TLS", Kind::Frame(put), Setting::Encrypted, None),
     load("GET by TLS", Kind::Frame(get), Setting::Encrypted, None),
-    load("single PUT", Kind::Frame(put), Setting::Single, None),
-    load("single GET", Kind::Frame(get), Setting::Single, None),
-    load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, None),
-    load("GET in gRPC", GET_GRPC, Setting::Pipelined, None),
+    load("single PUT", Kind::Frame(put), Setting::Single, Some(20_000)),
+    load("single GET", Kind::Frame(get), Setting::Single, Some(3500)),
+    load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, Some(13_000)),
+    load("GET in gRPC", GET_GRPC, Setting::Pipelined, Some(11_000)),
+    load("Kubernetes' update", Kind::Grpc(kubernetes::UPDATE), Setting::Kubernetes { calls: 2560 }, None),
+    load("Kubernetes' list page", Kind::Grpc(kubernetes::LIST), Setting::Kubernetes { calls: 64 }, None),
     load("event on a line", Kind::Event { key_count: 1 }, Setting::Pipelined, None),
     load("PUT and its one event", Kind::Event { key_count: DEPTH }, Setting::Pipelined, None),
     load("user's PUT in frames", Kind::Frame(put), Setting::AsUser, None),

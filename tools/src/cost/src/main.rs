@@ -2,6 +2,7 @@
 //! describes the method. `tools/cost` builds and runs this program.
 
 mod grpc;
+mod kubernetes;
 mod loads;
 mod nodes;
 mod record;
@@ -155,7 +156,13 @@ impl Counter {
             Ok(())
         };
         let all_keys = (DEPTH, KEYS.div_ceil(DEPTH));
-        send(&mut Talk::open(&leader, certificates)?, Kind::Frame(loads::put), 0, all_keys)?;
+        let (fill, filling, warm_up) = match load.setting {
+            Setting::Kubernetes { calls } => {
+                (Kind::Frame(kubernetes::create), (DEPTH, kubernetes::OBJECTS / DEPTH), (1, calls / 4))
+            }
+            _ => (Kind::Frame(loads::put), all_keys, all_keys),
+        };
+        send(&mut Talk::open(&leader, certificates)?, fill, 0, filling)?;
         let mut talk = Talk::open(&leader, certificates)?;
         let protect = || users::protect(&mut Talk::open(&leader, certificates)?);
         let token = (load.setting == Setting::AsUser).then(protect).transpose()?;
@@ -166,9 +173,9 @@ impl Counter {
         } else if let Kind::Event { key_count } = load.kind {
             talk.open_watchers(&leader, key_count)?;
         }
-        send(&mut talk, load.kind, 0, all_keys)?;
+        send(&mut talk, load.kind, 0, warm_up)?;
         nodes.begin_count()?;
-        send(&mut talk, load.kind, all_keys.0 * all_keys.1, load.setting.depth_and_batches())?;
+        send(&mut talk, load.kind, warm_up.0 * warm_up.1, load.setting.depth_and_batches())?;
         nodes.end_count()
     }
 }
