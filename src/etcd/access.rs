@@ -1,5 +1,6 @@
 //! Finds the user of a call, and names the rights that its reads need.
 
+use bytes::Bytes;
 use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
 use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
@@ -14,6 +15,7 @@ use crate::step::{CallIo, Context, Continuation, StepResult, ask, run};
 pub enum ReadNeeds {
     /// Revisions and members, but no key.
     Login,
+    Key(Bytes),
     Range(KeyRange),
     Ranges(Vec<KeyRange>),
     /// The text names the operation in the error message.
@@ -28,6 +30,7 @@ impl Needs for ReadNeeds {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         match self {
             ReadNeeds::Login => meet(Need { operation: "use this service", right: Right::Login }),
+            ReadNeeds::Key(key) => meet(Need { operation: "read", right: Right::Key(Permission::Read, key) }),
             ReadNeeds::Range(range) => meet(need_to_read(range)),
             ReadNeeds::Ranges(ranges) => ranges.iter().try_for_each(|range| meet(need_to_read(range))),
             ReadNeeds::Privilege(operation, power) => meet(Need { operation, right: Right::Privilege(*power) }),
@@ -81,9 +84,9 @@ pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallH
     node.doubt_about_certificate().map_or(status, CallError::from)
 }
 
-/// Whether consensus must see a read of `range` first. It counts the user's rate, and reports refusals, also those of a trial.
-pub(crate) fn needs_verdict(range: &KeyRange, cx: &Context<'_>) -> bool {
-    cx.has_users() && !cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Range(range.clone()))
+/// Whether consensus must see a read with these `needs` first. It counts the user's rate, and reports refusals, also those of a trial.
+pub(crate) fn needs_verdict(needs: impl FnOnce() -> ReadNeeds, cx: &Context<'_>) -> bool {
+    cx.has_users() && !cx.node.may_bypass_consensus(cx.caller(), &needs())
 }
 
 /// Asks consensus whether the caller may read `range`. Goes on with a confirmed revision.

@@ -2,6 +2,7 @@
 //!
 //! | state | event | next state |
 //! |---|---|---|
+//! | new | the request; a stream of requests begins at once | any, as the handler decides |
 //! | waiting | what it waits for | any, as the handler decides |
 //! | asking | all answers | the same; backing off, if the node has done nothing for a transient reason |
 //! | asking | no answer in time, counted from the end of the wait for the scheduler | ended |
@@ -75,6 +76,7 @@ struct ClientDeadline {
 }
 
 enum CallState {
+    New,
     Waiting {
         until: WakeOn,
         is_due: bool,
@@ -120,16 +122,16 @@ enum Resumption {
 }
 
 impl Call {
-    pub fn new(method: Method, options: CallOptions) -> Call {
-        let next: Then<()> = Box::new(move |(), cx| methods::begin(method, cx));
+    /// `token` comes from [`Call::token_in`].
+    #[inline]
+    pub fn new(method: Method, options: CallOptions, token: Option<Secret>) -> Call {
         let (inbox, out, if_canceled) = Default::default();
-        let until = if method.shape().has_input_stream() { WakeOn::Turn } else { WakeOn::Input };
         Call {
             method,
-            state: CallState::Waiting { until, is_due: false, next },
+            state: CallState::New,
             exchange: CallIo {
                 options,
-                token: None,
+                token: token.filter(|token| !token.expose().is_empty()),
                 identity: None,
                 inbox,
                 input_ended: false,
@@ -151,15 +153,10 @@ impl Call {
         matches!(self.state, CallState::Ended(_))
     }
 
-    /// Takes the value of the metadata `token` or `authorization`.
-    pub fn set_token(&mut self, value: &[u8]) {
+    /// The token in a value of the metadata `token` or `authorization`.
+    pub fn token_in(value: &[u8]) -> Secret {
         let token = value.strip_prefix(b"Bearer ").unwrap_or(value);
-        self.exchange.token = (!token.is_empty()).then(|| Secret::new(&token[..token.len().min(SECRET_BYTES_MAX)]));
-    }
-
-    /// A call that has failed before its handler.
-    pub fn refused(status: CallError, options: CallOptions) -> Call {
-        Call { state: CallState::Ended(Some(Err(status))), ..Call::new(Method::PUT, options) }
+        Secret::new(&token[..token.len().min(SECRET_BYTES_MAX)])
     }
 
     /// Takes a message without its prefix.
@@ -209,7 +206,7 @@ impl Call {
             CallState::Asking(pending) if pending.open > 0 && now >= pending.deadline => {
                 self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
             }
-            CallState::Waiting { until: WakeOn::Input, .. } if has_lost_leader => {
+            CallState::New | CallState::Waiting { until: WakeOn::Input, .. } if has_lost_leader => {
                 self.fail(node, CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
             }
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due = true,
@@ -287,6 +284,7 @@ impl Call {
     pub fn is_ready(&self) -> bool {
         let has_message = !self.exchange.inbox.is_empty();
         match &self.state {
+            CallState::New => has_message || self.exchange.input_ended || self.method.shape().has_input_stream(),
             CallState::Waiting { until: WakeOn::Turn, .. } => self.exchange.out.len() < OUTPUT_BYTES_TARGET,
             CallState::Waiting { until: WakeOn::Input, .. } => has_message || self.exchange.input_ended,
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due || has_message,
@@ -303,6 +301,7 @@ impl Call {
                 break;
             }
             match std::mem::replace(&mut self.state, CallState::Ended(None)) {
+                CallState::New => self.begin(node),
                 CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
                 CallState::Asking(pending) => self.on_pending(pending, node),
                 CallState::BackingOff { pending, .. } => self.send(pending, node),
@@ -318,8 +317,21 @@ impl Call {
         }
     }
 
+    fn begin(&mut self, node: &mut dyn CallHost) {
+        if self.deadline.is_some() && self.is_expired(node.now()) {
+            return self.end(Err(self.deadline_status()), node);
+        }
+        let method = self.method;
+        self.resume(node, |cx| methods::begin(method, cx));
+    }
+
+    #[inline(always)]
     fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> StepResult) {
         let flow = next(&mut Context { node, call: &mut self.exchange });
+        self.take_step(flow, node);
+    }
+
+    fn take_step(&mut self, flow: StepResult, node: &mut dyn CallHost) {
         let sent = |request| SentRequest { request, answer: None };
         let mut caller = self.exchange.caller();
         let (parts, then) = match flow {
@@ -355,7 +367,7 @@ impl Call {
 
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
-            node.ask(u16::MAX, self.exchange.caller(), request, None);
+            node.ask(u16::MAX, self.exchange.caller(), *request, None);
             // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }

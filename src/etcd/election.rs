@@ -71,7 +71,7 @@ fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revisi
     let LeaderRequest { mut name } = request(cx)?;
     cx.home().enter_key(&mut name);
     let keys = keys_of(&name);
-    if needs_verdict(&keys, cx) {
+    if needs_verdict(|| ReadNeeds::Range(keys.clone()), cx) {
         return ask_verdict(keys.clone(), |needed, cx| then((keys, needed), cx));
     }
     confirm(|needed, cx| then((keys, needed), cx))

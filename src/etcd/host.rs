@@ -46,6 +46,8 @@ pub trait CallHost {
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
     /// The revision of the state in [`CallHost::read`].
     fn sound_revision(&self) -> Option<Revision>;
+    /// A revision with all writes that were acknowledged before the call's input arrived. `None`: the node holds no lease.
+    fn confirm_by_lease(&mut self) -> Option<Revision>;
     /// A read of the node's own state has visited this many keys or versions. They count against the share of `caller`.
     fn count_visits(&mut self, caller: Caller, visits: usize);
     /// Returns the answer if it is there at once. Otherwise [`crate::Call::on_answer`] gets it, with the same `part`. A request whose

@@ -14,9 +14,9 @@
 //! | file | content |
 //! |---|---|
 //! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
-//! | `host` | the node, as a call sees it |
+//! | `host`, `inbox` | the node, as a call sees it; the client's unread messages |
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
-//! | `status`, `answer` | errors; messages that are written in pieces |
+//! | `status`, `encoding`, `answer` | errors; the frequent parts of answers; messages that are written in pieces |
 //! | `state` | waits for a state that is new enough |
 //! | `access`, `auth` | the user of a call, and the rights of its reads; the service Auth |
 //! | `range`, `txn`, `compaction` | the service KV |
@@ -32,7 +32,9 @@ mod call;
 mod cluster;
 mod compaction;
 mod election;
+mod encoding;
 mod host;
+mod inbox;
 mod lease;
 mod maintenance;
 pub mod messages;
@@ -51,8 +53,8 @@ mod txn;
 mod watch;
 
 pub use access::ReadNeeds;
-pub use answer::PREFIX_BYTES;
 pub use call::{Call, CallOptions, CallProgress, Dialect};
+pub use encoding::PREFIX_BYTES;
 pub use host::CallHost;
 pub use maintenance::ETCD_VERSION;
 pub use methods::{CallShape, Method};

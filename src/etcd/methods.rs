@@ -159,7 +159,8 @@ const OTHER_WAYS: [(&str, &str); 3] = [
 pub struct Method(usize);
 
 impl Method {
-    pub(crate) const PUT: Method = Method(0);
+    pub const PUT: Method = Method(0);
+    pub const RANGE: Method = Method(1);
 
     /// The method with this path of gRPC.
     pub fn at(path: &[u8]) -> Result<Method, CallError> {
@@ -192,6 +193,7 @@ impl Method {
         METHODS[self.0].gateway.first().copied()
     }
 
+    #[inline]
     pub fn shape(self) -> CallShape {
         METHODS[self.0].shape
     }
@@ -204,6 +206,7 @@ impl Method {
         if loses_code { CallError { code: Code::Unknown, ..status } } else { status }
     }
 
+    #[inline]
     pub fn needs_certificate(self) -> bool {
         METHODS[self.0].needs != Precondition::NoCertificate
     }
@@ -264,6 +267,7 @@ fn empty_revision() -> Transaction {
 }
 
 /// The bytes of the only request of a call.
+#[inline]
 pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
     let message = cx.call.inbox.pop_front().ok_or_else(|| CallError::new(Code::Internal, "the call has no request"))?;
     if message.len() > REQUEST_BYTES_MAX {

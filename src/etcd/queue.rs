@@ -117,7 +117,7 @@ impl Contender {
             let result = routine_result(answer)?;
             self.put_at = result.revision;
             // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
-            cx.call.if_canceled = Some(self.withdrawal(result.revision));
+            cx.call.if_canceled = Some(Box::new(self.withdrawal(result.revision)));
             let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
             read_once(result.revision, self.needs(), cx, look, move |created, cx| {
                 self.on_placed(created, result.revision, cx)
@@ -146,7 +146,7 @@ impl Contender {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
         find(read, needed, cx, |(predecessor, revision), cx| match predecessor {
             Some(LeasedRecord { record, .. }) => {
-                cx.call.if_canceled = Some(self.withdrawal(self.place.created));
+                cx.call.if_canceled = Some(Box::new(self.withdrawal(self.place.created)));
                 self.await_end_of(record, revision)
             }
             None => confirm(|confirmed, cx| self.check_place(confirmed, cx)),

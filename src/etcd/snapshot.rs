@@ -33,7 +33,7 @@ impl Download {
     fn on_chunk(mut self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
         let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
         let image = chunk.image;
-        cx.call.if_canceled = Some(Request::ImageChunk { image, chunk: RELEASE });
+        cx.call.if_canceled = Some(Box::new(Request::ImageChunk { image, chunk: RELEASE }));
         for blob in self.head.take().into_iter().chain([chunk.data.clone()]) {
             self.hasher.update(&blob).expect("the hash is not finished");
             self.send(blob, &chunk, cx);

@@ -1,6 +1,5 @@
 //! The steps that a handler returns, and the context in which the handler runs.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -12,9 +11,10 @@ use raftkv_base::Revision;
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
-use crate::answer::put_prefix;
 use crate::call::{CallOptions, Dialect};
+use crate::encoding::put_prefix;
 use crate::host::CallHost;
+use crate::inbox::MessageQueue;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::state::when_applied;
 use crate::status::{CallError, Code};
@@ -58,14 +58,14 @@ pub(crate) struct CallIo {
     pub token: Option<Secret>,
     /// `None`: the caller is anonymous.
     pub identity: Option<Arc<Identity>>,
-    pub inbox: VecDeque<Bytes>,
+    pub inbox: MessageQueue,
     pub input_ended: bool,
     /// Messages with their prefixes. The last one may be incomplete.
     pub out: BytesMut,
     /// The memory that the handler holds.
     pub gathered_bytes: usize,
     /// The node gets this request if the call fails, or if the client gives up.
-    pub if_canceled: Option<Request>,
+    pub if_canceled: Option<Box<Request>>,
 }
 
 impl CallIo {
@@ -104,7 +104,11 @@ impl Context<'_> {
     }
 
     pub fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        Some(ResponseHeader { revision: revision.0.cast_signed(), ..self.node.header() })
+        Some(self.header_at(revision))
+    }
+
+    pub fn header_at(&self, revision: Revision) -> ResponseHeader {
+        ResponseHeader { revision: revision.0.cast_signed(), ..self.node.header() }
     }
 
     pub fn send(&mut self, message: &impl Message) {

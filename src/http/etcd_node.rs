@@ -144,6 +144,10 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().served.sound_revision()
     }
 
+    fn confirm_by_lease(&mut self) -> Option<Revision> {
+        self.context.confirm_by_lease()
+    }
+
     fn count_visits(&mut self, caller: Caller, visits: usize) {
         self.context.count_visits(caller, visits);
     }

@@ -1,25 +1,35 @@
 //! The server's side of an HTTP/2 connection, by libnghttp2. It does no input or output: bytes go in, and bytes come out.
 //!
-//! This file holds all unsafe code for that library. Its soundness rests on three facts:
+//! This crate holds all unsafe code for that library. Its soundness rests on three facts:
 //!
 //! - The library calls back only from within [`Connection::receive`] and [`Connection::send`]. These two set the session's user
 //!   data to a reference on their own stack, and clear it before they return.
-//! - A callback gets only the [`Streams`], never the [`Connection`]. So safe code can't enter the library twice.
-//! - The library copies all headers that it gets, and keeps no other pointer into Rust's memory.
+//! - A callback gets only the [`Streams`] and the output, never the [`Connection`]. So safe code can't enter the library twice.
+//! - The library copies all headers but the static ones, and keeps no other pointer into Rust's memory.
 //!
 //! A panic in a callback ends the process.
 //!
-//! `long_fields` truncates the header fields that would make the library end the connection.
+//! | file | content |
+//! |---|---|
+//! | `callbacks` | the functions that the library calls |
+//! | `allocator` | the memory of the library |
+//! | `long_fields` | truncates the header fields that would make the library end the connection |
 
 #![allow(unsafe_code)]
 
+mod allocator;
+mod callbacks;
 mod long_fields;
 
-use std::ffi::{CStr, c_int, c_void};
+use std::cell::RefCell;
+use std::ffi::{CStr, c_int};
 use std::ptr::{self, NonNull};
 use std::slice;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
+use callbacks::{
+    CallbackState, Output, on_close, on_data, on_frame_received, on_frame_sent, on_header, read_body, write_data_head,
+};
 use libnghttp2_sys as sys;
 pub use long_fields::FIELD_BYTES_MAX;
 use long_fields::LongFieldFilter;
@@ -34,6 +44,23 @@ pub type StreamId = i32;
 
 /// A name in lower case, and a value.
 pub type Header<'a> = (&'a str, &'a str);
+
+/// The headers or the trailers of a response.
+#[derive(Clone, Copy)]
+pub enum HeaderBlock<'a> {
+    /// The library need not copy them.
+    Static(&'static [Header<'static>]),
+    Borrowed(&'a [Header<'a>]),
+}
+
+impl<'a> HeaderBlock<'a> {
+    pub fn headers(self) -> &'a [Header<'a>] {
+        match self {
+            HeaderBlock::Static(headers) => headers,
+            HeaderBlock::Borrowed(headers) => headers,
+        }
+    }
+}
 
 /// The owner of the streams.
 pub trait Streams {
@@ -53,7 +80,7 @@ pub trait Streams {
         &mut self,
         stream: StreamId,
         take: &mut dyn FnMut(&mut BytesMut),
-        end: &mut dyn FnMut(&[Header<'_>]),
+        end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool;
 }
 
@@ -100,7 +127,9 @@ impl Connection {
             entry(sys::NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, settings.streams_max),
             entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, settings.stream_window_bytes),
         ];
-        // SAFETY: each object is used only after its constructor has succeeded. The session copies the callbacks and the options.
+        let mut allocator = allocator::functions();
+        let allocator = allocator.as_mut().map_or(ptr::null_mut(), ptr::from_mut);
+        // SAFETY: each object is used only after its constructor has succeeded. The session copies all its arguments.
         unsafe {
             assert_eq!(sys::nghttp2_session_callbacks_new(&mut callbacks), 0, "out of memory");
             sys::nghttp2_session_callbacks_set_on_header_callback(callbacks, Some(on_header));
@@ -108,6 +137,7 @@ impl Connection {
             sys::nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, Some(on_data));
             sys::nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, Some(on_frame_sent));
             sys::nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, Some(on_close));
+            sys::nghttp2_session_callbacks_set_send_data_callback(callbacks, Some(write_data_head));
             assert_eq!(sys::nghttp2_option_new(&mut option), 0, "out of memory");
             sys::nghttp2_option_set_no_auto_window_update(option, 1);
             sys::nghttp2_option_set_max_continuations(option, CONTINUATIONS_MAX);
@@ -116,7 +146,7 @@ impl Connection {
             sys::nghttp2_option_set_stream_reset_rate_limit(option, settings.resets_burst, settings.resets_per_second);
             sys::nghttp2_option_set_glitch_rate_limit(option, settings.resets_burst, settings.resets_per_second);
             assert_eq!(
-                sys::nghttp2_session_server_new2(&mut session, callbacks, ptr::null_mut(), option),
+                sys::nghttp2_session_server_new3(&mut session, callbacks, ptr::null_mut(), option, allocator),
                 0,
                 "out of memory"
             );
@@ -138,15 +168,15 @@ impl Connection {
         connection
     }
 
-    /// Runs `work` while the callbacks can reach `streams`.
-    fn with_streams(
+    /// Runs `work` while the callbacks can reach `state`.
+    fn with_state(
         &mut self,
-        mut streams: &mut dyn Streams,
+        state: &RefCell<CallbackState<'_>>,
         work: impl FnOnce(*mut sys::nghttp2_session, &mut LongFieldFilter) -> Result<(), Broken>,
     ) -> Result<(), Broken> {
         let session = self.session.as_ptr();
-        // SAFETY: the session is live, and the pointer is cleared before `streams` ends.
-        unsafe { sys::nghttp2_session_set_user_data(session, ptr::from_mut(&mut streams).cast()) };
+        // SAFETY: the session is live, and the pointer is cleared before `state` ends.
+        unsafe { sys::nghttp2_session_set_user_data(session, state.as_ptr().cast()) };
         let result = work(session, &mut self.long_fields);
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_session_set_user_data(session, ptr::null_mut()) };
@@ -156,9 +186,11 @@ impl Connection {
 
     /// Takes all of `input`. After an error, only close the connection.
     pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
-        self.with_streams(streams, |session, long_fields| {
+        let mut unused = BytesMut::new();
+        let state = RefCell::new(CallbackState { streams, output: Output { frames: &mut unused, bytes_max: 0 } });
+        self.with_state(&state, |session, long_fields| {
             long_fields.filter(input, |input| {
-                // SAFETY: the library reads `input` only during this call.
+                // SAFETY: the library reads `input` only during this call, and `state` is not borrowed.
                 let taken = unsafe { sys::nghttp2_session_mem_recv2(session, input.as_ptr(), input.len()) };
                 if taken < 0 { Err(Broken(taken as c_int)) } else { Ok(()) }
             })
@@ -167,18 +199,18 @@ impl Connection {
 
     /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only close the connection.
     pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
-        self.with_streams(streams, |session, _| {
-            while out.len() < bytes_max {
+        let state = RefCell::new(CallbackState { streams, output: Output { frames: out, bytes_max } });
+        self.with_state(&state, |session, _| {
+            while state.borrow().output.has_room() {
                 let mut data = ptr::null();
-                // SAFETY: the session is live.
-                match unsafe { sys::nghttp2_session_mem_send2(session, &mut data) } {
+                // SAFETY: the session is live, and `state` is not borrowed.
+                let frame = match unsafe { sys::nghttp2_session_mem_send2(session, &mut data) } {
                     0 => break,
                     // SAFETY: `data` has this length until the next call of the library.
-                    length @ 1.. => {
-                        out.extend_from_slice(unsafe { slice::from_raw_parts(data, length.unsigned_abs()) })
-                    }
+                    length @ 1.. => unsafe { slice::from_raw_parts(data, length.unsigned_abs()) },
                     error => return Err(Broken(error as c_int)),
-                }
+                };
+                state.borrow_mut().output.frames.extend_from_slice(frame);
             }
             Ok(())
         })
@@ -203,10 +235,11 @@ impl Connection {
     }
 
     /// Begins a response whose body comes from [`Streams::send_body`].
-    pub fn respond(&mut self, stream: StreamId, headers: &[Header<'_>]) {
+    #[inline]
+    pub fn respond(&mut self, stream: StreamId, headers: HeaderBlock<'_>) {
         let provider =
             sys::nghttp2_data_provider2 { source: sys::nghttp2_data_source { fd: 0 }, read_callback: Some(read_body) };
-        // SAFETY: the library copies the headers and the provider.
+        // SAFETY: the library copies the provider, and the headers unless they are static.
         with_pairs(headers, |pairs| unsafe {
             sys::nghttp2_submit_response2(self.session.as_ptr(), stream, pairs.as_ptr(), pairs.len(), &provider)
         });
@@ -215,7 +248,7 @@ impl Connection {
     /// Sends a whole response that has no body.
     pub fn respond_and_end(&mut self, stream: StreamId, headers: &[Header<'_>]) {
         // SAFETY: the library copies the headers.
-        with_pairs(headers, |pairs| unsafe {
+        with_pairs(HeaderBlock::Borrowed(headers), |pairs| unsafe {
             sys::nghttp2_submit_response2(self.session.as_ptr(), stream, pairs.as_ptr(), pairs.len(), ptr::null())
         });
     }
@@ -224,7 +257,7 @@ impl Connection {
     pub fn send_continue(&mut self, stream: StreamId) {
         let session = self.session.as_ptr();
         // SAFETY: the library copies the headers.
-        with_pairs(&[(":status", "100")], |pairs| unsafe {
+        with_pairs(HeaderBlock::Borrowed(&[(":status", "100")]), |pairs| unsafe {
             sys::nghttp2_submit_headers(session, 0, stream, ptr::null(), pairs.as_ptr(), pairs.len(), ptr::null_mut())
         });
     }
@@ -290,14 +323,20 @@ impl Drop for Connection {
     }
 }
 
-/// Calls `submit` with `headers` in the library's form. The library only reads through the pointers.
-fn with_pairs<T>(headers: &[Header<'_>], submit: impl FnOnce(&[sys::nghttp2_nv]) -> T) -> T {
+/// Calls `submit` with the headers in the library's form. The library only reads through the pointers.
+#[inline]
+fn with_pairs<T>(block: HeaderBlock<'_>, submit: impl FnOnce(&[sys::nghttp2_nv]) -> T) -> T {
+    let headers = block.headers();
+    let flags = match block {
+        HeaderBlock::Static(_) => sys::NGHTTP2_NV_FLAG_NO_COPY_NAME | sys::NGHTTP2_NV_FLAG_NO_COPY_VALUE,
+        HeaderBlock::Borrowed(_) => sys::NGHTTP2_NV_FLAG_NONE,
+    };
     let pair = |(name, value): Header<'_>| sys::nghttp2_nv {
         name: name.as_ptr().cast_mut(),
         value: value.as_ptr().cast_mut(),
         namelen: name.len(),
         valuelen: value.len(),
-        flags: 0,
+        flags: flags as u8,
     };
     // A successful call of gRPC needs no allocation.
     match *headers {
@@ -305,163 +344,4 @@ fn with_pairs<T>(headers: &[Header<'_>], submit: impl FnOnce(&[sys::nghttp2_nv])
         [first, second] => submit(&[pair(first), pair(second)]),
         _ => submit(&headers.iter().copied().map(pair).collect::<Vec<_>>()),
     }
-}
-
-// ---- callbacks ---------------------------------------------------------------------------------------------
-
-/// # Safety
-///
-/// `user_data` comes from [`Connection::with_streams`], which has not returned. The caller drops the result before it returns.
-unsafe fn streams_of<'a>(user_data: *mut c_void) -> &'a mut dyn Streams {
-    // SAFETY: see above.
-    unsafe { user_data.cast::<&mut dyn Streams>().as_mut() }
-        .map(|streams| &mut **streams)
-        .expect("the connection is in use")
-}
-
-/// # Safety
-///
-/// `start` points to `length` bytes that outlive the result, or `length` is 0.
-unsafe fn bytes_at<'a>(start: *const u8, length: usize) -> &'a [u8] {
-    // SAFETY: see above.
-    if length == 0 { &[] } else { unsafe { slice::from_raw_parts(start, length) } }
-}
-
-/// The fields of a frame that the callbacks need.
-struct Frame {
-    stream: StreamId,
-    opens_request: bool,
-    ends_stream: bool,
-}
-
-/// # Safety
-///
-/// `frame` comes from the library, in the current callback.
-unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
-    // SAFETY: each member of the union begins with the head, and the type tells which member is valid.
-    unsafe {
-        let head = (*frame).hd;
-        let (kind, flags) = (u32::from(head.type_), u32::from(head.flags));
-        Frame {
-            stream: head.stream_id,
-            opens_request: kind == sys::NGHTTP2_HEADERS && (*frame).headers.cat == sys::NGHTTP2_HCAT_REQUEST,
-            ends_stream: matches!(kind, sys::NGHTTP2_HEADERS | sys::NGHTTP2_DATA)
-                && flags & sys::NGHTTP2_FLAG_END_STREAM != 0,
-        }
-    }
-}
-
-unsafe extern "C" fn on_header(
-    _: *mut sys::nghttp2_session,
-    frame: *const sys::nghttp2_frame,
-    name: *const u8,
-    name_bytes: usize,
-    value: *const u8,
-    value_bytes: usize,
-    _: u8,
-    user_data: *mut c_void,
-) -> c_int {
-    // SAFETY: the library passes valid pointers for the time of this call.
-    let (frame, name, value, streams) =
-        unsafe { (frame_at(frame), bytes_at(name, name_bytes), bytes_at(value, value_bytes), streams_of(user_data)) };
-    if frame.opens_request {
-        streams.on_header(frame.stream, name, value);
-    }
-    0
-}
-
-unsafe extern "C" fn on_frame_received(
-    _: *mut sys::nghttp2_session,
-    frame: *const sys::nghttp2_frame,
-    user_data: *mut c_void,
-) -> c_int {
-    // SAFETY: the library passes valid pointers for the time of this call.
-    let (frame, streams) = unsafe { (frame_at(frame), streams_of(user_data)) };
-    if frame.opens_request {
-        streams.on_open(frame.stream);
-    }
-    if frame.ends_stream {
-        streams.on_input_end(frame.stream);
-    }
-    0
-}
-
-unsafe extern "C" fn on_data(
-    session: *mut sys::nghttp2_session,
-    _: u8,
-    stream: StreamId,
-    data: *const u8,
-    length: usize,
-    user_data: *mut c_void,
-) -> c_int {
-    // SAFETY: the library passes valid pointers for the time of this call, and allows this call from a callback.
-    unsafe {
-        streams_of(user_data).on_data(stream, bytes_at(data, length));
-        // A stream that waits must not block the others.
-        sys::nghttp2_session_consume_connection(session, length)
-    }
-}
-
-/// Closes the stream of a complete response, even if its client would send on.
-unsafe extern "C" fn on_frame_sent(
-    session: *mut sys::nghttp2_session,
-    frame: *const sys::nghttp2_frame,
-    _: *mut c_void,
-) -> c_int {
-    // SAFETY: the library passes valid pointers for the time of this call, and allows these calls from a callback.
-    unsafe {
-        let frame = frame_at(frame);
-        if frame.ends_stream && sys::nghttp2_session_get_stream_remote_close(session, frame.stream) == 0 {
-            sys::nghttp2_submit_rst_stream(session, 0, frame.stream, sys::NGHTTP2_NO_ERROR);
-        }
-    }
-    0
-}
-
-unsafe extern "C" fn on_close(_: *mut sys::nghttp2_session, stream: StreamId, _: u32, user_data: *mut c_void) -> c_int {
-    // SAFETY: the library calls this only while it receives or sends.
-    unsafe { streams_of(user_data) }.on_close(stream);
-    0
-}
-
-unsafe extern "C" fn read_body(
-    session: *mut sys::nghttp2_session,
-    stream: StreamId,
-    into: *mut u8,
-    room_bytes: usize,
-    flags: *mut u32,
-    _: *mut sys::nghttp2_data_source,
-    user_data: *mut c_void,
-) -> sys::nghttp2_ssize {
-    // SAFETY: the library calls this only while it sends.
-    let streams = unsafe { streams_of(user_data) };
-    let (mut length, mut end_flags) = (0, 0);
-    let mut take = |body: &mut BytesMut| {
-        let bytes = body.len().min(room_bytes - length);
-        // SAFETY: `into` has room for `room_bytes`, and belongs to the library.
-        unsafe { ptr::copy_nonoverlapping(body.as_ptr(), into.add(length), bytes) };
-        body.advance(bytes);
-        length += bytes;
-    };
-    let mut end = |trailers: &[Header<'_>]| {
-        end_flags = sys::NGHTTP2_DATA_FLAG_EOF;
-        if trailers.is_empty() {
-            return;
-        }
-        // SAFETY: the library copies the trailers, and allows this call from this callback.
-        with_pairs(trailers, |pairs| unsafe {
-            sys::nghttp2_submit_trailer(session, stream, pairs.as_ptr(), pairs.len())
-        });
-        end_flags |= sys::NGHTTP2_DATA_FLAG_NO_END_STREAM;
-    };
-    if !streams.send_body(stream, &mut take, &mut end) {
-        return sys::NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE as isize;
-    }
-    if end_flags != 0 {
-        // SAFETY: the library passes a valid pointer for the time of this call.
-        unsafe { *flags |= end_flags };
-    } else if length == 0 {
-        return sys::NGHTTP2_ERR_DEFERRED as isize;
-    }
-    length.cast_signed()
 }

@@ -21,7 +21,7 @@ const TRUNCATED_LENGTH: [u8; 4] = [0x7f, 0x81, 0xff, 0x03];
 const INTEGER_BYTES_MAX: usize = 6;
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
-const HEAD_BYTES: usize = 9;
+pub const HEAD_BYTES: usize = 9;
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x04;

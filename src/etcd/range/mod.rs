@@ -1,6 +1,8 @@
-//! The methods Range and RangeStream. `read` has the work, which transactions and locks share.
+//! The methods Range and RangeStream. `read` has the work, which transactions and locks share. `get` reads one key
+//! without options.
 
 mod count;
+mod get;
 mod ranking;
 pub(crate) mod read;
 
@@ -8,10 +10,11 @@ use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, ListingRestarts};
 use raftkv_base::Revision;
 
+use self::get::KeyRead;
 use self::read::{RangeRead, ReadAt};
 use crate::access::{ask_verdict, needs_verdict};
 use crate::answer::ChunkedMessage;
-use crate::messages::etcdserverpb::{RangeRequest, RangeResponse};
+use crate::messages::etcdserverpb::RangeRequest;
 use crate::methods::request;
 use crate::state::{SlicedRead, confirm};
 use crate::status::{CallError, Code};
@@ -47,26 +50,49 @@ pub(crate) fn is_serializable(asked: &RangeRequest, cx: &Context<'_>) -> bool {
     asked.serializable && !cx.is_gateway()
 }
 
-/// Goes on with the revision that the state must have.
-fn when_current(
-    asked: &RangeRequest,
-    read: RangeRead,
-    cx: &mut Context<'_>,
-    then: impl FnOnce(RangeRead, Revision, &mut Context<'_>) -> StepResult + Send + 'static,
-) -> StepResult {
-    cx.node.note_read(&read.range().start);
-    if needs_verdict(read.range(), cx) {
-        return ask_verdict(read.range().clone(), |needed, cx| then(read, needed, cx));
+/// The read of a `RangeRequest`.
+trait RequestedRead: SlicedRead {
+    fn first_key(&self) -> &[u8];
+    fn to_range(&self) -> KeyRange;
+}
+
+impl RequestedRead for RangeRead {
+    fn first_key(&self) -> &[u8] {
+        &self.range().start
     }
-    if is_serializable(asked, cx) {
-        then(read, cx.node.known_revision().max(Revision(1)), cx)
+
+    fn to_range(&self) -> KeyRange {
+        self.range().clone()
+    }
+}
+
+/// Goes on with the revision that the state must have.
+fn when_current<R: RequestedRead>(
+    asked: &RangeRequest,
+    read: R,
+    cx: &mut Context<'_>,
+    then: impl FnOnce(R, Revision, &mut Context<'_>) -> StepResult + Send + 'static,
+) -> StepResult {
+    cx.node.note_read(read.first_key());
+    if needs_verdict(|| read.needs(), cx) {
+        return ask_verdict(read.to_range(), |needed, cx| then(read, needed, cx));
+    }
+    let needed = if is_serializable(asked, cx) {
+        Some(cx.node.known_revision().max(Revision(1)))
     } else {
-        confirm(|needed, cx| then(read, needed, cx))
+        cx.node.confirm_by_lease()
+    };
+    match needed {
+        Some(needed) => then(read, needed, cx),
+        None => confirm(|needed, cx| then(read, needed, cx)),
     }
 }
 
 pub(crate) fn range(cx: &mut Context<'_>) -> StepResult {
-    let asked: RangeRequest = request(cx)?;
+    let mut asked: RangeRequest = request(cx)?;
+    if let Some(read) = KeyRead::take_from(&mut asked, cx) {
+        return when_current(&asked, read, cx, KeyRead::respond);
+    }
     let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?;
     when_current(&asked, read, cx, |read, needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
 }
@@ -75,7 +101,7 @@ fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, 
     let fresh = read.restarted_if_current();
     read.run(needed, cx, move |read, cx| match (read, fresh) {
         (Ok(read), _) => {
-            let header = cx.header(read.store_revision());
+            let header = cx.header_at(read.store_revision());
             read.into_answer(header).finish(cx)
         }
         // The history has dropped the revision of the first slice.
@@ -97,10 +123,10 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepRe
     read.run(needed, cx, move |read, cx| {
         let mut read = read?;
         if read.is_complete() {
-            let header = cx.header(read.store_revision());
+            let header = cx.header_at(read.store_revision());
             return ChunkedMessage::default().with_nested(1, read.into_answer(header)).finish(cx);
         }
-        let chunk = ChunkedMessage::of(&RangeResponse::default()).with_pairs(2, read.take_pairs());
+        let chunk = ChunkedMessage::default().with_pairs(2, read.take_pairs());
         ChunkedMessage::default()
             .with_nested(1, chunk)
             .send(cx, move |_| wait(WakeOn::Turn, move |cx| read_chunk(read, needed, cx)))

@@ -21,7 +21,7 @@ use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, LeasedRecord, PairContent, Pairs};
 use crate::call::Dialect;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::messages::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use crate::messages::etcdserverpb::{RangeRequest, ResponseHeader};
 use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
 use crate::step::revision_of;
@@ -235,11 +235,12 @@ impl RangeRead {
     }
 
     /// The fields of a `RangeResponse`.
-    pub fn into_answer(self, header: Option<ResponseHeader>) -> ChunkedMessage {
+    pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
         let more = self.admitted > self.query.limit;
-        ChunkedMessage::of(&RangeResponse { header, ..RangeResponse::default() })
+        ChunkedMessage::after(header)
             .with_pairs(2, self.pairs)
-            .with_fields(&RangeResponse { more, count: self.count as i64, ..RangeResponse::default() })
+            .with_number(3, more.into())
+            .with_number(4, self.count as u64)
     }
 
     fn begin(&mut self, view: View<'_>) -> Result<(), CallError> {

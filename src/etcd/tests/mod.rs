@@ -138,3 +138,20 @@ fn a_follower_that_applies_nothing_acknowledges_no_write_and_keeps_no_lock() {
     node.pass(Duration::from_secs(11), &mut caller);
     assert!(matches!(caller.end, Some(Err(_))) && node.leader.view().get(b"lock/7").is_none());
 }
+
+#[test]
+fn a_plain_get_has_the_answer_of_a_range_with_its_key() {
+    let mut node = node_with_lease();
+    for (key, bytes, lease) in [("a", 0, 0), ("b", 200, LEASE), ("c", 5000, 0)] {
+        let put = PutRequest { key: key.into(), value: vec![1; bytes].into(), lease, ..Default::default() };
+        node.call::<()>("/etcdserverpb.KV/Put", &put);
+    }
+    for key in ["a", "b", "c", "d"] {
+        let [get, range] = [String::new(), format!("{key}z")].map(|end| {
+            let asked = RangeRequest { key: key.into(), range_end: end.into(), limit: 1, ..Default::default() };
+            node.call::<RangeResponse>("/etcdserverpb.KV/Range", &asked)
+        });
+        assert_eq!(get, range);
+        assert_eq!(get.kvs.len(), usize::from(key != "d"));
+    }
+}

@@ -75,7 +75,7 @@ impl Follower {
     /// Begins a call, and runs it until it waits.
     pub fn begin(&mut self, path: &str, request: &impl Message) -> Caller {
         let options = CallOptions { dialect: Dialect::Grpc, requires_leader: false };
-        let mut caller = Caller { call: Call::new(Method::at(path.as_bytes()).unwrap(), options), end: None };
+        let mut caller = Caller { call: Call::new(Method::at(path.as_bytes()).unwrap(), options, None), end: None };
         self.send(&mut caller, request);
         caller
     }
@@ -286,6 +286,10 @@ impl CallHost for Follower {
 
     fn sample_clock(&self) -> Moment {
         self.now
+    }
+
+    fn confirm_by_lease(&mut self) -> Option<Revision> {
+        None
     }
 
     fn count_visits(&mut self, _: access::Caller, visits: usize) {

@@ -15,7 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn queue(dialect: Dialect, path: &str, request: &impl Message) -> (Follower, Caller) {
     let mut node = node_with_lease();
     node.is_overloaded = true;
-    let mut call = Call::new(Method::at(path.as_bytes()).unwrap(), CallOptions { dialect, requires_leader: false });
+    let mut call =
+        Call::new(Method::at(path.as_bytes()).unwrap(), CallOptions { dialect, requires_leader: false }, None);
     call.set_deadline(node.now + TIMEOUT);
     let mut caller = Caller { call, end: None };
     node.send(&mut caller, request);

@@ -24,13 +24,14 @@ use self::plan::TxnPlan;
 use self::routine::InstructionSet;
 pub(crate) use self::routine::expiry_of_lease;
 use crate::access::ReadNeeds;
+use crate::encoding::KeyResponse;
+use crate::messages::etcdserverpb::PutRequest;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
-use crate::messages::etcdserverpb::{PutRequest, PutResponse};
 use crate::methods::{only_message, request};
 use crate::range::require_key;
 use crate::state::{SlicedRead, read_once, when_applied};
 use crate::status::CallError;
-use crate::step::{Answer, Context, StepResult, ask, decode};
+use crate::step::{Answer, Context, HandlerStep, StepResult, ask, decode};
 
 pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
     let mut asked: PutRequest = request(cx)?;
@@ -41,7 +42,10 @@ pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
     cx.home().enter_key(&mut asked.key);
     ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
         let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
-        when_applied(revision, cx, move |(), cx| cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None }))
+        when_applied(revision, cx, move |(), cx| {
+            KeyResponse::new(cx.header_at(revision), None).put(&mut cx.call.out);
+            Ok(HandlerStep::Done)
+        })
     })
 }
 
@@ -118,14 +122,14 @@ impl TxnCall {
     fn respond(mut self, report: TxnReport, cx: &mut Context<'_>) -> StepResult {
         let revision = report.revision();
         if !report.has_reads() {
-            return report.into_answer(cx.header(revision)).finish(cx);
+            return report.into_answer(cx.header_at(revision)).finish(cx);
         }
         let has_written = report.has_written();
         report.run(revision, cx, move |report, cx| match report {
             Ok(report) if has_written => {
-                report.into_answer(cx.header(revision)).finish(cx).map_err(CallError::after_write)
+                report.into_answer(cx.header_at(revision)).finish(cx).map_err(CallError::after_write)
             }
-            Ok(report) => report.into_answer(cx.header(revision)).finish(cx),
+            Ok(report) => report.into_answer(cx.header_at(revision)).finish(cx),
             Err(status) if has_written => Err(status.after_write()),
             Err(status) if status.is_compacted() => {
                 self.restarts.try_another()?;

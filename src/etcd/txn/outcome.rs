@@ -10,7 +10,7 @@ use raftkv_kv::View;
 use super::plan::TxnOperation;
 use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, Pairs};
-use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
+use crate::messages::etcdserverpb::ResponseHeader;
 use crate::range::read::{RangeRead, ReadAt};
 use crate::state::SlicedRead;
 use crate::status::CallError;
@@ -166,7 +166,7 @@ impl TxnReport {
         !self.reads.is_empty()
     }
 
-    pub fn into_answer(self, header: Option<ResponseHeader>) -> ChunkedMessage {
+    pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
         self.root.answer(header, &mut self.reads.into_iter())
     }
 }
@@ -206,27 +206,24 @@ impl PerformedKind {
         }
     }
 
-    fn answer(self, header: Option<ResponseHeader>, reads: &mut vec::IntoIter<RangeRead>) -> ChunkedMessage {
+    fn answer(self, header: ResponseHeader, reads: &mut vec::IntoIter<RangeRead>) -> ChunkedMessage {
         let mut previous = |is_wanted: bool| {
             let read = if is_wanted { reads.next() } else { None };
             read.map_or_else(Pairs::default, |mut read| read.take_pairs())
         };
         match self {
             PerformedKind::Put { with_previous } => {
-                ChunkedMessage::of(&PutResponse { header, prev_kv: None }).with_pairs(2, previous(with_previous))
+                ChunkedMessage::after(header).with_pairs(2, previous(with_previous))
             }
-            PerformedKind::Delete { deleted, with_previous } => {
-                let head = DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() };
-                ChunkedMessage::of(&head).with_pairs(3, previous(with_previous))
-            }
+            PerformedKind::Delete { deleted, with_previous } => ChunkedMessage::after(header)
+                .with_number(2, deleted.cast_unsigned())
+                .with_pairs(3, previous(with_previous)),
             PerformedKind::Range => reads.next().expect("each range has a read").into_answer(header),
             PerformedKind::Txn { succeeded, operations } => {
-                let mut answer = ChunkedMessage::of(&TxnResponse { header, succeeded, responses: Vec::new() });
+                let mut answer = ChunkedMessage::after(header).with_number(2, succeeded.into());
                 for Performed { revision, kind } in operations {
                     let header = ResponseHeader { revision: revision.0.cast_signed(), ..ResponseHeader::default() };
-                    let operation =
-                        ChunkedMessage::default().with_nested(kind.field(), kind.answer(Some(header), reads));
-                    answer = answer.with_nested(3, operation);
+                    answer = answer.with_oneof(3, kind.field(), kind.answer(header, reads));
                 }
                 answer
             }

@@ -59,7 +59,7 @@ impl TxnPlan {
             matches!(&asked, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
         let root = check_operation(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
         // etcd reports all other faults first.
-        if let TxnOperation::Txn { .. } = root {
+        if root.may_run_several() {
             root.writes()?;
         }
         let mut later_reads = Vec::new();
@@ -101,8 +101,10 @@ fn invalid(sentence: &str) -> CallError {
 
 /// Refuses a `TxnRequest` before prost allocates its lists. Two bytes of a message can take a hundred times that memory.
 pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
-    let (mut unvisited, mut count) = (vec![message], 0);
-    while let Some(txn) = unvisited.pop() {
+    let mut outermost = Some(message);
+    let mut unvisited = Vec::new();
+    let mut count = 0;
+    while let Some(txn) = outermost.take().or_else(|| unvisited.pop()) {
         for field in fields(txn) {
             count += 1;
             if count > ROUTINE_PARTS_MAX {
@@ -218,6 +220,12 @@ impl<'a> WriteSet<'a> {
 }
 
 impl TxnOperation {
+    /// Whether one run can have more than one range, put or delete.
+    fn may_run_several(&self) -> bool {
+        let TxnOperation::Txn { success, failure, .. } = self else { return false };
+        [success, failure].iter().any(|branch| branch.len() > 1 || branch.iter().any(TxnOperation::may_run_several))
+    }
+
     /// Fails if two operations that can both run write one key.
     fn writes(&self) -> Result<WriteSet<'_>, CallError> {
         Ok(match self {

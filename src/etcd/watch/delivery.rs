@@ -12,14 +12,16 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
+use raftkv_api::protobuf::fields::{Append, Fields};
 use raftkv_api::{ErrorCode, KeyRange, RecordParts};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, Revision};
 use raftkv_kv::{KeyChange, View};
 
 use super::Subscription;
-use crate::answer::{MESSAGE_BYTES_MAX, PairView, nested_bytes, put_nested, put_number, put_prefix, too_large};
+use crate::answer::{MESSAGE_BYTES_MAX, too_large};
 use crate::call::{Dialect, OUTPUT_BYTES_TARGET};
+use crate::encoding::{Output, PairView, nested_bytes, put_nested, put_prefix};
 use crate::messages::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::messages::mvccpb::event::EventType;
 use crate::status::CallError;
@@ -128,11 +130,11 @@ impl<'a> EventView<'a> {
         nested_bytes(EVENTS, self.content_bytes())
     }
 
-    fn put(&self, out: &mut impl BufMut) {
+    fn put(&self, out: &mut impl Fields) {
         put_nested(EVENTS, self.content_bytes(), out);
-        put_number(1, self.kind as u64, out);
-        self.current.put(2, out);
-        self.previous.iter().for_each(|previous| previous.put(3, out));
+        out.number(1, self.kind as u64);
+        out.message(2, &self.current);
+        self.previous.iter().for_each(|previous| out.message(3, previous));
     }
 }
 
@@ -324,7 +326,7 @@ fn add(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
     let bytes_max = if dialect == Dialect::Grpc { FRAGMENT_BYTES_MAX } else { GATEWAY_FRAGMENT_BYTES_MAX };
     let fits = events.is_empty() || events.len() + event.field_bytes() <= bytes_max;
     if fits {
-        event.put(events);
+        event.put(&mut Append(events));
     }
     fits
 }
@@ -342,7 +344,7 @@ fn write_measured(
             return false;
         }
         left = left.and_then(|left| left.checked_sub(event.field_bytes()));
-        left.inspect(|_| event.put(out)).is_some()
+        left.inspect(|_| event.put(&mut Output(out))).is_some()
     });
     match (left, next) {
         (Some(0), None) => Ok(None),

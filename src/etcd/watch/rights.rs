@@ -7,7 +7,7 @@ use raftkv_kv::View;
 
 use super::delivery::Writer;
 use super::{WatchStream, watched_by};
-use crate::access::{need_to_read, needs_verdict};
+use crate::access::{ReadNeeds, need_to_read, needs_verdict};
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchRequest, WatchResponse};
 use crate::status::CallError;
@@ -20,9 +20,9 @@ pub(super) fn first_for_verdict(count: usize, cx: &Context<'_>) -> Option<(usize
         RequestUnion::CancelRequest(_) | RequestUnion::ProgressRequest(_) => None,
     };
     let messages = cx.call.inbox.iter().take(if cx.has_users() { count } else { 0 });
-    messages
-        .enumerate()
-        .find_map(|(at, message)| Some((at, range_of(message).filter(|range| needs_verdict(range, cx))?)))
+    messages.enumerate().find_map(|(at, message)| {
+        Some((at, range_of(message).filter(|range| needs_verdict(|| ReadNeeds::Range(range.clone()), cx))?))
+    })
 }
 
 impl WatchStream {

@@ -88,10 +88,8 @@ impl GatewayCall {
             messages.push(Default::default());
         }
         let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
-        let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader });
-        if let Some(token) = request.header("authorization") {
-            call.set_token(token.as_bytes());
-        }
+        let token = request.header("authorization").map(|value| Call::token_in(value.as_bytes()));
+        let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader }, token);
         if let Some(timeout) = request.header("grpc-timeout").and_then(|value| parse_timeout(value.as_bytes())) {
             call.set_deadline(port.now + timeout);
         }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use raftkv_api::access::Secret;
 use raftkv_etcd::{Call, CallError, CallOptions, CallShape, Code, Dialect, Method};
-use raftkv_http2::{FIELD_BYTES_MAX, Header};
+use raftkv_http2::{FIELD_BYTES_MAX, Header, HeaderBlock};
 
-use super::GrpcStream;
 use super::inbound::{Compression, Inbound};
+use super::{GrpcStream, Response};
 use crate::http2::TrafficClass;
 
 const CONTENT_TYPE: Header<'_> = ("content-type", "application/grpc");
-pub const RESPONSE: [Header<'_>; 2] = [(":status", "200"), CONTENT_TYPE];
+pub const RESPONSE: HeaderBlock<'_> = HeaderBlock::Static(&[(":status", "200"), CONTENT_TYPE]);
 /// The trailer with raftkv's own code and sentence.
 const CAUSE: &str = "raftkv-cause";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
@@ -26,13 +26,19 @@ const METADATA_BYTES_MAX: usize = 256 * 1024;
 pub struct GrpcHead {
     bytes: usize,
     is_too_large: bool,
-    method: Option<Result<Method, CallError>>,
+    method: Option<Result<Method, Box<CallError>>>,
     is_post: bool,
     is_grpc: bool,
     requires_leader: bool,
     token: Option<Secret>,
     timeout: Option<Duration>,
     compression: Compression,
+}
+
+/// The answer to headers that begin no call.
+pub struct Refusal {
+    pub status: CallError,
+    pub http_status: &'static str,
 }
 
 /// Reads a value of `grpc-timeout`: up to eight digits, and a unit.
@@ -73,64 +79,95 @@ impl GrpcHead {
             self.is_too_large = true;
             return;
         }
-        match name {
-            b":path" if self.method.is_none() => self.method = Some(Method::at(value)),
-            b":method" => self.is_post = value == b"POST",
-            b"content-type" => {
-                self.is_grpc |= matches!(value.strip_prefix(b"application/grpc"), Some(b"" | b"+proto" | [b';', ..]));
-            }
-            b"hasleader" => self.requires_leader = value == b"true",
-            b"grpc-timeout" => self.timeout = parse_timeout(value),
-            b"grpc-encoding" if value == b"gzip" => self.compression = Compression::Gzip,
-            b"token" => self.token = Some(Secret::new(value)),
-            b"authorization" if self.token.is_none() => self.token = Some(Secret::new(value)),
-            _ => {}
+        // A pattern would compare the name byte by byte.
+        if name == b":method" {
+            self.is_post = value == b"POST";
+        } else if name == b":path" {
+            self.note_path(value);
+        } else if name == b"content-type" {
+            self.is_grpc |= matches!(value.strip_prefix(b"application/grpc"), Some(b"" | b"+proto" | [b';', ..]));
+        } else if name == b"hasleader" {
+            self.requires_leader = value == b"true";
+        } else if name == b"grpc-timeout" {
+            self.timeout = parse_timeout(value);
+        } else if name == b"grpc-encoding" && value == b"gzip" {
+            self.compression = Compression::Gzip;
+        } else if name == b"token" || (name == b"authorization" && self.token.is_none()) {
+            self.note_token(value);
         }
     }
 
+    #[inline(never)]
+    fn note_path(&mut self, path: &[u8]) {
+        self.method.get_or_insert_with(|| Method::at(path).map_err(Box::new));
+    }
+
+    #[inline(never)]
+    fn note_token(&mut self, value: &[u8]) {
+        self.token = Some(Call::token_in(value));
+    }
+
+    /// A stream is large, so only one expression builds it. The compiler can then write it to its final place.
+    #[inline(always)]
     pub fn open(&mut self) -> GrpcStream {
+        let method = match self.method {
+            Some(Ok(method)) if self.is_post && self.is_grpc && !self.is_too_large => Some(method),
+            _ => None,
+        };
+        let refusal = method.is_none().then(|| self.refusal());
+        let method = method.unwrap_or(Method::PUT);
         let options = CallOptions { dialect: Dialect::Grpc, requires_leader: self.requires_leader };
-        let token = self.token.take();
-        let (status, http_status) = match self.method.take().filter(|_| self.is_post && self.is_grpc) {
+        let is_bulk = method == Method::RANGE || method.shape() == CallShape::Download;
+        GrpcStream {
+            call: Call::new(method, options, self.token.take()),
+            inbound: Inbound::new(self.compression),
+            shape: method.shape(),
+            class: if is_bulk { TrafficClass::Bulk } else { TrafficClass::Interactive },
+            needs_certificate: method.needs_certificate(),
+            timeout: self.timeout,
+            refusal,
+            response: Response::Unsent,
+            end: None,
+            is_admitted: false,
+        }
+    }
+
+    #[cold]
+    fn refusal(&mut self) -> Box<Refusal> {
+        let (status, http_status) = match self.method.take() {
             _ if self.is_too_large => {
                 let message = format!(
                     "the metadata reach the limit of {FIELD_BYTES_MAX} bytes for one entry, or {METADATA_BYTES_MAX} for all"
                 );
                 (CallError::new(Code::ResourceExhausted, message), "200")
             }
-            Some(Ok(method)) => {
-                let mut stream = GrpcStream::new(Call::new(method, options), method.shape());
-                stream.inbound = Inbound::new(self.compression);
-                stream.needs_certificate = method.needs_certificate();
-                stream.timeout = self.timeout;
-                if stream.shape == CallShape::Download || method.path().ends_with("/Range") {
-                    stream.class = TrafficClass::Bulk;
-                }
-                if let Some(token) = token {
-                    stream.call.set_token(token.expose());
-                }
-                return stream;
-            }
-            Some(Err(status)) => (status, "200"),
-            None => (CallError::new(Code::Internal, "a call needs POST and the content type application/grpc"), "415"),
+            Some(Err(status)) if self.is_post && self.is_grpc => (*status, "200"),
+            _ => (CallError::new(Code::Internal, "a call needs POST and the content type application/grpc"), "415"),
         };
-        GrpcStream { http_status, ..GrpcStream::new(Call::refused(status, options), CallShape::Unary) }
+        Box::new(Refusal { status, http_status })
     }
 }
 
-pub fn with_trailers(end: &Result<(), CallError>, send: &mut dyn FnMut(&[Header<'_>])) {
-    let Err(status) = end else { return send(&[("grpc-status", "0")]) };
+pub fn with_trailers(end: &Result<(), CallError>, send: &mut dyn FnMut(HeaderBlock<'_>)) {
+    match end {
+        Ok(()) => send(HeaderBlock::Static(&[("grpc-status", "0")])),
+        Err(status) => with_error_trailers(status, send),
+    }
+}
+
+#[cold]
+fn with_error_trailers(status: &CallError, send: &mut dyn FnMut(HeaderBlock<'_>)) {
     let escaped = |text: &str| {
         let short: String = text.chars().take(SENTENCE_CHARACTERS_MAX).collect();
         utf8_percent_encode(short.trim(), ESCAPED).to_string()
     };
     let (code, message, cause) = ((status.code as u8).to_string(), escaped(&status.message), escaped(&status.cause));
     let trailers = [("grpc-status", &*code), ("grpc-message", &message), (CAUSE, &cause)];
-    send(&trailers[..if cause.is_empty() { 2 } else { 3 }]);
+    send(HeaderBlock::Borrowed(&trailers[..if cause.is_empty() { 2 } else { 3 }]));
 }
 
 /// An answer without messages has its trailers among its headers.
 pub fn with_whole_response(http_status: &str, end: &Result<(), CallError>, mut send: impl FnMut(&[Header<'_>])) {
     let headers = [(":status", http_status), CONTENT_TYPE, ("grpc-accept-encoding", "gzip")];
-    with_trailers(end, &mut |trailers| send(&[&headers, trailers].concat()));
+    with_trailers(end, &mut |trailers| send(&[&headers, trailers.headers()].concat()));
 }

@@ -53,7 +53,12 @@ impl Inbound {
     }
 
     pub fn on_data(&mut self, data: &[u8]) {
-        if !self.has_failed {
+        if self.has_failed {
+            return;
+        }
+        if self.input.capacity() == 0 {
+            self.input = BytesMut::from(data);
+        } else {
             self.input.extend_from_slice(data);
         }
     }

@@ -15,7 +15,7 @@ pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
 use raftkv_api::ErrorCode;
 use raftkv_etcd::{Call, CallError, CallProgress, CallShape};
-use raftkv_http2::Header;
+use raftkv_http2::HeaderBlock;
 
 use super::etcd_node::EtcdNode;
 use super::events::check_room;
@@ -31,7 +31,7 @@ pub struct GrpcStream {
     class: TrafficClass,
     needs_certificate: bool,
     timeout: Option<Duration>,
-    http_status: &'static str,
+    refusal: Option<Box<headers::Refusal>>,
     response: Response,
     /// The result of the call, which follows its output.
     end: Option<Result<(), CallError>>,
@@ -46,21 +46,6 @@ enum Response {
 }
 
 impl GrpcStream {
-    fn new(call: Call, shape: CallShape) -> GrpcStream {
-        GrpcStream {
-            call,
-            inbound: Inbound::default(),
-            shape,
-            class: TrafficClass::Interactive,
-            needs_certificate: false,
-            timeout: None,
-            http_status: "200",
-            response: Response::Unsent,
-            end: None,
-            is_admitted: false,
-        }
-    }
-
     pub fn class(&self) -> TrafficClass {
         self.class
     }
@@ -85,7 +70,7 @@ impl GrpcStream {
         self.call.output()
     }
 
-    pub fn on_output_sent(&mut self, end: &mut dyn FnMut(&[Header<'_>])) {
+    pub fn on_output_sent(&mut self, end: &mut dyn FnMut(HeaderBlock<'_>)) {
         if let Some(result) = &self.end {
             self.response = Response::Complete;
             headers::with_trailers(result, end);
@@ -125,6 +110,9 @@ impl GrpcStream {
         if std::mem::replace(&mut self.is_admitted, true) {
             return Ok(());
         }
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.status.clone());
+        }
         if node.context.port.lacks_certificate && self.needs_certificate {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
@@ -158,11 +146,12 @@ impl GrpcStream {
             (Response::Begun, ..) => http2.resume(*id),
             (Response::Unsent, false, _) => {
                 self.response = Response::Begun;
-                http2.respond(*id, &headers::RESPONSE);
+                http2.respond(*id, headers::RESPONSE);
             }
             (Response::Unsent, true, Some(end)) => {
                 self.response = Response::Complete;
-                headers::with_whole_response(self.http_status, end, |headers| http2.respond_and_end(*id, headers));
+                let http_status = self.refusal.as_ref().map_or("200", |refusal| refusal.http_status);
+                headers::with_whole_response(http_status, end, |headers| http2.respond_and_end(*id, headers));
             }
         }
     }

@@ -41,11 +41,16 @@ impl RequestHead {
         if self.grpc.is_call() || self.grpc.bytes() >= HTTP_HEAD_BYTES_MAX {
             return;
         }
-        match (name, value) {
-            (b":scheme", _) | (b":method", b"POST") => {}
-            (b":authority", _) => value.clone_into(&mut self.authority),
-            _ => self.plain.get_or_insert_default().note(name, value),
+        if name == b":authority" {
+            value.clone_into(&mut self.authority);
+        } else if name != b":scheme" && (name != b":method" || value != b"POST") {
+            self.note_plain(name, value);
         }
+    }
+
+    #[inline(never)]
+    fn note_plain(&mut self, name: &[u8], value: &[u8]) {
+        self.plain.get_or_insert_default().note(name, value);
     }
 
     fn reset(&mut self, stream: StreamId) {
@@ -63,10 +68,14 @@ impl RequestHead {
         if self.grpc.is_call() {
             return Responder::Grpc(self.grpc.open());
         }
-        Responder::Plain(Box::new(PlainStream::new(self.take_request())))
+        Responder::Plain(self.open_plain())
     }
 
     #[inline(never)]
+    fn open_plain(&mut self) -> Box<PlainStream> {
+        Box::new(PlainStream::new(self.take_request()))
+    }
+
     fn take_request(&mut self) -> Result<HttpRequest, HttpError> {
         let PlainHead { method, target, mut headers, is_malformed } = *self.plain.take().unwrap_or_default();
         let authority = take(&mut self.authority);
@@ -88,7 +97,6 @@ impl RequestHead {
 }
 
 impl PlainHead {
-    #[inline(never)]
     fn note(&mut self, name: &[u8], value: &[u8]) {
         let text = String::from_utf8_lossy(value);
         let is_valid = match name {

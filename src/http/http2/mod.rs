@@ -50,6 +50,9 @@ const QUEUED_FRAMES_MAX: usize = 4096;
 /// An estimate of the memory of a frame that waits. The library's session, about 32 KiB, does not count as a buffer: the limit on
 /// connections bounds that memory.
 const FRAME_BYTES: usize = 256;
+const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
+/// The heads of the three frames of a short answer, with its compressed headers and trailers.
+const FRAMING_BYTES: usize = 32;
 /// A stream that has stalled for this many sweeps is reset.
 const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
 
@@ -190,6 +193,7 @@ impl Http2Connection {
             work_bytes: 0,
         };
         streams.change(id, |stream: &mut Stream| {
+            stream.is_ready = false;
             turn.has_backpressure = backpressure[stream.class as usize];
             stream.responder.run(&mut turn);
             if turn.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
@@ -206,6 +210,12 @@ impl Http2Connection {
     }
 
     fn send(&mut self, out: &mut BytesMut) -> Result<(), Broken> {
+        // A growing buffer would copy the output several times.
+        if self.http2.wants_to_send() {
+            let body_bytes = self.streams.unsent_bytes().min(TURN_BYTES_MAX + DATA_FRAME_BYTES_MAX);
+            let frames = self.http2.queued_frames() + body_bytes.div_ceil(DATA_FRAME_BYTES_MAX);
+            out.reserve(body_bytes + frames * FRAMING_BYTES);
+        }
         loop {
             self.http2.send(out, TURN_BYTES_MAX, &mut self.streams)?;
             if !self.streams.needs_new_round(&self.http2) {

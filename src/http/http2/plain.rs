@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_api::Answer;
 use raftkv_base::Moment;
-use raftkv_http2::Header;
+use raftkv_http2::{Header, HeaderBlock};
 
 use super::responder::{StreamTurn, TrafficClass};
 use crate::etcd_node::EtcdNode;
@@ -203,9 +203,9 @@ impl PlainStream {
         self.wakes_at.take_if(|at| *at <= now);
     }
 
-    pub fn on_output_sent(&self, end: &mut dyn FnMut(&[Header<'_>])) {
+    pub fn on_output_sent(&self, end: &mut dyn FnMut(HeaderBlock<'_>)) {
         if matches!(self.phase, PlainPhase::Answered) {
-            end(&[]);
+            end(HeaderBlock::Static(&[]));
         }
     }
 
@@ -279,7 +279,7 @@ impl PlainStream {
         if matches!(self.phase, PlainPhase::Answered) && self.output.body.is_empty() {
             turn.http2.respond_and_end(turn.id, &headers);
         } else {
-            turn.http2.respond(turn.id, &headers);
+            turn.http2.respond(turn.id, HeaderBlock::Borrowed(&headers));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use raftkv_api::Answer;
-use raftkv_http2::{Connection, Header, StreamId};
+use raftkv_http2::{Connection, HeaderBlock, StreamId};
 
 use super::plain::PlainStream;
 use super::uploads::UploadRoom;
@@ -120,7 +120,7 @@ impl Responder {
     }
 
     /// Calls `end` with the trailers, if the answer is complete.
-    pub fn on_output_sent(&mut self, end: &mut dyn FnMut(&[Header<'_>])) {
+    pub fn on_output_sent(&mut self, end: &mut dyn FnMut(HeaderBlock<'_>)) {
         match self {
             Responder::Grpc(stream) => stream.on_output_sent(end),
             Responder::Plain(stream) => stream.on_output_sent(end),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use raftkv_http2::{Connection, Header, StreamId, Streams};
+use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
 use raftkv_net::{PortState, RequestContext};
 
 use super::head::RequestHead;
@@ -43,7 +43,8 @@ pub struct Stream {
     pub class: TrafficClass,
     pub is_pausing: bool,
     is_long_lived: bool,
-    is_ready: bool,
+    /// The stream is in the queue of the ready ones.
+    pub is_ready: bool,
     stuck_sweeps: u32,
     quantum: Quantum,
     counted: StreamMemory,
@@ -154,6 +155,10 @@ impl OpenStreams {
         }
     }
 
+    pub fn unsent_bytes(&self) -> usize {
+        self.totals.iter().map(|total| total.unsent_bytes).sum()
+    }
+
     pub fn reserved_bytes(&self) -> usize {
         self.totals.iter().map(|total| total.reserved_bytes).sum()
     }
@@ -178,10 +183,9 @@ impl OpenStreams {
         }
     }
 
+    /// The caller clears [`Stream::is_ready`]. The stream may be closed.
     pub fn next_ready(&mut self) -> Option<StreamId> {
-        let id = self.ready.pop_front()?;
-        self.all.get_mut(id)?.is_ready = false;
-        Some(id)
+        self.ready.pop_front()
     }
 
     /// Changes a stream, if it is open. It becomes ready if its call can go on.
@@ -268,7 +272,7 @@ impl Streams for OpenStreams {
         &mut self,
         id: StreamId,
         take: &mut dyn FnMut(&mut BytesMut),
-        end: &mut dyn FnMut(&[Header<'_>]),
+        end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool {
         let Some(stream) = self.all.get_mut(id) else { return false };
         stream.stuck_sweeps = 0;

@@ -35,6 +35,7 @@ impl<T> StreamTable<T> {
         self.0.iter_mut().map(|(id, stream)| (*id, stream))
     }
 
+    #[inline]
     pub fn get_mut(&mut self, id: StreamId) -> Option<&mut T> {
         let place = self.find(id).ok()?;
         Some(&mut self.0[place].1)
@@ -43,12 +44,14 @@ impl<T> StreamTable<T> {
     pub fn insert(&mut self, id: StreamId, stream: T) {
         match self.find(id) {
             Ok(place) => self.0[place].1 = stream,
+            Err(place) if place == self.len() => self.0.push_back((id, stream)),
             Err(place) => self.0.insert(place, (id, stream)),
         }
     }
 
     pub fn remove(&mut self, id: StreamId) -> Option<T> {
-        let (_, stream) = self.0.remove(self.find(id).ok()?)?;
+        let (_, stream) =
+            if self.first_id()? == id { self.0.pop_front()? } else { self.0.remove(self.find(id).ok()?)? };
         if self.0.capacity() > KEPT_PLACES.max(4 * self.len()) {
             self.0.shrink_to(KEPT_PLACES.max(2 * self.len()));
         }
@@ -56,10 +59,16 @@ impl<T> StreamTable<T> {
     }
 
     /// The place of `id`, or else the place at which it belongs.
+    #[inline(always)]
     fn find(&self, id: StreamId) -> Result<usize, usize> {
         let Some((newest, _)) = self.0.back().filter(|(newest, _)| *newest >= id) else { return Err(self.len()) };
         let likely = (self.len() - 1).saturating_sub(newest.abs_diff(id) as usize / 2);
-        if self.0[likely].0 == id { Ok(likely) } else { self.0.binary_search_by_key(&id, |(id, _)| *id) }
+        if self.0[likely].0 == id { Ok(likely) } else { self.search(id) }
+    }
+
+    #[inline(never)]
+    fn search(&self, id: StreamId) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&id, |(id, _)| *id)
     }
 }
 

@@ -4,15 +4,17 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Request};
-use raftkv_base::Moment;
 use raftkv_base::limits::SCAN_VISITS_MAX;
+use raftkv_base::{Moment, Revision};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Requester};
 use raftkv_shared::users::UnmatchedCertificate;
 
 use crate::clients::in_flight::is_large;
+use crate::dispatcher::local_reads;
 use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
 use crate::dispatcher::waiting::CallRequest;
+use crate::limits::TURN_READ_COST_BYTES;
 use crate::{CallTag, Dispatcher, UnreadAnswer};
 
 /// The facts about the port that the protocol of a connection may use.
@@ -52,6 +54,8 @@ pub struct RequestContext<'a> {
     pub(crate) unread: Option<Box<UnreadAnswer>>,
     /// The last caller for which the connection has worked.
     pub(crate) caller: Option<Caller>,
+    /// See [`RequestContext::confirm_by_lease`].
+    confirmed: Option<Revision>,
     dispatcher: &'a mut Dispatcher,
     connection: ConnectionId,
     clock: &'a dyn Fn() -> Moment,
@@ -72,6 +76,7 @@ impl<'a> RequestContext<'a> {
             has_seen_secret: false,
             unread: None,
             caller: None,
+            confirmed: None,
             dispatcher,
             connection,
             clock,
@@ -122,6 +127,20 @@ impl<'a> RequestContext<'a> {
         let requester = Requester::new(caller, self.remote.address);
         let call = CallRequest { address: (self.connection, tag), requester, request };
         self.dispatcher.submit_call(call, deadline, self.clock).err().map(Err)
+    }
+
+    /// Begins a linearizable read that the protocol does itself, and returns the revision that its state must have. All input has
+    /// arrived before this step, so its reads share one check of the lease. `None`: ask with [`Request::for_revision`].
+    #[inline]
+    pub fn confirm_by_lease(&mut self) -> Option<Revision> {
+        if self.confirmed.is_none() && !self.dispatcher.has_stopped {
+            let read = self.shared().served.read(Caller::NODE, |view| Some(view.revision()))?;
+            self.confirmed = local_reads::confirm(self.shared(), read, (self.clock)());
+        }
+        let revision = self.confirmed?;
+        self.dispatcher.counters.count_reads(1);
+        self.dispatcher.work_bytes += TURN_READ_COST_BYTES;
+        Some(revision)
     }
 
     #[inline]

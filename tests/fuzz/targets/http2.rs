@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
-use raftkv_http2::{Connection, Header, Http2Settings, StreamId, Streams};
+use raftkv_http2::{Connection, HeaderBlock, Http2Settings, StreamId, Streams};
 
 const SETTINGS: Http2Settings = Http2Settings {
     streams_max: 4,
@@ -53,12 +53,12 @@ impl Streams for Echo {
         &mut self,
         stream: StreamId,
         take: &mut dyn FnMut(&mut BytesMut),
-        end: &mut dyn FnMut(&[Header<'_>]),
+        end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool {
         let Some((body, is_complete)) = self.open.get_mut(&stream) else { return false };
         take(body);
         if body.is_empty() && *is_complete {
-            end(&[("grpc-status", &0.to_string())]);
+            end(HeaderBlock::Borrowed(&[("grpc-status", &0.to_string())]));
         }
         true
     }
@@ -68,7 +68,7 @@ impl Streams for Echo {
 fn act(choice: u8, connection: &mut Connection, echo: &mut Echo) {
     let stream = StreamId::from(choice >> 4);
     match choice % 16 {
-        0 => connection.respond(stream, &[(":status", "200")]),
+        0 => connection.respond(stream, HeaderBlock::Borrowed(&[(":status", &200.to_string())])),
         1 => connection.respond_and_end(stream, &[(":status", "200"), ("empty", "")]),
         2 => connection.reset(stream),
         3 => connection.set_window(stream, 200_000),
@@ -78,7 +78,9 @@ fn act(choice: u8, connection: &mut Connection, echo: &mut Echo) {
         7 => connection.resume(stream),
         8 => connection.send_continue(stream),
         _ => {
-            std::mem::take(&mut echo.unanswered).iter().for_each(|id| connection.respond(*id, &[(":status", "200")]));
+            for id in std::mem::take(&mut echo.unanswered) {
+                connection.respond(id, HeaderBlock::Static(&[(":status", "200")]));
+            }
             echo.open.keys().for_each(|id| connection.resume(*id));
         }
     }

@@ -1,0 +1,95 @@
+//! Reads the current version of one key. Most calls of Range ask only for that, and need no walk, order or count.
+
+use bytes::Bytes;
+use raftkv_api::{KeyRange, RecordMaker, RecordParts};
+use raftkv_base::Revision;
+use raftkv_kv::View;
+
+use super::RequestedRead;
+use crate::access::ReadNeeds;
+use crate::answer::LeasedRecord;
+use crate::encoding::{KeyResponse, PairView};
+use crate::messages::etcdserverpb::RangeRequest;
+use crate::state::SlicedRead;
+use crate::status::CallError;
+use crate::step::{Context, HandlerStep, StepResult};
+
+pub(super) struct KeyRead {
+    /// It begins with the caller's home.
+    key: Bytes,
+    revision: Revision,
+    found: Option<LeasedRecord>,
+}
+
+/// A limit changes nothing for one key.
+fn is_plain_get(asked: &RangeRequest) -> bool {
+    let RangeRequest {
+        key,
+        range_end,
+        limit: _,
+        revision: 0,
+        sort_order: 0,
+        sort_target: 0,
+        serializable: _,
+        keys_only: false,
+        count_only: false,
+        min_mod_revision: 0,
+        max_mod_revision: 0,
+        min_create_revision: 0,
+        max_create_revision: 0,
+    } = asked
+    else {
+        return false;
+    };
+    !key.is_empty() && range_end.is_empty()
+}
+
+impl KeyRead {
+    /// `None`: the request needs a `RangeRead`. So does the gateway, which may wait for memory before it copies a value.
+    pub fn take_from(asked: &mut RangeRequest, cx: &Context<'_>) -> Option<KeyRead> {
+        if !is_plain_get(asked) || cx.is_gateway() {
+            return None;
+        }
+        let mut key = std::mem::take(&mut asked.key);
+        cx.home().enter_key(&mut key);
+        Some(KeyRead { key, revision: Revision::ZERO, found: None })
+    }
+
+    pub fn respond(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+        self.run(needed, cx, |read, cx| {
+            let read = read?;
+            let pair = read.found.as_ref().map(|found| {
+                let parts = found.record.parts();
+                PairView { parts: RecordParts { key: &parts.key[cx.home().0.len()..], ..parts }, lease: found.lease }
+            });
+            KeyResponse::new(cx.header_at(read.revision), pair).put(&mut cx.call.out);
+            Ok(HandlerStep::Done)
+        })
+    }
+}
+
+impl RequestedRead for KeyRead {
+    fn first_key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn to_range(&self) -> KeyRange {
+        KeyRange::key(&self.key)
+    }
+}
+
+impl SlicedRead for KeyRead {
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Key(self.key.clone())
+    }
+
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
+        *visits += 1;
+        self.revision = view.revision();
+        self.found = view.version_at(&self.key, self.revision, visits).map(|version| LeasedRecord {
+            record: version.record.to_record(&mut RecordMaker::default()),
+            lease: view.lease_of_version(version),
+        });
+        Ok(true)
+    }
+}

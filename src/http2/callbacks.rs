@@ -1,0 +1,217 @@
+//! The functions that libnghttp2 calls while it receives or sends.
+//!
+//! A body bypasses the library's buffer. `read_body` appends it to the output, after a gap for the head of its frame. The library
+//! then calls `write_data_head`, before it makes any other frame.
+
+#![allow(unsafe_code)]
+
+use std::ffi::{c_int, c_void};
+use std::slice;
+
+use bytes::{Buf, BytesMut};
+use libnghttp2_sys as sys;
+
+use crate::long_fields::HEAD_BYTES;
+use crate::{HeaderBlock, StreamId, Streams, with_pairs};
+
+/// The user data of the session.
+pub struct CallbackState<'a> {
+    pub streams: &'a mut dyn Streams,
+    pub output: Output<'a>,
+}
+
+pub struct Output<'a> {
+    pub frames: &'a mut BytesMut,
+    pub bytes_max: usize,
+}
+
+impl Output<'_> {
+    pub fn has_room(&self) -> bool {
+        self.frames.len() < self.bytes_max
+    }
+}
+
+/// # Safety
+///
+/// `user_data` comes from `Connection::with_state`, which has not returned. The caller drops the result before it returns.
+unsafe fn state_of<'a>(user_data: *mut c_void) -> &'a mut CallbackState<'a> {
+    // SAFETY: see above.
+    unsafe { user_data.cast::<CallbackState<'a>>().as_mut() }.expect("the connection is in use")
+}
+
+/// # Safety
+///
+/// `start` points to `length` bytes that outlive the result, or `length` is 0.
+unsafe fn bytes_at<'a>(start: *const u8, length: usize) -> &'a [u8] {
+    // SAFETY: see above.
+    if length == 0 { &[] } else { unsafe { slice::from_raw_parts(start, length) } }
+}
+
+/// The fields of a frame that the callbacks need.
+struct Frame {
+    stream: StreamId,
+    opens_request: bool,
+    ends_stream: bool,
+}
+
+/// # Safety
+///
+/// `frame` comes from the library, in the current callback.
+unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
+    // SAFETY: each member of the union begins with the head, and the type tells which member is valid.
+    unsafe {
+        let head = (*frame).hd;
+        let (kind, flags) = (u32::from(head.type_), u32::from(head.flags));
+        Frame {
+            stream: head.stream_id,
+            opens_request: kind == sys::NGHTTP2_HEADERS && (*frame).headers.cat == sys::NGHTTP2_HCAT_REQUEST,
+            ends_stream: matches!(kind, sys::NGHTTP2_HEADERS | sys::NGHTTP2_DATA)
+                && flags & sys::NGHTTP2_FLAG_END_STREAM != 0,
+        }
+    }
+}
+
+pub unsafe extern "C" fn on_header(
+    _: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    name: *const u8,
+    name_bytes: usize,
+    value: *const u8,
+    value_bytes: usize,
+    _: u8,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call.
+    let (frame, name, value, streams) = unsafe {
+        (frame_at(frame), bytes_at(name, name_bytes), bytes_at(value, value_bytes), &mut state_of(user_data).streams)
+    };
+    if frame.opens_request {
+        streams.on_header(frame.stream, name, value);
+    }
+    0
+}
+
+pub unsafe extern "C" fn on_frame_received(
+    _: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call.
+    let (frame, streams) = unsafe { (frame_at(frame), &mut state_of(user_data).streams) };
+    if frame.opens_request {
+        streams.on_open(frame.stream);
+    }
+    if frame.ends_stream {
+        streams.on_input_end(frame.stream);
+    }
+    0
+}
+
+pub unsafe extern "C" fn on_data(
+    session: *mut sys::nghttp2_session,
+    _: u8,
+    stream: StreamId,
+    data: *const u8,
+    length: usize,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call, and allows this call from a callback.
+    unsafe {
+        state_of(user_data).streams.on_data(stream, bytes_at(data, length));
+        // A stream that waits must not block the others.
+        sys::nghttp2_session_consume_connection(session, length)
+    }
+}
+
+/// Closes the stream of a complete response, even if its client would send on.
+pub unsafe extern "C" fn on_frame_sent(
+    session: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    _: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call, and allows these calls from a callback.
+    unsafe {
+        let frame = frame_at(frame);
+        if frame.ends_stream && sys::nghttp2_session_get_stream_remote_close(session, frame.stream) == 0 {
+            sys::nghttp2_submit_rst_stream(session, 0, frame.stream, sys::NGHTTP2_NO_ERROR);
+        }
+    }
+    0
+}
+
+pub unsafe extern "C" fn on_close(
+    _: *mut sys::nghttp2_session,
+    stream: StreamId,
+    _: u32,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library calls this only while it receives or sends.
+    unsafe { state_of(user_data) }.streams.on_close(stream);
+    0
+}
+
+pub unsafe extern "C" fn read_body(
+    session: *mut sys::nghttp2_session,
+    stream: StreamId,
+    _: *mut u8,
+    room_bytes: usize,
+    flags: *mut u32,
+    _: *mut sys::nghttp2_data_source,
+    user_data: *mut c_void,
+) -> sys::nghttp2_ssize {
+    // SAFETY: the library calls this only while it sends.
+    let CallbackState { streams, output } = unsafe { state_of(user_data) };
+    let start = output.frames.len();
+    output.frames.extend_from_slice(&[0; HEAD_BYTES]);
+    let (mut length, mut end_flags) = (0, 0);
+    let mut take = |body: &mut BytesMut| {
+        let bytes = body.len().min(room_bytes - length);
+        output.frames.extend_from_slice(&body[..bytes]);
+        body.advance(bytes);
+        length += bytes;
+    };
+    let mut end = |trailers: HeaderBlock<'_>| {
+        end_flags = sys::NGHTTP2_DATA_FLAG_EOF;
+        if trailers.headers().is_empty() {
+            return;
+        }
+        // SAFETY: the library copies the trailers unless they are static, and allows this call from this callback.
+        with_pairs(trailers, |pairs| unsafe {
+            sys::nghttp2_submit_trailer(session, stream, pairs.as_ptr(), pairs.len())
+        });
+        end_flags |= sys::NGHTTP2_DATA_FLAG_NO_END_STREAM;
+    };
+    let is_known = streams.send_body(stream, &mut take, &mut end);
+    // The library may leave an empty frame out.
+    if length == 0 || !is_known {
+        output.frames.truncate(start);
+    }
+    if !is_known {
+        return sys::NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE as isize;
+    }
+    if length == 0 && end_flags == 0 {
+        return sys::NGHTTP2_ERR_DEFERRED as isize;
+    }
+    // SAFETY: the library passes a valid pointer for the time of this call.
+    unsafe { *flags |= end_flags | sys::NGHTTP2_DATA_FLAG_NO_COPY };
+    length.cast_signed()
+}
+
+pub unsafe extern "C" fn write_data_head(
+    _: *mut sys::nghttp2_session,
+    _: *mut sys::nghttp2_frame,
+    head: *const u8,
+    body_bytes: usize,
+    _: *mut sys::nghttp2_data_source,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library calls this only while it sends, and passes the whole head of the frame.
+    let (head, output) = unsafe { (bytes_at(head, HEAD_BYTES), &mut state_of(user_data).output) };
+    if body_bytes == 0 {
+        output.frames.extend_from_slice(head);
+    } else {
+        let body_start = output.frames.len() - body_bytes;
+        output.frames[body_start - HEAD_BYTES..body_start].copy_from_slice(head);
+    }
+    if output.has_room() { 0 } else { sys::NGHTTP2_ERR_PAUSE }
+}
