@@ -270,3 +270,98 @@ fn the_ranges_of_plain_watches_count_in_the_memory_of_the_port() {
     assert_eq!(peer.0.waiting_polls(), 100);
     assert!(peer.0.connections[0].protocol.held_bytes() >= 100 * 2 * 4000);
 }
+
+// ---- overload ----------------------------------------------------------------------------------------------
+
+/// The next stream after [`Peer::with_backlog`].
+const LATE: u32 = 101;
+
+impl Peer {
+    /// Consensus answers no write, and the client sends large puts until one gets no window. Returns that stream too.
+    fn with_backlog() -> (Peer, u32) {
+        let mut peer = Peer::new();
+        peer.0.hold_writes();
+        let throttled = (1..LATE).step_by(2).find(|stream| !peer.try_large_put(*stream));
+        (peer, throttled.expect("the backlog is bounded"))
+    }
+
+    /// Sends more than the first frame only if the stream gets its window.
+    fn try_large_put(&mut self, stream: u32) -> bool {
+        let message = with_prefix(&put_of(MIB));
+        let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, stream, part));
+        self.send(&[open(stream, PUT, &[]), frames.next().unwrap()].concat());
+        let has_window = self.has_window(stream);
+        frames.take_while(|_| has_window).for_each(|frame| self.send(&frame));
+        has_window
+    }
+
+    fn has_window(&self, stream: u32) -> bool {
+        !self.payloads(WINDOW_UPDATE, stream).is_empty()
+    }
+
+    /// Opens a connection in HTTP/1, and sends a put with only `sent_bytes` of its body.
+    fn begin_http1_put(&mut self, bytes: usize, sent_bytes: usize) -> usize {
+        let client = self.0.connect();
+        let head = format!("PUT /v1/kv/k HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: {bytes}\r\n\r\n");
+        self.0.send(client, (head + &"v".repeat(sent_bytes)).as_bytes());
+        client
+    }
+}
+
+#[test]
+fn requests_outlast_a_long_backlog_and_the_oldest_upload_goes_on_first() {
+    let (mut peer, throttled) = Peer::with_backlog();
+    let queued = throttled - 2;
+    let plain = peer.begin_http1_put(20_000, 20_000);
+    peer.wait(2 * HTTP_DEADLINE.as_secs());
+    assert!(peer.status(queued).is_empty() && peer.0.connections[plain].output.is_empty());
+    assert!(peer.payloads(RESET, throttled).is_empty() && !peer.has_window(throttled));
+    peer.0.release_writes();
+    assert!(peer.status(queued) == WRITE_STATUS && !peer.0.connections[plain].output.is_empty());
+    assert!(!peer.try_large_put(LATE));
+    peer.wait(1);
+    assert!(peer.has_window(throttled) && peer.has_window(LATE));
+}
+
+#[test]
+fn a_queued_call_leaves_at_its_cancel_or_deadline() {
+    let (mut peer, throttled) = Peer::with_backlog();
+    let queued = peer.0.queued_requests();
+    peer.call(LATE, PUT, &[("grpc-timeout", "1S")], &with_prefix(&put_of(15_000)));
+    peer.send(&cancel(throttled - 2));
+    peer.wait(2);
+    assert_eq!((&*peer.status(LATE), peer.0.queued_requests()), ("4", queued - 1));
+}
+
+#[test]
+fn a_large_body_of_http1_waits_while_a_backlog_takes_the_memory() {
+    let (mut peer, _) = Peer::with_backlog();
+    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
+    let clients = [1000, MIB].map(|bytes| peer.begin_http1_put(bytes, 1));
+    assert_eq!(clients.map(|client| peer.0.connections[client].protocol.wants_input()), [true, false]);
+    peer.wait(2 * HTTP_DEADLINE.as_secs());
+    peer.0.release_writes();
+    peer.wait(1);
+    assert!(peer.0.connections[clients[1]].protocol.wants_input());
+}
+
+#[test]
+fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
+    let mut peer = Peer::new();
+    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
+    for stream in [1, 3] {
+        peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
+    }
+    assert_eq!([1, 3].map(|stream| peer.has_window(stream)), [true, false]);
+}
+
+#[test]
+fn a_small_answer_does_not_wait_for_the_memory_of_large_ones() {
+    for (value_bytes, must_wait) in [(20_000, false), (MIB, true)] {
+        let mut port = PurePort::new(vec![b'v'; value_bytes].into());
+        port.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
+        let client = port.connect();
+        port.send(client, b"GET /v1/kv/a HTTP/1.1\r\n\r\n");
+        assert_eq!(port.connections[client].output.is_empty(), must_wait);
+    }
+}

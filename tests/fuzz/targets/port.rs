@@ -38,6 +38,8 @@ pub struct PurePort {
     pub state: PortState,
     /// The number of requests that have reached consensus.
     pub requests: usize,
+    /// The writes that consensus leaves unanswered. `None`: it answers at once.
+    held_writes: Option<Vec<(Origin, Request)>>,
     site: Arc<Site>,
     shared: Arc<SharedState>,
     dispatcher: Dispatcher,
@@ -77,6 +79,7 @@ impl PurePort {
             connections: Vec::new(),
             state: PortState::default(),
             requests: 0,
+            held_writes: None,
             site: Arc::new(Site { node_timeout: Duration::from_secs(10), ..Site::default() }),
             dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, Arc::clone(&shared), Arc::default(), 1 << 16),
             shared,
@@ -120,6 +123,26 @@ impl PurePort {
         ));
         self.dispatcher.close_multiplexed(id);
         self.answer_requests();
+    }
+
+    pub fn hold_writes(&mut self) {
+        self.held_writes = Some(Vec::new());
+    }
+
+    /// Answers the held writes, and those that have waited for them.
+    pub fn release_writes(&mut self) {
+        for (origin, write) in self.held_writes.take().unwrap_or_default() {
+            self.reply(origin, &write);
+        }
+        while self.queued_requests() > 0 {
+            self.dispatcher.admit_waiting(|| self.state.now, &mut Connections(&mut self.connections));
+            self.answer_requests();
+        }
+        self.settle();
+    }
+
+    pub fn queued_requests(&self) -> usize {
+        self.dispatcher.waiting().count()
     }
 
     pub fn waiting_polls(&self) -> usize {
@@ -177,6 +200,8 @@ impl PurePort {
         // A poll never leaves its node, and its frame lacks the flags for that use.
         if request.describe().wait().is_some() {
             self.waiting_polls.insert(origin.address, (origin, request));
+        } else if let Some(held) = self.held_writes.as_mut().filter(|_| request.is_write()) {
+            held.push((origin, request));
         } else {
             check_frame(&request);
             self.reply(origin, &request);
