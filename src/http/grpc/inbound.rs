@@ -56,11 +56,21 @@ impl Inbound {
         if self.has_failed {
             return;
         }
+        let bytes = self.input.len() + data.len();
         if self.input.capacity() == 0 {
-            self.input = BytesMut::from(data);
-        } else {
-            self.input.extend_from_slice(data);
+            self.input = BytesMut::with_capacity(bytes);
+        } else if bytes > self.input.capacity().max(SMALL_MESSAGE_BYTES_MAX) && bytes <= GRPC_STREAM_WINDOW_BYTES {
+            self.grow_to_window();
         }
+        self.input.extend_from_slice(data);
+    }
+
+    /// Hundreds of streams can wait with a full window. A buffer that doubles would take up to twice that memory.
+    #[cold]
+    fn grow_to_window(&mut self) {
+        let mut grown = BytesMut::with_capacity(GRPC_STREAM_WINDOW_BYTES);
+        grown.extend_from_slice(&self.input);
+        self.input = grown;
     }
 
     pub fn on_end(&mut self) {
@@ -191,4 +201,16 @@ fn check_prefix(flags: u8, bytes: usize, compression: Compression) -> Result<(),
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_with_a_full_window_holds_no_further_memory() {
+        let mut inbound = Inbound::default();
+        vec![0; GRPC_STREAM_WINDOW_BYTES].chunks(15_000).for_each(|part| inbound.on_data(part));
+        assert_eq!(inbound.held_bytes(), GRPC_STREAM_WINDOW_BYTES);
+    }
 }
