@@ -6,6 +6,8 @@
 //! cursor  | place of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
 //! ```
 
+use core::net::IpAddr;
+
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{RESP_WORDS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
@@ -32,6 +34,16 @@ pub struct ScriptCall {
     pub has_home: bool,
     pub database: u8,
     pub is_resp3: bool,
+    /// A node sets it when it forwards the call. It is no part of the call's encoding, so no client can choose it.
+    pub client: Option<ScriptClient>,
+}
+
+/// The client whose share of the leader's worker a script uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptClient {
+    pub address: IpAddr,
+    /// Distinguishes the connections of one node.
+    pub connection: u64,
 }
 
 impl ScriptCall {
@@ -90,6 +102,7 @@ impl ScriptCall {
             base: from.bytes()?,
             watched: from.list(TRANSACTION_KEYS_MAX, |from| Some((from.bytes()?, from.revision()?)))?,
             commands: from.list(TRANSACTION_KEYS_MAX, command)?,
+            client: None,
         };
         from.end(call)
     }

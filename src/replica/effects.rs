@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_api::access::Caller;
+use raftkv_api::redis::ScriptClient;
 use raftkv_api::{Answer, IfNotLeading, Reply};
 use raftkv_auth::logins::PasswordJob;
 use raftkv_base::{ClusterId, LogIndex, Members, Moment, NodeId, Step};
@@ -40,6 +41,15 @@ impl Recipient {
             Recipient::Client(origin, _) => Some(origin),
             Recipient::Peer { .. } | Recipient::Script { .. } => None,
         }
+    }
+
+    /// Names a client of this node for the leader's queue of scripts.
+    pub(crate) fn script_client(self) -> Option<ScriptClient> {
+        let Origin { address, requester, .. } = self.origin()?;
+        // No loop has slots that reach these bits.
+        let loop_bits = u64::from(address.loop_id().0) << 24;
+        let connection = loop_bits | address.connection().map_or(0, |id| id.number());
+        Some(ScriptClient { address: requester.address(), connection })
     }
 
     /// Whether this client waits for a leader. Others look for it themselves, and get an answer at once.

@@ -19,6 +19,12 @@ use raftkv_redis::{Interpreter, PlanHost, ScriptStore, answer_script_call};
 use raftkv_shared::SharedState;
 use raftkv_shared::reads::routine_error;
 
+/// After this time, a job reports its results, and leaves its other scripts to the next job.
+pub const JOB_TIME: Duration = Duration::from_millis(2);
+/// A job also ends with the script whose effects reach this total.
+const JOB_EFFECTS_BYTES_MAX: usize = 1024 * 1024;
+/// This much time of the worker counts as one byte of cost.
+const COST_BYTE_NS: u64 = 4;
 /// A transaction begins no further command after this time.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 /// A script keeps the keys of this many cursors.
@@ -40,9 +46,25 @@ pub struct JobScript {
     pub call: Arc<ScriptCall>,
 }
 
+#[derive(Debug)]
+pub struct ScriptResult {
+    pub outcome: ScriptOutcome,
+    pub time: Duration,
+}
+
+impl ScriptResult {
+    pub(crate) fn effects_bytes(&self) -> usize {
+        if let ScriptOutcome::Effects(routine, _) = &self.outcome { routine.demands().cost_bytes } else { 0 }
+    }
+
+    pub(crate) fn cost_bytes(&self) -> u64 {
+        self.time.as_nanos() as u64 / COST_BYTE_NS + self.effects_bytes() as u64
+    }
+}
+
 /// The bytes are the script's answer. See [`ScriptEffects`].
 #[derive(Debug)]
-pub enum ScriptResult {
+pub enum ScriptOutcome {
     Failed(Error),
     Outdated,
     Read(Bytes),
@@ -71,10 +93,17 @@ impl ScriptWork {
     pub fn run(&mut self, job: &ScriptJob, unix_ms: u64, has_time: impl Fn() -> bool) -> Vec<ScriptResult> {
         self.pending.forget_before(job.settled_before);
         let mut results = Vec::with_capacity(job.scripts.len());
+        let mut effects_bytes = 0;
+        let mut began = (self.clock)();
         for script in &job.scripts {
-            let Some(result) = self.run_one(script, job.now_ms, unix_ms) else { break };
-            results.push(result.unwrap_or_else(ScriptResult::Failed));
-            if !has_time() {
+            let Some(outcome) = self.run_one(script, began, job.now_ms, unix_ms) else { break };
+            let ended = (self.clock)();
+            let result =
+                ScriptResult { outcome: outcome.unwrap_or_else(ScriptOutcome::Failed), time: ended.since(began) };
+            began = ended;
+            effects_bytes += result.effects_bytes();
+            results.push(result);
+            if effects_bytes >= JOB_EFFECTS_BYTES_MAX || !has_time() {
                 break;
             }
         }
@@ -82,7 +111,13 @@ impl ScriptWork {
     }
 
     /// `None`: the store can't be read now.
-    fn run_one(&mut self, script: &JobScript, now_ms: u64, unix_ms: u64) -> Option<Result<ScriptResult, Error>> {
+    fn run_one(
+        &mut self,
+        script: &JobScript,
+        began: Moment,
+        now_ms: u64,
+        unix_ms: u64,
+    ) -> Option<Result<ScriptOutcome, Error>> {
         let ScriptWork { shared, interpreter, pending, clock } = self;
         let (caller, draft) = (script.caller, ScriptDraft::new(now_ms, script.caller));
         let mut store = DraftStore {
@@ -92,7 +127,7 @@ impl ScriptWork {
             draft,
             is_readable: true,
             clock: *clock,
-            deadline: clock() + CALL_TIME_MAX,
+            deadline: began + CALL_TIME_MAX,
         };
         let random = RefCell::new(Random::new(unix_ms ^ script.number.rotate_left(32)));
         let host = ScriptHost { shared, unix_ms, random, cursors: RefCell::default() };
@@ -106,9 +141,9 @@ impl ScriptWork {
         let finish = |view: View<'_>| draft.finish(view, pending, script.number);
         let effects = shared.served.read_sound(caller, &Instruction::BeginScript, finish)?;
         Some(effects.and_then(|effects| effects.map_err(routine_error)).map(|effects| match effects {
-            ScriptEffects::None => ScriptResult::Read(answer),
-            ScriptEffects::Outdated => ScriptResult::Outdated,
-            ScriptEffects::Routine(routine) => ScriptResult::Effects(routine, answer),
+            ScriptEffects::None => ScriptOutcome::Read(answer),
+            ScriptEffects::Outdated => ScriptOutcome::Outdated,
+            ScriptEffects::Routine(routine) => ScriptOutcome::Effects(routine, answer),
         }))
     }
 }

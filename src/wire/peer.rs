@@ -1,6 +1,7 @@
 //! The frames between nodes after the handshake (`hello.rs`): consensus messages, and client requests that a node
 //! forwards to the leader.
 
+use core::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +13,7 @@ use raftkv_api::protobuf::generated::consensus::Body as ProtoBody;
 use raftkv_api::protobuf::generated::peer_frame::Frame;
 use raftkv_api::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_proto};
 use raftkv_api::protobuf::{client, convert, generated as proto, slow};
+use raftkv_api::redis::ScriptClient;
 use raftkv_api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPEND_BYTES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX};
@@ -56,11 +58,10 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     match frame {
         PeerFrame::Raft(raft) => put_peer_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
         PeerFrame::Forward { id, term, caller, request } => {
+            let script_client = script_client_to_proto(request);
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
-            put_peer_frame(
-                &message(Frame::Forward(proto::Forward { id: *id, term: term.0, request, caller: caller.0 })),
-                out,
-            );
+            let forward = proto::Forward { id: *id, term: term.0, request, caller: caller.0, script_client };
+            put_peer_frame(&message(Frame::Forward(forward)), out);
         }
         PeerFrame::ForwardReply { id, reply } => {
             let forwarded = |reply: &Reply| {
@@ -77,6 +78,22 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
             put_peer_frame(&message(Frame::Reached(proto::ReachedPeers { peers: peers.collect() })), out);
         }
     }
+}
+
+fn script_client_to_proto(request: &Request) -> Option<proto::ScriptClient> {
+    let Request::Script(call) = request else { return None };
+    let ScriptClient { address, connection } = call.client?;
+    let address = match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
+    };
+    Some(proto::ScriptClient { address: Bytes::copy_from_slice(&address.octets()), connection })
+}
+
+/// The client only decides the script's turn, so a malformed one counts as unknown.
+fn script_client_from_proto(client: &proto::ScriptClient) -> Option<ScriptClient> {
+    let octets = <[u8; 16]>::try_from(&client.address[..]).ok()?;
+    Some(ScriptClient { address: Ipv6Addr::from(octets).to_canonical(), connection: client.connection })
 }
 
 /// `from`, `to` and `instance` come from the handshake. The decoder refuses a consensus message that names another
@@ -96,10 +113,13 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let term = Term(convert::counter("term", message.term)?);
             Ok(PeerFrame::Raft(Message { from, to, instance, term, body: body_from_proto(message.body)? }))
         }
-        Frame::Forward(proto::Forward { id, term, request, caller }) => {
+        Frame::Forward(proto::Forward { id, term, request, caller, script_client }) => {
             let request = request.ok_or_else(|| BadFrame::new("a forwarded request that is empty"))?;
             let request = client::typed_request(request).and_then(client::checked);
-            let request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
+            let mut request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
+            if let Request::Script(call) = &mut request {
+                Arc::make_mut(call).client = script_client.as_ref().and_then(script_client_from_proto);
+            }
             Ok(PeerFrame::Forward { id, term: Term(convert::counter("term", term)?), caller: Caller(caller), request })
         }
         Frame::ForwardReply(proto::ForwardReply { id, reply }) => {
@@ -501,6 +521,17 @@ mod tests {
             panic!("an append");
         };
         assert!(memory.contains(&entries[0].data.as_ptr()));
+    }
+
+    #[test]
+    fn a_forwarded_script_keeps_its_client() {
+        for address in [None, Some("127.0.0.2"), Some("::1")] {
+            let client = address.map(|address| ScriptClient { address: address.parse().unwrap(), connection: 7 });
+            let call = raftkv_api::redis::ScriptCall { is_transaction: true, client, ..Default::default() };
+            let request = Request::Script(call.into());
+            let frame = PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request };
+            assert_eq!(decoded(encoded(&frame)).unwrap(), frame);
+        }
     }
 
     #[test]

@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 use std::thread::Builder;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raftkv_redis::Interpreter;
-use raftkv_replica::script_work::{ScriptJob, ScriptWork};
+use raftkv_replica::script_work::{JOB_TIME, ScriptJob, ScriptWork};
 use raftkv_shared::SharedState;
 use raftkv_threads::InboxSender;
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle, spawn_with};
-
-/// After this time, a job reports its results, and leaves its other scripts to the next job.
-const JOB_TIME: Duration = Duration::from_millis(2);
 
 /// Lua's functions recurse, within bounds. Only the used part takes memory.
 const STACK_BYTES: usize = 16 * 1024 * 1024;

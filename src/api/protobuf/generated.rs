@@ -1617,6 +1617,18 @@ pub struct Forward {
     /// The number of the client's credential. 0: the client has not logged in.
     #[prost(uint64, tag = "4")]
     pub caller: u64,
+    /// Only for a script. The leader shares the time for scripts among their clients.
+    #[prost(message, optional, tag = "5")]
+    pub script_client: ::core::option::Option<ScriptClient>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScriptClient {
+    /// 16 bytes. An IPv4 address is mapped.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub address: ::prost::bytes::Bytes,
+    /// Distinguishes the connections of the forwarding node.
+    #[prost(uint64, tag = "2")]
+    pub connection: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardReply {

@@ -432,6 +432,7 @@ mod tests {
             has_home: false,
             database: 7,
             is_resp3: true,
+            client: None,
         };
         let digits = "07 03 01 00 0000000162 0000000000000001 000000016b 0000000000000005 0000000000000001 0000000000000001 0000000177";
         assert_eq!(call.encode(), from_hex(digits));

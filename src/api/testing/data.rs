@@ -202,6 +202,7 @@ pub fn script_call(random: &mut Random) -> ScriptCall {
         has_home: flag(random),
         database: random.below(DATABASES.into()) as u8,
         is_resp3: flag(random),
+        client: None,
     }
 }
 

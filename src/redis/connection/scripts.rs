@@ -138,6 +138,7 @@ fn send(
         has_home: resp.scope.has_home,
         database: resp.scope.database,
         is_resp3: resp.version == RespVersion::Three,
+        client: None,
     };
     resp.ask(Request::Script(Arc::new(call)), PendingCommand::Script(Box::new(pending)))
 }

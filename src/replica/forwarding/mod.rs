@@ -80,10 +80,13 @@ impl Forwarder {
         &mut self,
         (to, term): (NodeId, Term),
         recipient: Recipient,
-        request: Request,
+        mut request: Request,
         deadline: Moment,
         effects: &mut Effects,
     ) {
+        if let Request::Script(call) = &mut request {
+            Arc::make_mut(call).client = recipient.script_client();
+        }
         let is_write = request.is_write();
         let id = self.pending.add_forward(PendingForward {
             recipient,

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftkv_api::redis::ScriptCall;
+use raftkv_api::redis::{ScriptCall, ScriptClient};
 use raftkv_base::limits::REDIS_LEVEL;
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
+use raftkv_shared::events::{ConnectionId, Origin, Requester};
 
 use super::*;
 use crate::script_work::{ScriptJob, ScriptResult, ScriptWork};
@@ -55,7 +56,10 @@ impl Scripting {
         for event in effects.net {
             match event {
                 ToNet::Reply { origin, reply, .. } => self.note_reply(origin.sequence, reply),
-                ToNet::Forward { request, .. } => self.forwarded.push(request),
+                ToNet::Forward { request: Request::Script(mut call), .. } => {
+                    assert!(Arc::make_mut(&mut call).client.take().is_some(), "a forwarded script names its client");
+                    self.forwarded.push(Request::Script(call));
+                }
                 ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => self.round = round,
                 ToNet::ForwardReply { .. } => panic!("the result of the effects leaves the node: {event:?}"),
                 _ => {}
@@ -336,4 +340,93 @@ fn at_a_stop_only_a_proposed_script_has_an_unknown_outcome() {
     node.run_job();
     assert_eq!(node.answers(), [ErrorCode::OutcomeUnknown, ErrorCode::ShuttingDown, ErrorCode::ShuttingDown].map(Err));
     assert_eq!(node.rig.replica.view().last, last);
+}
+
+impl Scripting {
+    /// A client of this node, at an address that ends with `host`. The number of its request is that of its connection.
+    fn ask_from(&mut self, host: u8, connection: u32, command: &'static str) {
+        let requester = Requester::new(Default::default(), [127, 0, 0, host].into());
+        let id = ConnectionId { slot: connection, generation: 0 };
+        let origin = Origin { requester, ..Origin::single(id, connection.into()) };
+        let if_not_leading = IfNotLeading::Forward;
+        let event = FromNet::Request { origin, request: script(command), if_not_leading, handed_on: Moment::ZERO };
+        self.step(|rig| rig.on_net(event));
+    }
+
+    /// The same for a client of node 2.
+    fn forward_from(&mut self, host: u8, connection: u32, command: &'static str) {
+        let Request::Script(mut call) = script(command) else { unreachable!() };
+        let id = connection.into();
+        Arc::make_mut(&mut call).client = Some(ScriptClient { address: [127, 0, 0, host].into(), connection: id });
+        let request = Request::Script(call);
+        let event = FromNet::Forwarded { from: node(2), id, term: Term(2), caller: Default::default(), request };
+        self.step(|rig| rig.on_net(event));
+    }
+
+    /// Runs the first script of the job. Its key is its time in milliseconds, which this returns.
+    fn run_timed(&mut self) -> u64 {
+        let job = self.job.take().expect("the worker has a job");
+        let time_ms = str::from_utf8(&job.scripts[0].call.commands[0][1]).unwrap().parse().unwrap();
+        let mut results = self.work.run(&job, 0, || false);
+        results[0].time = Duration::from_millis(time_ms);
+        self.report(results);
+        time_ms
+    }
+}
+
+#[test]
+fn a_light_client_waits_for_one_script_of_a_flood_also_through_a_follower() {
+    for ask in [Scripting::ask_from, Scripting::forward_from] {
+        let mut node = Scripting::new();
+        (0..100).for_each(|connection| ask(&mut node, 1, connection, "GET 10"));
+        for connection in 100..105 {
+            assert_eq!(node.run_timed(), 10);
+            ask(&mut node, 2, connection, "GET 0");
+            assert_eq!([node.run_timed(), node.run_timed()], [10, 0]);
+        }
+    }
+}
+
+#[test]
+fn two_floods_of_scripts_get_equal_time_and_the_operator_sees_it() {
+    let mut node = Scripting::new();
+    (0..50).for_each(|connection| node.ask_from(1, connection, "GET 12"));
+    (50..100).for_each(|connection| node.forward_from(2, connection, "GET 3"));
+    let slow = (0..51).filter(|_| node.run_timed() == 12).count() as u64;
+    assert_eq!(slow, 11, "the first script has run alone");
+    let costs = node.rig.shared.client_shares.recent(node.rig.now).clients;
+    let costs = Vec::from_iter(costs.iter().map(|(client, bytes)| format!("{} {bytes}", client.address())));
+    assert_eq!(costs, ["127.0.0.1 33000000", "127.0.0.2 30000000"]);
+}
+
+#[test]
+fn a_backlog_of_scripts_keeps_its_deadlines_and_follows_the_lead() {
+    let with_backlog = || {
+        let mut node = Scripting::new();
+        (0..5).for_each(|connection| node.ask_from(1, connection, "GET 10"));
+        node.run_timed();
+        node
+    };
+    let mut late = with_backlog();
+    late.stall(Duration::from_secs(6));
+    late.finish();
+    assert_eq!(late.answers()[2..], [Err(ErrorCode::Busy); 3]);
+    let mut replaced = with_backlog();
+    replaced.lose_lead(replaced.rig.replica.view().last);
+    assert_eq!(replaced.forwarded.len(), 3);
+}
+
+#[test]
+fn large_effects_wait_for_the_commit_of_earlier_ones() {
+    let mut node = Scripting::new();
+    node.put(vec![b'x'; 600 * 1024]);
+    node.commit();
+    (0..8).for_each(|_| node.ask("COPY k copy REPLACE"));
+    while node.job.is_some() {
+        node.run_job();
+    }
+    (0..2).for_each(|_| node.commit());
+    assert_eq!(node.answers().len(), 5);
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":1"); 8]);
 }

@@ -2,7 +2,7 @@
 //!
 //! | script | event | next state |
 //! |---|---|---|
-//! | queued | the worker is free, and the entries that were committed at its arrival are applied | running, with the other queued scripts |
+//! | queued | the worker is free, `queue` gives it a turn, and the entries that were committed at its arrival are applied | running, with other queued scripts |
 //! | running | it has effects, or has seen pending ones | proposed |
 //! | running | it has only read the store | answered, when the lead is confirmed |
 //! | running | the store has changed between its reads | queued |
@@ -17,7 +17,9 @@
 //! writes, applies its log, runs the failed scripts, and proposes their effects first. The writes wait only a short time for that run.
 //! A slower script fails again, and gets `busy` in the end.
 
-use std::collections::{BTreeMap, VecDeque};
+mod queue;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,20 +28,23 @@ use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_shared::SharedState;
 
+use self::queue::{OpenScript, ScriptQueue};
 use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::script_work::{JobScript, ScriptJob, ScriptResult};
+use crate::script_work::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::writes::proposal::Proposal;
 
-const JOB_SCRIPTS_MAX: usize = 256;
-
 /// Bounds the worker's pending effects.
 const PROPOSED_MAX: usize = 1024;
+
+/// Effects pass no window of a dispatcher, and all later writes wait behind them. Reached: no further job begins.
+const PROPOSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const FAILURES_BEFORE_FENCE: u32 = 2;
 
@@ -51,15 +56,10 @@ const FENCE_FOR_LOG: Duration = Duration::from_secs(1);
 const FENCE_FOR_RUN: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-struct OpenScript {
-    recipient: Recipient,
-    /// This node has accepted it as the leader of this term.
-    term: Term,
-    call: Arc<ScriptCall>,
-    /// The commit index at its arrival. A follower may have shown that state already.
-    commit: LogIndex,
-    deadline: Moment,
-    failures: u32,
+struct ProposedScript {
+    script: OpenScript,
+    answer: Bytes,
+    effects_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,11 +75,12 @@ pub struct Scripts {
     request_timeout: Duration,
     /// Some script is queued, running or proposed.
     is_busy: bool,
-    queue: VecDeque<OpenScript>,
+    queue: ScriptQueue,
+    arrivals: u64,
     /// The job of the worker. Each run of a script has a new number.
     running: Vec<(u64, OpenScript)>,
-    /// Each script with its answer.
-    proposed: BTreeMap<u64, (OpenScript, Bytes)>,
+    proposed: BTreeMap<u64, ProposedScript>,
+    proposed_bytes: usize,
     last_number: u64,
     /// The worker may know effects that will never be applied.
     has_void_effects: bool,
@@ -110,7 +111,7 @@ impl Scripts {
     }
 
     fn retry(&mut self, script: OpenScript) {
-        self.queue.push_front(OpenScript { failures: script.failures + 1, ..script });
+        self.queue.push_retry(OpenScript { failures: script.failures + 1, ..script });
     }
 
     /// This node leads in `term`.
@@ -127,7 +128,9 @@ impl Scripts {
             return refuse_script(cluster, recipient, effects);
         }
         self.is_busy = true;
-        self.queue.push_back(OpenScript {
+        self.arrivals += 1;
+        self.queue.push(OpenScript {
+            arrival: self.arrivals,
             recipient,
             term,
             call,
@@ -148,30 +151,31 @@ impl Scripts {
         effects: &mut Effects,
     ) -> (Vec<Proposal>, Vec<(Recipient, Answer)>) {
         let mut running = std::mem::take(&mut self.running);
-        for (_, unrun) in running.split_off(results.len().min(running.len())).into_iter().rev() {
-            self.queue.push_front(unrun);
-        }
+        self.queue.put_back(running.drain(results.len().min(running.len())..).map(|(_, unrun)| unrun), state.shared());
+        self.count_costs(&running, &results, state.shared(), now);
         let mut proposals = Vec::new();
         let mut unconfirmed = Vec::new();
         for ((number, script), result) in running.into_iter().zip(results) {
-            match result {
+            let effects_bytes = result.effects_bytes();
+            match result.outcome {
                 _ if !cluster.leads_in(script.term) => {
                     self.has_void_effects = true;
                     return_script(cluster, forwarder, now, script, effects);
                 }
-                ScriptResult::Failed(error) => answer_script(cluster, &script, Err(error), effects),
-                ScriptResult::Outdated => self.retry(script),
-                ScriptResult::Read(answer)
+                ScriptOutcome::Failed(error) => answer_script(cluster, &script, Err(error), effects),
+                ScriptOutcome::Outdated => self.retry(script),
+                ScriptOutcome::Read(answer)
                     if now < state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
                 {
                     answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects)
                 }
-                ScriptResult::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
-                ScriptResult::Effects(routine, answer) => {
+                ScriptOutcome::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
+                ScriptOutcome::Effects(routine, answer) => {
                     // The effects are an ordinary write, so each rule for writes holds for them.
                     let recipient = Recipient::Script { number, caller: script.recipient.caller() };
                     proposals.push(Proposal::new(script.term, recipient, Request::Routine(Arc::new(routine))));
-                    self.proposed.insert(number, (script, answer));
+                    self.proposed.insert(number, ProposedScript { script, answer, effects_bytes });
+                    self.proposed_bytes += effects_bytes;
                 }
             }
         }
@@ -179,10 +183,27 @@ impl Scripts {
         (proposals, unconfirmed)
     }
 
+    /// Charges the clients of a job. Consecutive scripts of one client share a report for the operator, which takes a lock.
+    fn count_costs(&mut self, ran: &[(u64, OpenScript)], results: &[ScriptResult], shared: &SharedState, now: Moment) {
+        self.queue.resize_jobs(results);
+        let mut costs = results.iter().map(ScriptResult::cost_bytes);
+        for scripts in ran.chunk_by(|(_, one), (_, next)| one.requester() == next.requester()) {
+            let mut total_bytes = 0;
+            for ((_, script), cost_bytes) in scripts.iter().zip(&mut costs) {
+                self.queue.charge(script, cost_bytes, shared);
+                total_bytes += cost_bytes;
+            }
+            shared.client_shares.add(now, scripts[0].1.requester(), total_bytes);
+        }
+    }
+
     /// Takes the results of proposed scripts out of `effects`.
     fn take_outcomes(&mut self, cluster: &ClusterState, forwarder: &mut Forwarder, now: Moment, effects: &mut Effects) {
         for (number, outcome) in std::mem::take(&mut effects.script_outcomes) {
-            let Some((script, answer)) = self.proposed.remove(&number) else { continue };
+            let Some(ProposedScript { script, answer, effects_bytes }) = self.proposed.remove(&number) else {
+                continue;
+            };
+            self.proposed_bytes -= effects_bytes;
             let has_held = matches!(&outcome, Ok(Outcome::Routine(result)) if result.returned.has_held());
             self.has_void_effects |= !has_held;
             match outcome {
@@ -193,7 +214,7 @@ impl Scripts {
                 }
                 #[cfg(feature = "mutants")]
                 Err(error) if error.code == ErrorCode::OutcomeUnknown && !holds(Guard::ScriptRunsOnce) => {
-                    self.queue.push_front(OpenScript { deadline: now + self.request_timeout, ..script })
+                    self.queue.push_retry(OpenScript { deadline: now + self.request_timeout, ..script })
                 }
                 Err(error) => answer_script(cluster, &script, Err(error), effects),
             }
@@ -211,13 +232,9 @@ impl Scripts {
         effects: &mut Effects,
     ) {
         self.take_outcomes(cluster, forwarder, now, effects);
-        while let Some(first) = self.queue.front() {
-            let has_failed = first.deadline <= now || first.failures >= FAILURES_MAX;
-            if !has_failed && cluster.leads_in(first.term) {
-                break;
-            }
-            let script = self.queue.pop_front().expect("it has a first one");
-            if has_failed {
+        let has_failed = |script: &OpenScript| script.deadline <= now || script.failures >= FAILURES_MAX;
+        while let Some(script) = self.queue.pop_if(&|script| has_failed(script) || !cluster.leads_in(script.term)) {
+            if has_failed(&script) {
                 state.shared().refusals.count(CapacityLimit::Queues);
                 let why = "earlier scripts, or writes to the same keys, have kept this script from running; nothing was changed";
                 effects.reply(script.recipient, reply::busy(why, cluster.leader()));
@@ -246,13 +263,16 @@ impl Scripts {
         effects: &mut Effects,
     ) {
         let has_state = state.has_applied_own_entry(cluster) && time.may_stamp(cluster, state) && state.is_settled();
-        if self.has_void_effects || self.proposed.len() >= PROPOSED_MAX || !has_state {
+        let has_room = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
+        if self.has_void_effects || !has_room || !has_state {
             return;
         }
-        let count @ 1.. = self.ready_scripts(cluster, state, now) else { return };
+        self.running = (self.last_number + 1..).zip(self.take_ready(cluster, state, now)).collect();
+        if self.running.is_empty() {
+            return;
+        }
         let settled_before = self.proposed.keys().next().copied().unwrap_or(self.last_number + 1);
-        self.running = (self.last_number + 1..).zip(self.queue.drain(..count)).collect();
-        self.last_number += count as u64;
+        self.last_number += self.running.len() as u64;
         let of_job = |(number, script): &(u64, OpenScript)| JobScript {
             number: *number,
             caller: script.recipient.caller(),
@@ -262,34 +282,32 @@ impl Scripts {
         effects.script_job = Some(ScriptJob { scripts, now_ms: time.stamp_ms(cluster, state, now), settled_before });
     }
 
-    /// The number of queued scripts for the next job. It may raise the fence.
-    fn ready_scripts(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> usize {
-        let has_state = |script: &&OpenScript| script.commit <= state.applied() || !holds(Guard::ScriptAfterApplied);
-        let ready = self.queue.iter().take(JOB_SCRIPTS_MAX).take_while(has_state);
-        let failed = ready.clone().take_while(|script| script.failures > 0);
-        if failed.clone().all(|script| script.failures < FAILURES_BEFORE_FENCE) || !holds(Guard::ScriptFence) {
-            return ready.count();
+    /// Takes the queued scripts for the next job. It may raise the fence.
+    fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
+        if self.queue.failures_max() < FAILURES_BEFORE_FENCE || !holds(Guard::ScriptFence) {
+            return self.queue.take_job(state.applied(), state.shared());
         }
         if !self.proposed.is_empty() {
-            return 0;
+            return Vec::new();
         }
-        let count = failed.count();
         let fence = self.fence.get_or_insert(Fence { last: cluster.raft().view().last, until: now + FENCE_FOR_LOG });
         if state.applied() < fence.last && now < fence.until {
-            return 0;
+            return Vec::new();
         }
         fence.until = now + FENCE_FOR_RUN;
-        count
+        self.queue.take_retries()
     }
 
     /// The node stops, and has answered its waiting writes.
     pub fn give_up(&mut self, cluster: &ClusterState, effects: &mut Effects) {
         effects.script_outcomes.clear();
-        let Scripts { queue, running, proposed, .. } = std::mem::take(self);
-        for script in queue.into_iter().chain(running.into_iter().map(|(_, script)| script)) {
+        let Scripts { mut queue, running, proposed, .. } = std::mem::take(self);
+        for script in
+            std::iter::from_fn(|| queue.pop_if(&|_| true)).chain(running.into_iter().map(|(_, script)| script))
+        {
             effects.reply(script.recipient, reply::shutting_down(cluster.id(), cluster.leader()));
         }
-        for (script, _) in proposed.into_values() {
+        for ProposedScript { script, .. } in proposed.into_values() {
             effects.reply(script.recipient, reply::write_expired(cluster.leader()));
         }
     }
