@@ -8,7 +8,7 @@
 //! | a poll that the applied rules refuse | a right that this node lacks yet counts after a confirmation; the audit log names each refusal |
 //! | a poll that this node's state can't serve | consensus knows the reason and the way out |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,14 @@ use crate::connection_sets::{ConnectionSets, Polled, TURN_INDEXED_WATCHES_MAX};
 use crate::polls::{Poll, PollId, PollKind, Polls};
 use crate::shared_pages::{SearchedSet, SharedPages};
 use crate::single::SingleWatches;
+use crate::work_queue::WorkQueue;
+
+/// In the fair shares, the work for a poll, for a visit and for a changed watch counts as this many bytes of a page.
+const POLL_COST_BYTES: usize = 1024;
+const VISIT_COST_BYTES: usize = 16;
+const WATCH_COST_BYTES: usize = 1024;
+/// Each change of a set takes a batch of its own.
+const CHANGE_COST_BYTES: usize = TURN_INDEXED_WATCHES_MAX * WATCH_COST_BYTES;
 
 /// The pause before the engine looks again at a state that it could not read.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
@@ -62,7 +70,7 @@ pub struct WatchEngine {
     /// The calls of sets that consensus has, by their address and sequence.
     unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
     /// The changes of sets that consensus has confirmed.
-    confirmed: VecDeque<(Origin, Box<WatchSetCall>)>,
+    confirmed: WorkQueue<(Origin, Box<WatchSetCall>)>,
     /// The change that still adds its watches, with its answer.
     changing: Option<(Origin, Result<Outcome, Error>)>,
     refused: Vec<(Origin, Error)>,
@@ -83,7 +91,7 @@ impl WatchEngine {
             singles: SingleWatches::default(),
             pages: SharedPages::default(),
             unconfirmed: BTreeMap::new(),
-            confirmed: VecDeque::new(),
+            confirmed: WorkQueue::default(),
             changing: None,
             refused: Vec::new(),
             has_signals: false,
@@ -171,7 +179,7 @@ impl WatchEngine {
             // Its wait may have ended meanwhile, so it must not begin one.
             self.add_set_poll(Moment::ZERO, *origin, call);
         } else {
-            self.confirmed.push_back((*origin, call));
+            self.confirmed.push((*origin, call));
         }
         true
     }
@@ -281,6 +289,8 @@ impl WatchEngine {
             return self.postpone_polls(now, consensus);
         }
         let (mut visits, mut bytes) = (0, 0);
+        let mut charged_bytes = 0;
+        self.polls.begin_batch(budget.polls_max, view);
         for _ in 0..budget.polls_max {
             let Some((id, was_parked)) = self.polls.next_due() else { return };
             if was_parked {
@@ -299,6 +309,9 @@ impl WatchEngine {
                     self.pass_to_consensus(now, poll, consensus);
                 }
             }
+            let cost_bytes = bytes + visits * VISIT_COST_BYTES;
+            self.polls.charge(POLL_COST_BYTES + cost_bytes - charged_bytes);
+            charged_bytes = cost_bytes;
             if visits >= SCAN_VISITS_MAX || bytes >= budget.bytes_max {
                 return;
             }
@@ -340,10 +353,12 @@ impl WatchEngine {
         }
     }
 
-    /// Does a bounded part of the oldest change of a set. Returns the answer of a complete change.
+    /// Does a bounded part of the next change of a set. Returns the answer of a complete change.
     fn advance_change(&mut self, view: View<'_>) -> Option<(Origin, Result<Outcome, Error>)> {
-        if self.changing.is_none() {
-            let (origin, call) = self.confirmed.pop_front()?;
+        if self.changing.is_none() && !self.confirmed.is_empty() {
+            self.confirmed.begin_batch(1, view, |(origin, _)| origin.requester);
+            let (origin, call) = self.confirmed.pop()?;
+            self.confirmed.charge(CHANGE_COST_BYTES + (call.add.len() + call.remove.len()) * WATCH_COST_BYTES);
             self.changing = Some((origin, self.change_set(&origin, &call, view)));
         }
         self.changing.take_if(|(origin, _)| self.connection_sets.add_some(origin.address, TURN_INDEXED_WATCHES_MAX))

@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `engine` | takes polls and signals, and decides which poll gets an answer |
 //! | `polls` | the table of the polls in one engine, with their deadlines |
+//! | `work_queue` | the fair order of the work that one batch can't finish |
 //! | `single` | sets of one, for single watches in lines, frames and HTTP |
 //! | `shared_pages` | the pages of single watches; equal polls share one |
 //! | `set`, `groups` | a set of many watches, and its search of the history |
@@ -39,6 +40,7 @@ mod shared_pages;
 mod single;
 #[cfg(test)]
 mod tests;
+mod work_queue;
 
 pub use engine::{WatchBudget, WatchEngine};
 pub use groups::Searched;

@@ -10,13 +10,15 @@
 //!
 //! A poll whose wait is over stays parked until its search. So it still learns up to which revision its set has had no change.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_api::{Request, SetId, WatchPoll, WatchSetCall};
 use raftkv_base::Moment;
+use raftkv_kv::View;
 use raftkv_shared::events::{Origin, ReplyAddress};
 
 use crate::shared_pages::PageNumber;
+use crate::work_queue::WorkQueue;
 
 /// A place in the table.
 pub type PollId = u32;
@@ -65,7 +67,7 @@ impl Poll {
 pub struct Polls {
     places: Vec<Option<Poll>>,
     free: Vec<PollId>,
-    due: VecDeque<PollId>,
+    due: WorkQueue<PollId>,
     parked: BTreeSet<(SetId, PollId)>,
     /// The polls that may wait, by their address and by their deadline.
     waiting: BTreeMap<ReplyAddress, PollId>,
@@ -102,7 +104,7 @@ impl Polls {
             self.end(earlier);
         }
         self.deadlines.insert((until, id));
-        self.due.push_back(id);
+        self.due.push(id);
     }
 
     /// The poll is neither due nor parked.
@@ -116,9 +118,21 @@ impl Polls {
         poll
     }
 
+    /// See [`WorkQueue::begin_batch`].
+    pub fn begin_batch(&mut self, polls_max: usize, view: View<'_>) {
+        self.due.begin_batch(polls_max, view, |id| {
+            self.places[*id as usize].as_ref().expect("no list names a removed poll").origin.requester
+        });
+    }
+
+    /// Counts the cost of the poll that [`Polls::next_due`] has just returned.
+    pub fn charge(&mut self, cost_bytes: usize) {
+        self.due.charge(cost_bytes);
+    }
+
     /// Returns the next due poll, and whether it was still parked. The caller parks or removes it.
     pub fn next_due(&mut self) -> Option<(PollId, bool)> {
-        let id = self.due.pop_front()?;
+        let id = self.due.pop()?;
         let poll = self.get_mut(id);
         let set = poll.set;
         let was_parked = std::mem::take(&mut poll.is_parked);
@@ -134,7 +148,7 @@ impl Polls {
         for _ in 0..self.due.len() {
             let (id, _) = self.next_due().expect("the loop has counted them");
             if self.get_mut(id).may_wait() {
-                self.due.push_back(id);
+                self.due.push(id);
             } else {
                 ended.push(self.remove(id));
             }
@@ -157,7 +171,7 @@ impl Polls {
             let poll = self.places[id as usize].as_mut().expect("no list names a removed poll");
             poll.is_parked = false;
             if poll.may_wait() {
-                self.due.push_back(id);
+                self.due.push(id);
             }
             woken(poll);
         }
@@ -185,7 +199,7 @@ impl Polls {
         let poll = self.get_mut(id);
         let until = poll.until.take().expect("the poll was waiting");
         if poll.is_parked {
-            self.due.push_back(id);
+            self.due.push(id);
         }
         self.deadlines.remove(&(until, id));
     }

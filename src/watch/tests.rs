@@ -11,7 +11,7 @@ use raftkv_api::{
 use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
 
 use crate::connection_sets::TURN_INDEXED_WATCHES_MAX;
@@ -30,8 +30,10 @@ struct Rig {
     to_consensus: Vec<FromNet>,
 }
 
+/// Each thousand clients share an address.
 fn origin(client: u32) -> Origin {
-    Origin::single(ConnectionId { slot: client, generation: 0 }, 0)
+    let requester = Requester::new(Default::default(), [127, 0, 0, (client / 1000) as u8].into());
+    Origin { requester, ..Origin::single(ConnectionId { slot: client, generation: 0 }, 0) }
 }
 
 fn page_of(reply: &Reply) -> &ChangePage {
@@ -345,4 +347,54 @@ fn shared_pages_that_fill_their_memory_are_dropped_and_read_again() {
         page_of(reply).write_as(PageForm::Lines, &mut out, |out| out.extend_from_slice(&[encoding]));
     }
     assert_eq!(out, "0123456789", "the last poll must not find the page of the first one");
+}
+
+impl Rig {
+    /// The clients that one batch answers, in their order.
+    fn served_clients(&mut self, budget: WatchBudget) -> Vec<u32> {
+        self.serve(budget).iter().map(|(origin, _)| origin.address.connection().unwrap().slot).collect()
+    }
+}
+
+#[test]
+fn polls_that_fit_one_batch_keep_their_order() {
+    let mut rig = Rig::new();
+    let clients = [0, 1000, 1, 2000, 2];
+    clients.into_iter().for_each(|client| rig.poll(client, "first", 1));
+    assert_eq!(rig.served_clients(WatchBudget { polls_max: 5, ..UNLIMITED }), clients);
+}
+
+#[test]
+fn a_thousand_watchers_of_one_address_do_not_delay_another_watcher() {
+    let mut rig = Rig::with_watchers(1001);
+    rig.put("k");
+    let mut served = rig.served_clients(WatchBudget { polls_max: 64, ..UNLIMITED });
+    assert!(served.contains(&1000), "{served:?}");
+    served.extend(rig.served_clients(UNLIMITED));
+    served.retain(|client| *client != 1000);
+    assert_eq!(served, Vec::from_iter(0..1000));
+}
+
+#[test]
+fn two_addresses_with_a_backlog_get_equal_bytes_of_events() {
+    let mut rig = Rig::new();
+    for (first, key, bytes) in [(0, "large", 400_000), (1000, "small", 100_000)] {
+        rig.apply(Operation::Put { key: key.into(), value: vec![0; bytes].into() }.into());
+        (first..first + 50).for_each(|client| rig.poll(client, key, 2));
+    }
+    let served = (0..51).flat_map(|_| rig.served_clients(WatchBudget { bytes_max: 1, ..UNLIMITED }));
+    let large = served.filter(|client| *client < 1000).count();
+    assert!((10..=12).contains(&large), "{large}");
+}
+
+#[test]
+fn the_change_of_a_set_passes_the_changes_of_another_address() {
+    let mut rig = Rig::new();
+    for client in 980..=1000 {
+        let call = WatchSetCall { add: vec![(1, Watch::key("k"))], ..WatchSetCall::default() };
+        rig.submit(client, Request::WatchSet(Box::new(call)));
+        let result = Ok(Outcome::WatchSet { revision: Revision(1), page: Box::default() });
+        assert!(rig.engine.takes_reply(&origin(client), &Reply { result, leader: None }));
+    }
+    assert_eq!(Vec::from_iter((0..3).flat_map(|_| rig.served_clients(UNLIMITED))), [980, 1000, 981]);
 }

@@ -295,6 +295,8 @@ impl Dispatcher {
             self.tickets.add_get(request, address, charge, &mut self.outgoing);
         } else if description.wait().is_some() {
             self.admission.begin_wait();
+            // The watch engine shares its work by address, also without users.
+            self.tickets.set_requester(requester, &mut self.outgoing);
             self.tickets.add_poll(request, address, &mut self.outgoing);
         } else {
             self.tickets.add_read(request, address, charge, &mut self.outgoing);
