@@ -12,7 +12,7 @@
 //! | `world` | time, the order of events, the phases of a run |
 //! | `slow_election` | the last phase of some runs: an election with slow disks and links |
 //! | `node` | the threads of a node, as actors around the production code |
-//! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends |
+//! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends; the greedy client |
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface; root and the limited users |
 //! | `disk`, `clock` | the places on a disk that damage can hit; the clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |

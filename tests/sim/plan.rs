@@ -232,6 +232,8 @@ pub struct Plan {
     pub net_threads: u32,
     /// Whether the nodes exchange probes. Each start of a node then draws its leader priority.
     pub has_priorities: bool,
+    /// Each request counts as this much work, so that few requests fill the windows. Without users, the greedy client then runs too.
+    pub work_bytes_min: Option<usize>,
     /// A known sequence of faults that replaces the random ones.
     pub drill: Option<Drill>,
 }
@@ -260,7 +262,8 @@ impl Plan {
         let snapshots = draw_snapshots(&plan, &mut random);
         let net_threads = [1, 1, 2, 4][Random::new(seed ^ 0x6c_6f6f_7073).below(4) as usize];
         let has_priorities = plan.drill.is_none() && Random::new(seed ^ 0x7072_696f).below(4) == 0;
-        Plan { leases, levels, snapshots, net_threads, has_priorities, ..plan }
+        let work_bytes_min = draw_work_min(&mut random).filter(|_| plan.drill.is_none());
+        Plan { leases, levels, snapshots, net_threads, has_priorities, work_bytes_min, ..plan }
     }
 
     /// The other clients and the operator don't log in, so they stay away. A wrong value in memory needs a key of those clients.
@@ -268,7 +271,7 @@ impl Plan {
         self.nemeses.retain(|nemesis| *nemesis != Nemesis::Memory);
         let plan = Plan { has_users: true, clients: 0, ..self.with_transactions(random) };
         let (leases, levels) = (draw_leases(&plan, random), draw_levels(&plan, random));
-        Plan { leases, levels, snapshots: draw_snapshots(&plan, random), ..plan }
+        Plan { leases, levels, snapshots: draw_snapshots(&plan, random), work_bytes_min: draw_work_min(random), ..plan }
     }
 
     /// In two of five plans, the members change. All other plans stay as they are.
@@ -446,10 +449,17 @@ impl Plan {
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
             net_threads: 1,
             has_priorities: false,
+            work_bytes_min: None,
             drill: None,
             nemeses,
         }
     }
+}
+
+/// A third of the seeds get one of these sizes. The first fits the express allowance, and two of the second share a turn. The third
+/// makes windows grow. With the last, each window takes three requests.
+fn draw_work_min(random: &mut Random) -> Option<usize> {
+    [7 << 10, 15 << 10, 96 << 10, 4 << 20, 4 << 20].get(random.index(15)).copied()
 }
 
 /// Mostly all nodes have the same lease settings. Sometimes a few nodes promise less, or nothing. In some seeds no node

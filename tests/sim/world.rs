@@ -18,6 +18,7 @@ use super::agents::{Agent, EtcdAgent};
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation, state};
 use super::checks::Checks;
+use super::client::greedy::GreedyClient;
 use super::client::{Client, Conn, Parcel};
 use super::clock::ClockBounds;
 use super::disk::{fault_counts, reliable_copy};
@@ -123,6 +124,7 @@ pub enum Event {
         agent: usize,
         wake: u64,
     },
+    GreedyBurst,
     Nemesis,
     /// The operator or a new node asks for a change of the members.
     Ask {
@@ -223,6 +225,7 @@ pub struct World {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub clients: Vec<Client>,
+    pub greedy: GreedyClient,
     pub agents: Vec<Agent>,
     pub etcd_agents: Vec<EtcdAgent>,
     pub clocks: ClockBounds,
@@ -264,6 +267,7 @@ impl World {
             nodes,
             network: Network::new(plan.nodes),
             clients,
+            greedy: GreedyClient::default(),
             agents: Vec::new(),
             etcd_agents: Vec::new(),
             clocks: ClockBounds::default(),
@@ -330,6 +334,8 @@ impl World {
         }
         if self.plan.has_users {
             self.start_users();
+        } else if self.plan.work_bytes_min.is_some() {
+            self.schedule(SECOND, Event::GreedyBurst);
         }
         if !self.plan.nemeses.is_empty() {
             self.schedule(self.plan.nemesis_every, Event::Nemesis);
@@ -403,6 +409,10 @@ impl World {
             }
             Event::AgentWake { agent, wake } => {
                 self.on_agent_wake(agent, wake);
+                Ok(())
+            }
+            Event::GreedyBurst => {
+                self.on_greedy_burst();
                 Ok(())
             }
             Event::Nemesis => self.on_nemesis(),
@@ -513,7 +523,8 @@ impl World {
             self.phase = Phase::Quiet;
             self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
         }
-        if self.phase == Phase::Quiet && self.are_equal() {
+        let backlog = if self.phase == Phase::Quiet { self.describe_backlog() } else { None };
+        if self.phase == Phase::Quiet && backlog.is_none() && self.are_equal() {
             if self.random.below(2) == 0 {
                 self.begin_slow_election();
             } else {
@@ -526,6 +537,9 @@ impl World {
             self.phase = Phase::Over;
             return Ok(());
         }
+        if let Some(what) = backlog.filter(|_| late) {
+            return Err(Violation { property: "each request gets its turn, and returns its charge", what });
+        }
         if late {
             return Err(Violation {
                 property: "a majority without faults serves and converges",
@@ -537,6 +551,19 @@ impl World {
         }
         self.schedule(100 * MILLI, Event::Converged);
         Ok(())
+    }
+
+    /// The agents never stop, so it is enough that each node has been drained at one of these calls.
+    fn describe_backlog(&mut self) -> Option<String> {
+        let mut backlog = None;
+        for net in self.nodes.iter_mut().filter_map(Node::running).map(|running| &mut running.actors.net) {
+            net.was_drained |= net.is_drained();
+            if !net.was_drained {
+                backlog = Some(format!("the windows and queues of node {} never become empty", net.me.id));
+            }
+        }
+        let open = self.greedy.open_connections();
+        backlog.or_else(|| (open > 0).then(|| format!("{open} connections of the greedy client lack answers")))
     }
 
     fn are_equal(&mut self) -> bool {

@@ -138,6 +138,11 @@ impl Dispatcher {
         &self.admission
     }
 
+    /// Whether all windows and queues are empty. Tests find lost charges with it.
+    pub fn is_drained(&self) -> bool {
+        self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
+    }
+
     /// See [`Admission::set_memory`].
     #[inline]
     pub fn set_memory(&mut self, memory: Memory) {

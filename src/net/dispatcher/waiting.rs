@@ -79,6 +79,16 @@ impl OrderedQueue {
         self.requests.is_empty()
     }
 
+    /// The newest request passes the waiting ones.
+    #[cfg(feature = "mutants")]
+    fn mutant_overtake(&mut self) {
+        use raftkv_base::guard::{Guard, holds};
+        let may_be_first = self.position.is_none() && self.requests.back().is_some_and(|last| last.demand.is_some());
+        if may_be_first && !holds(Guard::WaitingOrdered) {
+            self.requests.rotate_right(1);
+        }
+    }
+
     /// Asks for a turn for the first requests, unless the connection waits for one. The first request has a demand.
     pub fn schedule(&mut self, id: ConnectionId, flow: Flow, scheduler: &mut Scheduler<QueuedWork>) {
         let Some(first) = self.requests.front().filter(|_| self.position.is_none()) else { return };
@@ -148,6 +158,8 @@ impl WaitingRequests {
     pub(super) fn push_ordered(&mut self, queue: &mut OrderedQueue, request: QueuedRequest) {
         self.add(request.pending.requests, request.demand.map_or(0, |demand| demand.memory_bytes));
         queue.requests.push_back(request);
+        #[cfg(feature = "mutants")]
+        queue.mutant_overtake();
     }
 
     /// Ends the connection's wait for a turn. Takes its first `requests`, and those after them that need no turn.

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use raftkv_api::access::UserId;
+use raftkv_base::guard::{Guard, holds};
 
 /// The names of a user, an address and a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub struct Flow([u64; 3]);
 
 impl Flow {
     pub fn new(user: UserId, address: IpAddr, connection: u64) -> Flow {
-        Flow([user.0, address_number(address), connection])
+        if holds(Guard::SharesFair) { Flow([user.0, address_number(address), connection]) } else { Flow([0; 3]) }
     }
 }
 

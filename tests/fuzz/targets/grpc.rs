@@ -17,6 +17,9 @@ const SLOW_CLIENT: u8 = 4;
 const DRAINS_MIDWAY: u8 = 8;
 /// Two pieces arrive in each turn.
 const BUSY_LOOP: u8 = 16;
+/// Other clients fill the window for writes, until the end of the input or until the connection has closed.
+const FULL_WINDOW: u8 = 32;
+const FULL_WINDOW_UNTIL_CLOSE: u8 = 64;
 
 pub struct SentFrame<'a> {
     pub kind: u8,
@@ -38,7 +41,7 @@ pub fn sent_frames(mut output: &[u8]) -> Vec<SentFrame<'_>> {
     frames
 }
 
-/// The session must come to rest, send only whole frames, and leave no poll behind.
+/// The session must come to rest, send only whole frames, and leave no poll, waiting call or charge behind.
 pub fn grpc_session(bytes: &[u8]) -> bool {
     let [piece_size, flags, input @ ..] = bytes else { return false };
     // Other input would reach HTTP/1, which has its own targets.
@@ -46,6 +49,9 @@ pub fn grpc_session(bytes: &[u8]) -> bool {
         return false;
     }
     let mut port = PurePort::new(vec![b'v'; 300].into());
+    if flags & (FULL_WINDOW | FULL_WINDOW_UNTIL_CLOSE) != 0 {
+        port.fill_window();
+    }
     port.state.lacks_certificate = flags & LACKS_CERTIFICATE != 0;
     port.state.buffered_bytes = if flags & SHORT_OF_MEMORY != 0 { HTTP_BUFFERED_BYTES_MAX } else { 0 };
     let pause = Duration::from_millis(if flags & SLOW_CLIENT != 0 { 600 } else { 1 });
@@ -60,9 +66,14 @@ pub fn grpc_session(bytes: &[u8]) -> bool {
         }
     }
     port.pass_time(pause);
+    if flags & FULL_WINDOW_UNTIL_CLOSE == 0 {
+        port.release_writes();
+    }
     let is_broken = matches!(port.connections[client].protocol.phase(), ConnectionPhase::Broken(_));
     port.close(client);
+    port.release_writes();
     assert_eq!(port.waiting_polls(), 0);
+    assert!(port.is_drained());
     let frames = sent_frames(&port.connections[client].output);
     !is_broken && frames.iter().all(|frame| frame.kind != GOAWAY || frame.payload[4..8] == [0; 4])
 }

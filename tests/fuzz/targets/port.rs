@@ -25,11 +25,12 @@ const TURNS_MAX: usize = 100_000;
 pub struct PureConnection {
     pub protocol: Box<dyn MultiplexedProtocol>,
     pub output: BytesMut,
+    is_closed: bool,
 }
 
 impl PureConnection {
     pub fn is_open(&self) -> bool {
-        !matches!(self.protocol.phase(), ConnectionPhase::Finished | ConnectionPhase::Broken(_))
+        !self.is_closed && !matches!(self.protocol.phase(), ConnectionPhase::Finished | ConnectionPhase::Broken(_))
     }
 }
 
@@ -90,7 +91,7 @@ impl PurePort {
     /// Returns the index of the new connection.
     pub fn connect(&mut self) -> usize {
         let protocol = open_connection(&self.site, self.state.now);
-        self.connections.push(PureConnection { protocol, output: BytesMut::new() });
+        self.connections.push(PureConnection { protocol, output: BytesMut::new(), is_closed: false });
         self.connections.len() - 1
     }
 
@@ -121,6 +122,7 @@ impl PurePort {
             &|| now,
             raftkv::net::Remote::LOCAL,
         ));
+        self.connections[client].is_closed = true;
         self.dispatcher.close_multiplexed(id);
         self.answer_requests();
     }
@@ -129,14 +131,25 @@ impl PurePort {
         self.held_writes = Some(Vec::new());
     }
 
+    /// Holds the writes of new connections, until one of them must wait for its turn.
+    pub fn fill_window(&mut self) {
+        self.hold_writes();
+        self.dispatcher.set_work_min(1 << 24);
+        for _ in 0..4 {
+            let client = self.connect();
+            self.send(client, b"POST /v3/kv/put HTTP/1.1\r\nContent-Length: 14\r\n\r\n{\"key\":\"YQ==\"}");
+        }
+        assert!(self.queued_requests() > 0, "a window takes three large requests");
+    }
+
+    pub fn is_drained(&self) -> bool {
+        self.dispatcher.is_drained()
+    }
+
     /// Answers the held writes, and those that have waited for them.
     pub fn release_writes(&mut self) {
         for (origin, write) in self.held_writes.take().unwrap_or_default() {
             self.reply(origin, &write);
-        }
-        while self.queued_requests() > 0 {
-            self.dispatcher.admit_waiting(|| self.state.now, &mut Connections(&mut self.connections));
-            self.answer_requests();
         }
         self.settle();
     }
@@ -154,7 +167,7 @@ impl PurePort {
         assert!((0..TURNS_MAX).any(|_| !self.turn()), "a protocol never rests");
     }
 
-    /// Returns whether a protocol has worked.
+    /// Returns whether a protocol has worked, or a waiting request has had its turn.
     fn turn(&mut self) -> bool {
         let now: Moment = self.state.now;
         let mut has_worked = false;
@@ -175,11 +188,13 @@ impl PurePort {
                 has_worked = true;
             }
         }
+        let queued_before = self.queued_requests();
         self.answer_requests();
-        has_worked
+        has_worked || self.queued_requests() < queued_before
     }
 
     fn answer_requests(&mut self) {
+        self.dispatcher.admit_waiting(|| self.state.now, &mut Connections(&mut self.connections));
         self.dispatcher.end_batch();
         for event in self.dispatcher.take_outgoing().collect::<Vec<_>>() {
             match event {

@@ -25,6 +25,7 @@ pub mod replies;
 pub mod rights;
 pub mod scripts;
 pub mod sessions;
+pub mod shares;
 pub mod state;
 pub mod transactions;
 pub mod users;

@@ -5,6 +5,7 @@
 //! applied. Only a write with a number in a session is sent again.
 
 mod extended;
+pub mod greedy;
 mod resends;
 mod workload;
 
@@ -442,6 +443,9 @@ impl World {
 
     pub fn on_parcel_for_client(&mut self, conn: u32, parcel: Parcel) -> Verdict {
         let who = self.conns[conn as usize].client;
+        if who == greedy::GREEDY_CLIENT {
+            return self.on_parcel_for_greedy(conn, &parcel);
+        }
         if let Some(agent) = who.checked_sub(FIRST_AGENT) {
             return self.on_parcel_for_agent(agent, conn, &parcel);
         }

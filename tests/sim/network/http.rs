@@ -43,6 +43,10 @@ impl HttpPort {
         }
     }
 
+    pub fn admit_waiting(&mut self, now: Moment) {
+        self.dispatcher.admit_waiting(|| now, &mut self.connections);
+    }
+
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
         self.dispatcher.on_reply(origin, reply, &mut self.connections);
     }

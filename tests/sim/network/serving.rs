@@ -5,22 +5,26 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::Reply;
+use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_net::{Conversation, OrderedClient, OtherSide, ReadBatch};
-use raftkv_shared::events::{ConnectionId, LoopId, Origin, Requester};
+use raftkv_net::{Conversation, OrderedClient, OtherSide, Outgoing, ReadBatch};
+use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Unconfirmed;
 
 use super::super::checkers::{Verdict, memory};
+use super::super::client::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
-use super::thread::{NodeNet, OrderedConnection};
+use super::thread::OrderedConnection;
 
 impl World {
     /// A client's connection reaches the node.
     pub fn on_connect(&mut self, conn: u32) {
         let at = self.conns[conn as usize].at;
         let epoch = self.nodes[at].epoch;
+        let is_greedy = self.conns[conn as usize].client == GREEDY_CLIENT;
+        let address = if is_greedy { GREEDY_ADDRESS } else { Requester::ANONYMOUS.address() };
         let Some(net) = self.net(at) else { return self.close_to_client(conn) };
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
@@ -28,7 +32,7 @@ impl World {
         let conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
         let id = ConnectionId { slot, generation };
-        let client = OrderedClient::new(net.loop_of(id), id, Requester::ANONYMOUS.address(), conversation);
+        let client = OrderedClient::new(net.loop_of(id), id, address, conversation);
         let open = OrderedConnection {
             generation,
             client,
@@ -48,11 +52,10 @@ impl World {
         };
         debug_assert_eq!(epoch, self.nodes[at].epoch);
         if let Some((open, _)) = self.net(at).and_then(|net| net.connection(connection)) {
-            if open.is_reading {
-                open.held.extend_from_slice(bytes);
+            open.held.extend_from_slice(bytes);
+            if !open.read_socket() {
                 return Ok(());
             }
-            open.client.conversation.on_bytes(bytes);
             self.advance(at, connection)?;
         }
         self.arm(at);
@@ -65,22 +68,47 @@ impl World {
         let Some((_, connection)) = server.filter(|(epoch, _)| *epoch == self.nodes[at].epoch) else { return };
         let Some(net) = self.net(at) else { return };
         if let Some((open, dispatcher)) = net.connection(connection) {
+            let waiting_before = dispatcher.waiting().count();
             dispatcher.close_ordered(&mut open.client, &mut open.pending);
+            let has_waited = dispatcher.waiting().count() < waiting_before;
             net.clients.by_slot.remove(&connection.slot);
+            self.tally.add(Fault::ClosedWhileWaiting, has_waited.into());
             self.deliver_outgoing(at);
         }
     }
 
     /// The way from all dispatchers of a node to its consensus.
     pub(super) fn deliver_outgoing(&mut self, at: usize) {
-        let events = self.net(at).map(NodeNet::take_outgoing).unwrap_or_default();
+        let now = self.nodes[at].clock.now(self.now);
+        let events = self.net(at).map(|net| net.take_outgoing(now)).unwrap_or_default();
         if events.is_empty() {
             return;
         }
         for outgoing in events {
+            self.observe_admission(at, &outgoing);
             self.pass_on(at, outgoing);
         }
         self.arm(at);
+    }
+
+    fn observe_admission(&mut self, at: usize, outgoing: &Outgoing) {
+        let Outgoing::Event { event: FromNet::Request { origin, request, .. }, queued_at, .. } = outgoing else {
+            return;
+        };
+        self.tally.add(Fault::RequestWaited, u64::from(*queued_at != Moment::ZERO));
+        if let Some(net) = self.net(at).filter(|_| request.is_write()) {
+            net.shares.on_write_admitted(origin);
+        }
+    }
+
+    /// The step of one connection may admit the requests of others, and so touch them.
+    pub(super) fn advance_touched(&mut self, at: usize) -> Verdict {
+        while let Some(net) = self.net(at).filter(|net| !net.clients.touched.is_empty()) {
+            for connection in std::mem::take(&mut net.clients.touched) {
+                self.advance(at, connection)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
@@ -120,10 +148,12 @@ impl World {
 
     fn submit(&mut self, at: usize, connection: ConnectionId) {
         let now = self.nodes[at].clock.now(self.now);
-        if let Some((open, dispatcher)) = self.net(at).and_then(|net| net.connection(connection)) {
-            dispatcher.submit(&mut open.client, &mut open.pending, &|| now);
-            self.deliver_outgoing(at);
-        }
+        let Some(net) = self.net(at) else { return };
+        let loop_id = net.loop_of(connection);
+        let Some(open) = net.clients.get_mut(connection) else { return };
+        net.shares.on_submitted(ReplyAddress::Connection(loop_id, connection), &open.pending);
+        net.dispatchers[usize::from(loop_id.0)].submit(&mut open.client, &mut open.pending, &|| now);
+        self.deliver_outgoing(at);
     }
 
     fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
@@ -154,6 +184,8 @@ impl World {
         if ended {
             self.on_client_gone(conn);
             self.close_to_client(conn);
+        } else if self.net(at).and_then(|net| net.clients.get_mut(connection)).is_some_and(|open| open.read_socket()) {
+            return self.advance(at, connection);
         }
         Ok(())
     }
@@ -200,8 +232,7 @@ impl World {
     fn end_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
         let Some((open, _)) = self.net(at).and_then(|net| net.connection(connection)) else { return false };
         open.is_reading = false;
-        let held = std::mem::take(&mut open.held);
-        open.client.conversation.on_bytes(&held);
+        open.read_socket();
         true
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_base::limits::REQUESTS_MAX;
-use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
+use raftkv_base::{ClusterId, InstanceId, Moment, NodeId, Random};
 use raftkv_net::{
     Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
     PendingRequest, Recipients, UnreadAnswer,
@@ -15,6 +15,7 @@ use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
 use raftkv_shared::watch_index::EngineId;
 use raftkv_watch::WatchEngine;
 
+use super::super::checkers::shares::Shares;
 use super::super::node::CLUSTER_NAME;
 use super::WireId;
 use super::http::HttpPort;
@@ -36,19 +37,22 @@ pub struct NodeNet {
     pub shared: Arc<SharedState>,
     pub http: HttpPort,
     pub watches: WatchEngine,
+    pub shares: Shares,
+    /// All windows and queues have been empty since the clients stopped.
+    pub was_drained: bool,
 }
 
 #[derive(Default)]
 pub struct OrderedConnections {
     pub by_slot: BTreeMap<u32, OrderedConnection>,
-    /// The connections that have got answers in this turn.
+    /// The connections that have got answers in this turn, or may be read again.
     pub touched: Vec<ConnectionId>,
     /// The reads that have got their answers from a read round.
     pub round_reads: u64,
 }
 
 impl OrderedConnections {
-    fn get_mut(&mut self, id: ConnectionId) -> Option<&mut OrderedConnection> {
+    pub fn get_mut(&mut self, id: ConnectionId) -> Option<&mut OrderedConnection> {
         self.by_slot.get_mut(&id.slot).filter(|connection| connection.generation == id.generation)
     }
 }
@@ -64,6 +68,10 @@ impl Recipients for OrderedConnections {
         }
     }
 
+    fn on_resumed(&mut self, id: ConnectionId) {
+        self.on_replied(id, 0);
+    }
+
     fn on_round_ended(&mut self, id: ConnectionId, reads: usize, _: Option<UnreadAnswer>) -> Option<Memory> {
         self.round_reads += reads as u64;
         self.on_replied(id, reads as u32);
@@ -75,11 +83,24 @@ pub struct OrderedConnection {
     pub generation: u32,
     pub client: OrderedClient,
     pub conn: u32,
-    /// The thread has read a batch, and has not answered it yet. Input that comes meanwhile waits in `held`.
+    /// The thread has read a batch, and has not answered it yet.
     pub is_reading: bool,
+    /// The socket's buffer. Input waits here during such a batch, and while the conversation wants none.
     pub held: BytesMut,
     /// The dispatched requests that consensus has not got yet.
     pub pending: Vec<PendingRequest>,
+}
+
+impl OrderedConnection {
+    /// Returns whether the conversation has got new input.
+    pub fn read_socket(&mut self) -> bool {
+        let may_read = !self.is_reading && !self.held.is_empty() && self.client.conversation.wants_input();
+        if may_read {
+            self.client.conversation.on_bytes(&self.held);
+            self.held.clear();
+        }
+        may_read
+    }
 }
 
 pub struct Link {
@@ -130,6 +151,8 @@ impl NodeNet {
             http: HttpPort::new(Arc::clone(&shared)),
             watches: WatchEngine::new(EngineId(0), Arc::clone(&shared)),
             shared,
+            shares: Shares::default(),
+            was_drained: false,
         }
     }
 
@@ -144,6 +167,17 @@ impl NodeNet {
             self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.join_group(share.clone()));
             self.http.dispatcher.join_group(BudgetShare::new(REQUESTS_MAX, 1));
         }
+    }
+
+    pub fn set_work_min(&mut self, bytes: usize) {
+        self.shares = Shares::new(bytes);
+        for dispatcher in self.dispatchers.iter_mut().chain([&mut self.http.dispatcher]) {
+            dispatcher.set_work_min(bytes);
+        }
+    }
+
+    pub fn is_drained(&self) -> bool {
+        self.dispatchers.iter().chain([&self.http.dispatcher]).all(Dispatcher::is_drained)
     }
 
     pub fn free_slot(&mut self) -> u32 {
@@ -165,7 +199,9 @@ impl NodeNet {
     }
 
     /// Ends the batches of all loops, and returns their events. The loops also exchange their claims on the shared limit.
-    pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
+    pub fn take_outgoing(&mut self, now: Moment) -> Vec<Outgoing> {
+        self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.admit_waiting(|| now, &mut self.clients));
+        self.http.admit_waiting(now);
         // The first pass publishes all claims, and the second one reads them.
         self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.set_memory(Memory::Free));
         let mut outgoing = Vec::new();

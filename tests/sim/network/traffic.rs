@@ -84,17 +84,15 @@ impl World {
         }
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
         memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max)?;
-        let touched = std::mem::take(&mut net.clients.touched);
+        net.shares.verdict()?;
         for (wire, bytes) in out {
             for frame in frames_of(bytes) {
                 self.send_frame(wire, frame);
             }
         }
-        for connection in touched {
-            self.advance(at, connection)?;
-        }
+        self.advance_touched(at)?;
         self.run_http_connections(at);
-        Ok(())
+        self.advance_touched(at)
     }
 
     /// Sends one frame from a node. Chance decides what happens to the frame.

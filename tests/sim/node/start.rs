@@ -110,6 +110,9 @@ impl World {
             shared.clone(),
         );
         net.use_loops(self.plan.net_threads);
+        if let Some(bytes) = self.plan.work_bytes_min {
+            net.set_work_min(bytes);
+        }
         net.me.advertise = self.nodes[at].address();
         let scripts = ScriptWork::new(Arc::clone(&shared), Box::new(NoLua));
         let config = ReplicaConfig {

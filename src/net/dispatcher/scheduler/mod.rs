@@ -140,6 +140,10 @@ impl<W> Scheduler<W> {
         self.lanes.iter_mut().find_map(|lane| lane.queue.pop()).map(|(_, waiter)| waiter)
     }
 
+    pub fn is_drained(&self) -> bool {
+        self.lanes.iter().all(|lane| lane.window.is_empty() && lane.queue.is_empty())
+    }
+
     pub fn window_of(&self, lane: Lane) -> u64 {
         self.lanes[lane as usize].window.limit()
     }

@@ -48,6 +48,10 @@ impl Window {
         Window { lane, limit, charge_max: limit / LARGE_REQUESTS_MIN, in_flight: 0, express_in_flight: 0, control }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.in_flight == 0 && self.express_in_flight == 0
+    }
+
     pub fn limit(&self) -> u64 {
         self.limit
     }

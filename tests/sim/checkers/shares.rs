@@ -1,0 +1,82 @@
+//! A dispatcher admits the writes of a connection in their order. It lets the greedy client and the other clients take turns, however
+//! many connections each side has. The other clients share one address.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raftkv_net::PendingRequest;
+use raftkv_shared::events::{Lane, LoopId, Origin, ReplyAddress};
+
+use super::{Verdict, Violation, ensure};
+use crate::client::greedy::GREEDY_ADDRESS;
+
+const ORDER: &str = "the writes of a connection are admitted in their order";
+const FAIRNESS: &str = "no client starves another";
+
+/// A fair queue's virtual time lags by a round, so one side may have this many turns in a row.
+const TURNS_MAX: usize = 8;
+/// The cost of the largest write of a client: a transaction that scans.
+const WRITE_COST_BYTES_MAX: usize = 64 * 1024;
+
+/// The ordered connections of one process. Its times count the admitted writes of a loop.
+#[derive(Default)]
+pub struct Shares {
+    /// `None`: the costs of writes differ too much for a count.
+    overtaking_max: Option<usize>,
+    /// The sequence of each write that has not been admitted, and the time since which it waits.
+    waiting: BTreeMap<ReplyAddress, VecDeque<(u64, usize)>>,
+    loops: BTreeMap<LoopId, AdmittedWrites>,
+    violation: Option<Violation>,
+}
+
+#[derive(Default)]
+struct AdmittedWrites {
+    count: usize,
+    /// The time of the last write of the other clients, and of the greedy client.
+    last_at: [usize; 2],
+}
+
+impl Shares {
+    pub fn new(work_bytes_min: usize) -> Shares {
+        Shares { overtaking_max: Some(TURNS_MAX * WRITE_COST_BYTES_MAX.div_ceil(work_bytes_min)), ..Shares::default() }
+    }
+
+    pub fn on_submitted(&mut self, address: ReplyAddress, pending: &[PendingRequest]) {
+        for write in pending.iter().filter(|pending| pending.request.is_write()) {
+            let now = self.loops.entry(address.loop_id()).or_default().count;
+            self.waiting.entry(address).or_default().push_back((write.sequence, now));
+        }
+    }
+
+    pub fn on_write_admitted(&mut self, origin: &Origin) {
+        if let Err(violation) = self.check(origin) {
+            self.violation.get_or_insert(violation);
+        }
+    }
+
+    fn check(&mut self, origin: &Origin) -> Verdict {
+        let Some(waiting) = self.waiting.get_mut(&origin.address) else { return Ok(()) };
+        // A stopping node may have refused the earlier writes. Otherwise their admission fails this check.
+        waiting.retain(|(sequence, _)| *sequence >= origin.sequence);
+        let Some((_, since)) = waiting.pop_front().filter(|(sequence, _)| *sequence == origin.sequence) else {
+            return Err(Violation { property: ORDER, what: format!("a later write has overtaken {origin:?}") });
+        };
+        let admitted = self.loops.entry(origin.address.loop_id()).or_default();
+        if let Some((_, next_since)) = waiting.front_mut() {
+            *next_since = admitted.count;
+        }
+        if origin.charge.lane != Lane::Writes {
+            return Ok(());
+        }
+        let side = usize::from(origin.requester.address() == GREEDY_ADDRESS);
+        let overtaking = admitted.count - since.max(admitted.last_at[side]);
+        admitted.count += 1;
+        admitted.last_at[side] = admitted.count;
+        ensure(FAIRNESS, self.overtaking_max.is_none_or(|most| overtaking <= most), || {
+            format!("another address had {overtaking} writes in a row admitted while {origin:?} waited")
+        })
+    }
+
+    pub fn verdict(&mut self) -> Verdict {
+        self.violation.take().map_or(Ok(()), Err)
+    }
+}
