@@ -179,6 +179,7 @@ impl Clients {
     #[inline]
     pub fn begin_turn(&mut self, now: Instant) {
         self.meter.begin_turn();
+        self.dispatcher.begin_turn();
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.begin_turn(now);
         }

@@ -32,8 +32,12 @@ impl Recipients for TableRecipients<'_> {
         }
     }
 
+    fn has_input(&self, id: ConnectionId) -> bool {
+        self.table.get(id).is_some_and(OpenConnection::has_wanted_input)
+    }
+
     fn on_resumed(&mut self, id: ConnectionId) {
-        if self.table.get(id).is_some_and(OpenConnection::has_wanted_input) {
+        if self.has_input(id) {
             self.table.make_ready(id);
         }
     }

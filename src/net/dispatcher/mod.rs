@@ -82,6 +82,8 @@ pub struct Dispatcher {
     admission: Admission,
     scheduler: Scheduler<QueuedWork>,
     waiting: WaitingRequests,
+    /// See [`Dispatcher::begin_turn`].
+    awaits_input: bool,
     /// See [`Dispatcher::set_work_min`].
     work_bytes_min: usize,
     /// See [`Dispatcher::take_work_bytes`].
@@ -109,6 +111,7 @@ impl Dispatcher {
             loop_id,
             scheduler: Scheduler::default(),
             waiting: WaitingRequests::default(),
+            awaits_input: false,
             work_bytes_min: 0,
             work_bytes: 0,
             rounds: None,

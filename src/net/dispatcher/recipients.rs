@@ -20,6 +20,11 @@ pub trait Recipients {
     /// An ordered connection has got the answers to this many requests from consensus.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
+    /// Whether the next turn will find further requests in the socket of a resumed connection.
+    fn has_input(&self, _id: ConnectionId) -> bool {
+        false
+    }
+
     /// An ordered connection has no waiting requests any more, so the loop may read from it again.
     fn on_resumed(&mut self, _id: ConnectionId) {}
 

@@ -161,6 +161,13 @@ impl Dispatcher {
         withdrawn
     }
 
+    /// Only one read of a connection waits here. After its admission, the rest of the room waits for the next turn, which reads the
+    /// connection again. Otherwise a client with many connections would take all the room that a commit frees.
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.awaits_input = false;
+    }
+
     /// Admits the waiting requests for which the answers have made room. Call it before each [`Dispatcher::end_batch`].
     #[inline]
     pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
@@ -180,9 +187,16 @@ impl Dispatcher {
             if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
         self.scheduler.tick(now, second, objective);
         self.tickets.end_batch(&mut self.outgoing);
-        while let Some((work, room)) = self.scheduler.next() {
+        let is_contended = self.scheduler.is_contended();
+        self.awaits_input &= is_contended;
+        while !self.awaits_input
+            && let Some((work, room)) = self.scheduler.next()
+        {
             match work {
-                QueuedWork::Ordered { id, requests } => self.admit_ordered(id, requests, room, recipients),
+                QueuedWork::Ordered { id, requests } => {
+                    let has_resumed = self.admit_ordered(id, requests, room, recipients);
+                    self.awaits_input = is_contended && has_resumed && recipients.has_input(id);
+                }
                 QueuedWork::Call(queued) => self.admit_call(*queued, room, now, recipients),
             }
         }
@@ -191,7 +205,14 @@ impl Dispatcher {
         self.scheduler.tick(now, second, objective);
     }
 
-    fn admit_ordered(&mut self, id: ConnectionId, requests: usize, room: Room, recipients: &mut impl Recipients) {
+    /// Returns whether the connection has no waiting requests left.
+    fn admit_ordered(
+        &mut self,
+        id: ConnectionId,
+        requests: usize,
+        room: Room,
+        recipients: &mut impl Recipients,
+    ) -> bool {
         let client = recipients.ordered(id).expect("the close of a connection ends its wait");
         for QueuedRequest { pending, demand, since } in self.waiting.take_ordered(&mut client.queue, requests) {
             let charge = demand.map_or(Charge::NONE, |demand| self.scheduler.admit(room, demand));
@@ -199,12 +220,13 @@ impl Dispatcher {
             client.send(pending, charge, &mut self.admission, &mut self.outgoing);
         }
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-        if client.queue.is_empty() {
-            client.conversation.resume_input();
-            recipients.on_resumed(id);
-        } else {
+        if !client.queue.is_empty() {
             self.await_turn(client);
+            return false;
         }
+        client.conversation.resume_input();
+        recipients.on_resumed(id);
+        true
     }
 
     fn admit_call(&mut self, queued: QueuedCall, room: Room, now: Moment, recipients: &mut impl Recipients) {

@@ -75,6 +75,10 @@ impl Recipients for Connections {
         self.ordered.as_mut()
     }
 
+    fn has_input(&self, _: ConnectionId) -> bool {
+        true
+    }
+
     fn on_answer(&mut self, id: ConnectionId, _: CallTag, answer: Answer) {
         self.answers.push((id.slot, answer));
     }
@@ -299,4 +303,20 @@ fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
     assert!(!shared.light_writers.has_any(0));
     ordered(&mut dispatcher, b"PUT k 1\n");
     assert_eq!([1, 2].map(|second| shared.light_writers.has_any(second)), [true, false]);
+}
+
+#[test]
+fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resumed_connection() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    let remote = Remote { address: [127, 0, 0, 2].into(), ..Remote::LOCAL };
+    let larger = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1000].into() });
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
+    context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
+    answer(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
+    assert!(matches!(make_room(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::Run(_))]));
+    dispatcher.begin_turn();
+    dispatcher.admit_waiting(|| Moment(200), &mut connections);
+    assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));
 }

@@ -93,6 +93,11 @@ impl<T> FairQueue<T> {
         QueuePosition { flow, rank: self.root.push(flow, self.arrivals, QueuedItem { cost: cost.max(1), place }) }
     }
 
+    /// Whether several users or addresses have items, or have had some in this round.
+    pub fn has_several_clients(&self) -> bool {
+        self.root.children.len() > 1 || self.root.children.values().any(|user| user.children.len() > 1)
+    }
+
     /// The cost of the item that [`FairQueue::pop`] returns next.
     pub fn next_cost(&self) -> Option<u64> {
         self.root.head.map(|head| head.cost)
@@ -138,6 +143,8 @@ struct FlowNode {
     /// In the parent's virtual time.
     start: u64,
     is_fresh: bool,
+    /// It was fresh at its last service. So the excess of that service advances the virtual time, too.
+    was_fresh: bool,
     /// `None`: the node is idle.
     head: Option<Head>,
     virtual_time: u64,
@@ -182,6 +189,9 @@ impl FlowNode {
             child.is_fresh = true;
         }
         child.start += cost;
+        if child.was_fresh {
+            self.virtual_time += cost / (self.active.len() as u64 + 2);
+        }
         child.update(rest, cost, change);
         if child.rank() != rank_before {
             if let Some(rank) = rank_before {
@@ -208,7 +218,8 @@ impl FlowNode {
         let child = self.children.get_mut(&name).expect("only idle children are dropped");
         let item = child.pop(rest).expect("an active child has an item");
         child.start += item.cost;
-        if std::mem::take(&mut child.is_fresh) {
+        child.was_fresh = std::mem::take(&mut child.is_fresh);
+        if child.was_fresh {
             self.virtual_time += item.cost.div_ceil(self.active.len() as u64 + 1);
         }
         self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));

@@ -127,6 +127,12 @@ impl<W> Scheduler<W> {
         }
     }
 
+    /// Whether several users or addresses compete for a window that still serves.
+    pub fn is_contended(&self) -> bool {
+        self.lanes.iter().all(|lane| !lane.is_stalled)
+            && self.lanes.iter().any(|lane| !lane.queue.is_empty() && lane.queue.has_several_clients())
+    }
+
     /// The next waiter whose window has room.
     pub fn next(&mut self) -> Option<(W, Room)> {
         self.lanes.iter_mut().find_map(|lane| {
