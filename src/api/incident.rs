@@ -103,6 +103,6 @@ pub enum PeerNote {
     Snapshot { sent: Moment, phase: SnapshotPhase },
     /// The leader answers `no_space` to a write that adds `wanted_bytes`. 0 ends the alarm. `sent` is as in `Snapshot`.
     SpaceAlarm { sent: Moment, wanted_bytes: u64 },
-    /// An older version reads it like `Snapshot`.
+    /// The sender's fitness to lead. An older version reads this note as `Incidents` without incidents.
     Probe(Box<Probe>),
 }

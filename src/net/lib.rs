@@ -27,7 +27,8 @@
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
 //! first, and leaves the rest on lists. So clients delay a heartbeat by the budget of one turn at most.
 //!
-//! The thread stops reading from a client that has too many requests in progress or too many unread answers. It closes
+//! The thread stops reading from a client that has too many requests in progress or too many unread answers. The same
+//! holds while the client's requests wait for admission (`dispatcher/waiting.rs`). The thread closes
 //! a connection that does not read its answers, or does not finish a frame or line, before a deadline.
 //!
 //! All connections share one budget for buffers. When the budget is nearly used up, the thread reads only from clients

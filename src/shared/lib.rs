@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`events`], `charge` | the events between consensus and the event loops |
+//! | [`events`], `charge` | the events between consensus and the event loops; a request's part of an admission window |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
 //! | [`light_writers`] | whether a client needs short queues |

@@ -25,7 +25,8 @@ const QUANTUM: u64 = 32 * 1024;
 const CALL_OVERHEAD_BYTES: usize = 2048;
 /// The *weight* of a request is its memory up to this size. Reading less helps little against larger requests.
 const WEIGHT_MAX: usize = 128 * 1024;
-/// A multiplexed connection may have a quarter of the unused part of this weight. Beyond it, all reads become smaller.
+/// The budget for the weight of all waiting requests. The loop stops reading from a multiplexed connection whose weight exceeds a
+/// quarter of the unused budget. See also [`WaitingRequests::read_bytes_max`].
 const SHARED_WEIGHT: usize = 16 * 1024 * 1024;
 const READ_BYTES_MIN: usize = 2048;
 /// From this memory on, only connections without waiting calls may begin a large message.

@@ -1,4 +1,4 @@
-//! The cost of one lane's requests that consensus has, and its limit. Pure.
+//! Counts and limits the cost of one lane's requests in flight. Pure.
 //!
 //! Beside the window, a small *express* allowance takes small requests while large ones fill the window. So a light client waits
 //! for no answer of another client.
