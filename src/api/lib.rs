@@ -110,7 +110,7 @@ pub use paged_scan::{ListingRestarts, PagedScan};
 #[doc(inline)]
 pub use record::Value;
 pub use reports::{
-    ContinuousBackup, HandOver, Leadership, OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, OperationProgress, PlacementStatus, Report, StoredData, StoredSnapshot, TakenBackup,
 };
 #[doc(hidden)]
 pub use request::{Answer, MemberQuestion};

@@ -28,13 +28,13 @@ pub struct StoredData {
     /// `None`: no continuous backup has polled this node since the node's start.
     pub continuous_backup: Option<ContinuousBackup>,
     /// `None` from an older version.
-    pub leadership: Option<Leadership>,
+    pub leadership: Option<PlacementStatus>,
 }
 
 /// A node's part in the choice of the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Leadership {
+pub struct PlacementStatus {
     /// The node's `--leader-priority`.
     pub priority: u32,
     /// An operator has chosen the leader, so priorities don't count until the next election.

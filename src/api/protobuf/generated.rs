@@ -962,11 +962,11 @@ pub struct Storage {
     #[prost(message, optional, tag = "10")]
     pub continuous_backup: ::core::option::Option<ContinuousBackup>,
     #[prost(message, optional, tag = "11")]
-    pub leadership: ::core::option::Option<Leadership>,
+    pub leadership: ::core::option::Option<PlacementStatus>,
 }
 /// A node's part in the choice of the leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Leadership {
+pub struct PlacementStatus {
     #[prost(uint32, tag = "1")]
     pub priority: u32,
     #[prost(bool, tag = "2")]

@@ -8,7 +8,7 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
-    ContinuousBackup, HandOver, Latency, Leader, Leadership, OperationProgress, PeerStatus, Percentiles, Report,
+    ContinuousBackup, HandOver, Latency, Leader, OperationProgress, PeerStatus, Percentiles, PlacementStatus, Report,
     ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
 };
 
@@ -263,13 +263,13 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
     }
 }
 
-fn leadership_to_proto(leadership: &Leadership) -> proto::Leadership {
+fn leadership_to_proto(leadership: &PlacementStatus) -> proto::PlacementStatus {
     let hand_over = |last: &HandOver| proto::HandOver {
         to: last.to.get(),
         age_ms: whole_ms(last.age),
         reason: last.reason.clone(),
     };
-    proto::Leadership {
+    proto::PlacementStatus {
         priority: leadership.priority,
         are_priorities_suspended: leadership.are_priorities_suspended,
         back_off_ms: whole_ms(leadership.back_off),
@@ -277,11 +277,11 @@ fn leadership_to_proto(leadership: &Leadership) -> proto::Leadership {
     }
 }
 
-fn leadership_from_proto(said: &proto::Leadership) -> Leadership {
+fn leadership_from_proto(said: &proto::PlacementStatus) -> PlacementStatus {
     let hand_over = |last: &proto::HandOver| {
         Some(HandOver::new(NodeId::new(last.to)?, Duration::from_millis(last.age_ms), last.reason.clone()))
     };
-    Leadership {
+    PlacementStatus {
         priority: said.priority,
         are_priorities_suspended: said.are_priorities_suspended,
         back_off: Duration::from_millis(said.back_off_ms),

@@ -8,7 +8,7 @@ use raftkv_shared::events::{Charge, ConnectionId, Lane, Requester};
 use raftkv_shared::fair_queue::Flow;
 
 use super::scheduler::demand::Demand;
-use super::scheduler::{Objective, Room};
+use super::scheduler::{Objective, WindowPart};
 use super::waiting::{CallRequest, QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
 use super::{HeldReads, STOPPED};
 use crate::{Dispatcher, OrderedClient, PendingRequest, Recipients};
@@ -210,7 +210,7 @@ impl Dispatcher {
         &mut self,
         id: ConnectionId,
         requests: usize,
-        room: Room,
+        room: WindowPart,
         recipients: &mut impl Recipients,
     ) -> bool {
         let client = recipients.ordered(id).expect("the close of a connection ends its wait");
@@ -229,7 +229,7 @@ impl Dispatcher {
         true
     }
 
-    fn admit_call(&mut self, queued: QueuedCall, room: Room, now: Moment, recipients: &mut impl Recipients) {
+    fn admit_call(&mut self, queued: QueuedCall, room: WindowPart, now: Moment, recipients: &mut impl Recipients) {
         self.waiting.forget_call(&queued);
         let (id, tag) = queued.call.address;
         let started = if queued.deadline.is_some_and(|deadline| deadline <= now) {

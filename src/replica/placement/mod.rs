@@ -22,7 +22,7 @@ use std::time::Duration;
 use log::Level;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::probe::{Fitness, Probe};
-use raftkv_api::{HandOver, Leadership};
+use raftkv_api::{HandOver, PlacementStatus};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 use raftkv_shared::events::ToNet;
 
@@ -151,8 +151,8 @@ impl LeaderPlacement {
         if term == self.suspended_term && term > Term::ZERO { Priorities::Suspended } else { Priorities::InForce }
     }
 
-    pub fn report(&self, cluster: &ClusterState, now: Moment) -> Option<Leadership> {
-        let mut report = Leadership::default();
+    pub fn report(&self, cluster: &ClusterState, now: Moment) -> Option<PlacementStatus> {
+        let mut report = PlacementStatus::default();
         report.priority = self.priority?;
         report.are_priorities_suspended = self.priorities(cluster) == Priorities::Suspended;
         report.back_off = self.policy.back_off(now, cluster.id());

@@ -11,7 +11,7 @@ use raftkv_api::probe::ProcessLoad;
 use raftkv_base::{Moment, Random};
 use raftkv_shared::SharedState;
 
-use super::processor::Quota;
+use super::processor::ProcessorQuota;
 
 /// The sleeps are random, so that they don't follow the period of a quota.
 const SLEEP_MIN: Duration = Duration::from_millis(25);
@@ -42,7 +42,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
         traffic_bytes: traffic_bytes(),
     };
     let mut random = Random::new(seed);
-    let mut quota = Quota::default();
+    let mut quota = ProcessorQuota::default();
     let mut totals = [read_totals(); BATCHES];
     let mut delays_ns = [[0; BATCH_DELAYS]; BATCHES];
     loop {

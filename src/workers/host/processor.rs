@@ -26,13 +26,13 @@ impl QuotaFiles {
 
 /// Follows the smallest quota of this process's control groups, also when the process moves to another group.
 #[derive(Debug, Default)]
-pub struct Quota {
+pub struct ProcessorQuota {
     /// The content of `/proc/self/cgroup` for which `folders` holds.
     groups: Option<String>,
     folders: Vec<PathBuf>,
 }
 
-impl Quota {
+impl ProcessorQuota {
     /// `None`: no group has a quota.
     pub fn read_millicores(&mut self) -> Option<u32> {
         let groups = read(Path::new("/proc/self/cgroup"));

@@ -1,13 +1,13 @@
 //! The lines of `raftkv status` about leader placement: priorities, and the reasons of hand-overs.
 
-use raftkv_api::{HandOver, Leadership};
+use raftkv_api::{HandOver, PlacementStatus};
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
 use crate::output::table::brief_span;
 
 /// Empty for a node without a priority that has never given way.
-pub fn lines(node: NodeId, leadership: &Leadership) -> String {
+pub fn lines(node: NodeId, leadership: &PlacementStatus) -> String {
     let mut lines = String::new();
     if leadership.priority > 0 {
         let suspension =
@@ -23,7 +23,7 @@ pub fn lines(node: NodeId, leadership: &Leadership) -> String {
     lines
 }
 
-pub fn to_json(leadership: &Leadership) -> Value {
+pub fn to_json(leadership: &PlacementStatus) -> Value {
     let hand_over =
         |last: &HandOver| json!({ "to": last.to.get(), "age_ms": whole_ms(last.age), "reason": last.reason });
     json!({

@@ -27,8 +27,8 @@ use raftkv_shared::fair_queue::{FairQueue, Flow, QueuePosition};
 
 pub use self::delay_control::Objective;
 use self::demand::Demand;
-pub use self::window::Room;
-use self::window::Window;
+use self::window::AdmissionWindow;
+pub use self::window::WindowPart;
 
 /// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
 /// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
@@ -43,7 +43,7 @@ pub struct Scheduler<W> {
 }
 
 struct LaneState<W> {
-    window: Window,
+    window: AdmissionWindow,
     queue: FairQueue<W>,
     /// The kinds of answers since the last tick.
     has_served: bool,
@@ -55,7 +55,7 @@ struct LaneState<W> {
 impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
         let lanes = Lane::ALL.map(|lane| LaneState {
-            window: Window::new(lane),
+            window: AdmissionWindow::new(lane),
             queue: FairQueue::default(),
             has_served: false,
             has_failed: false,
@@ -77,7 +77,7 @@ impl<W> Scheduler<W> {
 
     /// Admits a request of the waiter for which [`Scheduler::next`] has found `room`.
     #[inline]
-    pub fn admit(&mut self, room: Room, demand: Demand) -> Charge {
+    pub fn admit(&mut self, room: WindowPart, demand: Demand) -> Charge {
         let charge = self.lanes[demand.lane as usize].window.take(room, demand.cost());
         self.needs_tick |= charge.timed > 0;
         charge
@@ -134,9 +134,10 @@ impl<W> Scheduler<W> {
     }
 
     /// The next waiter whose window has room.
-    pub fn next(&mut self) -> Option<(W, Room)> {
+    pub fn next(&mut self) -> Option<(W, WindowPart)> {
         self.lanes.iter_mut().find_map(|lane| {
-            let room = lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(Room::Regular))?;
+            let room =
+                lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(WindowPart::Regular))?;
             lane.queue.pop().map(|(_, waiter)| (waiter, room))
         })
     }

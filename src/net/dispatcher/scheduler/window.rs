@@ -21,13 +21,13 @@ const _: () = assert!(EXPRESS_ALLOWANCE <= u16::MAX as u64);
 
 /// The part of a window that has room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Room {
+pub enum WindowPart {
     Regular,
     Express,
 }
 
 #[derive(Debug)]
-pub struct Window {
+pub struct AdmissionWindow {
     lane: Lane,
     limit: u64,
     /// No request counts as more.
@@ -38,14 +38,21 @@ pub struct Window {
     control: Option<DelayControl>,
 }
 
-impl Window {
-    pub fn new(lane: Lane) -> Window {
+impl AdmissionWindow {
+    pub fn new(lane: Lane) -> AdmissionWindow {
         let (limit, control) = match lane {
             Lane::Writes | Lane::Reads => (WINDOW_MIN, Some(DelayControl::default())),
             Lane::Scripts => (SCRIPTS_WINDOW, None),
             Lane::KeepAlives => (KEEP_ALIVES_WINDOW, None),
         };
-        Window { lane, limit, charge_max: limit / LARGE_REQUESTS_MIN, in_flight: 0, express_in_flight: 0, control }
+        AdmissionWindow {
+            lane,
+            limit,
+            charge_max: limit / LARGE_REQUESTS_MIN,
+            in_flight: 0,
+            express_in_flight: 0,
+            control,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -57,20 +64,20 @@ impl Window {
     }
 
     #[inline]
-    pub fn room_for(&mut self, cost: u64) -> Option<Room> {
+    pub fn room_for(&mut self, cost: u64) -> Option<WindowPart> {
         if self.in_flight + cost.min(self.charge_max) <= self.limit {
-            return Some(Room::Regular);
+            return Some(WindowPart::Regular);
         }
         if let Some(control) = &mut self.control {
             control.on_full();
         }
-        (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(Room::Express)
+        (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(WindowPart::Express)
     }
 
-    /// Only [`Room::Regular`] may be overdrawn.
+    /// Only [`WindowPart::Regular`] may be overdrawn.
     #[inline]
-    pub fn take(&mut self, room: Room, cost: u64) -> Charge {
-        if room == Room::Express {
+    pub fn take(&mut self, room: WindowPart, cost: u64) -> Charge {
+        if room == WindowPart::Express {
             self.express_in_flight += cost;
             return Charge { lane: self.lane, express: cost as u16, ..Charge::NONE };
         }
