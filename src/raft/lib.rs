@@ -153,6 +153,8 @@ pub struct Raft {
     /// The connection on which the leader sends broke, and the leader was not heard since.
     leader_is_gone: bool,
     delays: Delays,
+    /// See [`Raft::resigned_term`].
+    resigned_term: Option<Term>,
     /// The leader of this term has told this node to take over when its log has this entry.
     told_to_lead: Option<(Term, EntryId)>,
     /// Up to here, an append of the current term's leader has shown that this log equals the leader's.
@@ -249,6 +251,7 @@ impl Raft {
             leader_heard_at: now,
             leader_is_gone: false,
             delays: Delays::default(),
+            resigned_term: None,
             told_to_lead: None,
             verified: applied,
             election_deadline: now,

@@ -21,7 +21,7 @@
 use std::cmp::Reverse;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Member, Moment, NodeId};
+use raftkv_base::{Member, Moment, NodeId, Term};
 
 use super::progress::Mode;
 use super::{Body, EntryId, Outputs, Raft, RoleState, quorum};
@@ -132,8 +132,14 @@ impl Raft {
         }
     }
 
+    /// The last term in which this node had to give up the lead, for example because its disk has stalled.
+    pub fn resigned_term(&self) -> Option<Term> {
+        self.resigned_term
+    }
+
     /// This leader must not go on. It looks for a successor first, so that clients need not wait for an election timeout.
     pub(super) fn resign(&mut self, now: Moment, why: String, out: &mut Outputs) {
+        self.resigned_term = Some(self.hard_state.term);
         match self.successor(now, |_| true) {
             Some(to) => self.on_transfer(now, to, Some(why), out),
             None => self.become_follower(now, self.hard_state.term, None, why, out),

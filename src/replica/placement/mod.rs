@@ -94,6 +94,7 @@ impl LeaderPlacement {
         self.probes.expire(now, PROBE_TTL + cluster.raft().election_timeout_max());
         let view = cluster.raft().view();
         let voters: Vec<NodeId> = view.members.voters.iter().map(|voter| voter.id).collect();
+        self.policy.observe_resignation(now, cluster.raft().resigned_term());
         let fitness = Fitness {
             priority,
             is_ready: self.is_ready(cluster, state, now),

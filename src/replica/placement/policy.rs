@@ -77,6 +77,7 @@ struct BackOff {
 pub struct Policy {
     me: NodeId,
     term: Term,
+    resigned_term: Option<Term>,
     advantages: Vec<Advantage>,
     /// The successor of a hand-over whose result is not known yet.
     awaited: Option<NodeId>,
@@ -85,7 +86,14 @@ pub struct Policy {
 
 impl Policy {
     pub fn new(me: NodeId) -> Policy {
-        Policy { me, term: Term::ZERO, advantages: Vec::new(), awaited: None, back_offs: Vec::new() }
+        Policy {
+            me,
+            term: Term::ZERO,
+            resigned_term: None,
+            advantages: Vec::new(),
+            awaited: None,
+            back_offs: Vec::new(),
+        }
     }
 
     /// Begins a round. `leader` is `None` during a hand-over.
@@ -99,6 +107,13 @@ impl Policy {
             && awaited != leader
         {
             self.begin_back_off(now, awaited);
+        }
+    }
+
+    /// A resignation counts as giving way. Otherwise a preferred member whose disk keeps stalling would get the lead back each time.
+    pub fn observe_resignation(&mut self, now: Moment, resigned_term: Option<Term>) {
+        if std::mem::replace(&mut self.resigned_term, resigned_term) != resigned_term {
+            self.begin_back_off(now, self.me);
         }
     }
 

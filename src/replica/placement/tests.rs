@@ -264,3 +264,12 @@ fn failed_attempts_back_off_up_to_a_limit_and_are_forgotten_later() {
         assert_eq!(model.members[0].policy.back_off(model.now, node(2)).as_secs().div_ceil(60), expected);
     }
 }
+
+#[test]
+fn each_resignation_begins_one_back_off() {
+    let mut policy = Policy::new(node(1));
+    for (term, seconds) in [(None, 0), (Some(Term(2)), 60), (Some(Term(2)), 60), (Some(Term(4)), 120)] {
+        policy.observe_resignation(Moment::ZERO, term);
+        assert_eq!(policy.back_off(Moment::ZERO, node(1)).as_secs(), seconds);
+    }
+}
