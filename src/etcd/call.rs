@@ -199,6 +199,10 @@ impl Call {
         {
             pending.deadline = pending.deadline.max(now + node.answers_within());
             pending.was_queued = node.is_queued();
+            if pending.was_queued {
+                // The wait for admission must not use up the time for retries.
+                pending.since = now;
+            }
         }
         let has_lost_leader = self.exchange.options.requires_leader
             && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
@@ -234,7 +238,9 @@ impl Call {
     /// A call sends its clean-up request only at its end, so that request is never dropped.
     fn withdraw(&mut self, node: &mut dyn CallHost) -> bool {
         let CallState::Asking(pending) = &self.state else { return false };
-        if self.exchange.options.dialect != Dialect::Grpc || pending.open == 0 || node.withdraw() < pending.open {
+        // The key of a contender that has left would block the lock until its lease ends.
+        let may_withdraw = self.exchange.options.dialect == Dialect::Grpc || self.is_joining_queue();
+        if !may_withdraw || pending.open == 0 || node.withdraw() < pending.open {
             return false;
         }
         if let Some(deadline) = &mut self.deadline {

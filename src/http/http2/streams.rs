@@ -67,12 +67,13 @@ impl StreamMemory {
 
 impl Stream {
     /// Returns the number of sweeps for which the client has neither continued its request, nor read its pending output.
-    /// A throttled client can't continue its request.
+    /// A throttled client can't continue its request, and its window updates may lie unread.
     pub fn count_stalled(&mut self, has_backpressure: bool, context: &RequestContext<'_>) -> u32 {
-        let owes_input = self.responder.owes_input() && !context.is_throttled();
+        let owes_input = self.responder.owes_input();
         let owes_reading =
             !self.responder.output().is_empty() && (has_backpressure || !self.responder.has_output_stream());
-        self.stuck_sweeps = if owes_input || owes_reading { self.stuck_sweeps + 1 } else { 0 };
+        let is_stuck = (owes_input || owes_reading) && !context.is_throttled();
+        self.stuck_sweeps = if is_stuck { self.stuck_sweeps + 1 } else { 0 };
         self.stuck_sweeps
     }
 

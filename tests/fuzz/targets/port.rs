@@ -194,6 +194,7 @@ impl PurePort {
     }
 
     fn answer_requests(&mut self) {
+        self.dispatcher.shared().status.publish_cluster_time(self.state.now.since(Moment::ZERO).as_millis() as u64);
         self.dispatcher.admit_waiting(|| self.state.now, &mut Connections(&mut self.connections));
         self.dispatcher.end_batch();
         for event in self.dispatcher.take_outgoing().collect::<Vec<_>>() {

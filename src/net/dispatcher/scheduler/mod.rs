@@ -33,6 +33,8 @@ pub use self::window::WindowPart;
 /// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
 /// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
 const STALL_TIME: Duration = Duration::from_millis(500);
+/// Consensus hangs if the cluster time stands still for this long. All lanes have then stalled, so that the protocols time out.
+const HANG_TIME: Duration = Duration::from_secs(8);
 
 /// The position of a waiter in the scheduler.
 pub type LanePosition = (Lane, QueuePosition);
@@ -40,6 +42,8 @@ pub type LanePosition = (Lane, QueuePosition);
 pub struct Scheduler<W> {
     lanes: [LaneState<W>; Lane::ALL.len()],
     needs_tick: bool,
+    /// The last cluster time, and the first tick that has seen it.
+    cluster_second: Option<(u64, Moment)>,
 }
 
 struct LaneState<W> {
@@ -62,7 +66,7 @@ impl<W> Default for Scheduler<W> {
             served_at: Moment::ZERO,
             is_stalled: false,
         });
-        Scheduler { lanes, needs_tick: false }
+        Scheduler { lanes, needs_tick: false, cluster_second: None }
     }
 }
 
@@ -118,11 +122,14 @@ impl<W> Scheduler<W> {
     /// Call it before and after the calls of [`Scheduler::next`] in a batch.
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
         self.needs_tick = false;
+        self.cluster_second.take_if(|(second, _)| *second != cluster_second);
+        let (_, seen_at) = *self.cluster_second.get_or_insert((cluster_second, now));
         for lane in &mut self.lanes {
             if std::mem::take(&mut lane.has_served) {
                 lane.served_at = now;
             }
             lane.is_stalled = std::mem::take(&mut lane.has_failed) && now.since(lane.served_at) >= STALL_TIME;
+            lane.is_stalled |= now.since(seen_at) >= HANG_TIME;
             self.needs_tick |= lane.window.tick(now, cluster_second, objective) || !lane.queue.is_empty();
         }
     }
