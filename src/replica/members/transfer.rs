@@ -62,8 +62,20 @@ fn answer_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: &str, e
     }
 }
 
-pub fn any_successor(cluster: &ClusterState, now: Moment) -> Option<NodeId> {
-    cluster.raft().successor(now, |id| why_no_successor(cluster, now, id).is_none())
+///
+/// It has the highest `priority` among the fit voters, because the lead would otherwise move a second time.
+pub fn any_successor(cluster: &ClusterState, now: Moment, priority: impl Fn(NodeId) -> u32) -> Option<NodeId> {
+    let is_fit = |id| why_no_successor(cluster, now, id).is_none();
+    let highest = cluster
+        .raft()
+        .view()
+        .members
+        .voters
+        .iter()
+        .filter(|voter| is_fit(voter.id))
+        .map(|voter| priority(voter.id))
+        .max()?;
+    cluster.raft().successor(now, |id| is_fit(id) && priority(id) == highest)
 }
 
 fn why_no_successor(cluster: &ClusterState, now: Moment, id: NodeId) -> Option<&'static str> {

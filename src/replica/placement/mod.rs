@@ -114,6 +114,11 @@ impl LeaderPlacement {
         successor
     }
 
+    /// 0 for a peer that is not ready to lead.
+    pub fn priority_of(&self, peer: NodeId) -> u32 {
+        self.probes.fitness(peer).filter(|fitness| fitness.is_ready).map_or(0, |fitness| fitness.priority)
+    }
+
     fn is_ready(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
         cluster.raft().may_campaign(now)
             && !cluster.raft().is_suspect()

@@ -405,7 +405,7 @@ impl Replica {
 
     /// The node is about to stop. If it leads, it hands over first, so that no client has to wait for an election timeout.
     pub fn stop(&mut self, now: Moment, effects: &mut Effects) {
-        let successor = any_successor(&self.cluster, now);
+        let successor = any_successor(&self.cluster, now, |peer| self.placement.priority_of(peer));
         if let Some(to) = successor {
             self.hand_over(now, to, effects);
         }

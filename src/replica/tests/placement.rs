@@ -73,3 +73,16 @@ fn probes_tell_of_the_own_light_writers_and_not_of_those_of_a_peer() {
     rig.shared.light_writers.note_own(second);
     assert_eq!(tells(&mut rig), Some(true));
 }
+
+#[test]
+fn a_stopping_leader_hands_over_to_the_highest_priority() {
+    let mut rig = leader();
+    let fitness = Fitness { priority: 1, is_ready: true, ..Fitness::default() };
+    let probe = Probe { sent: rig.now, echo: None, fitness, suspended_term: Term::ZERO, has_light_writers: false };
+    rig.on_net(FromNet::Told { from: node(3), note: PeerNote::Probe(Box::new(probe)) });
+    let successor = rig.turn(Replica::stop).net.iter().find_map(|event| match event {
+        ToNet::Send { message: Message { to, body: Body::TakeOver { .. }, .. } } => Some(*to),
+        _ => None,
+    });
+    assert_eq!(successor, Some(node(3)));
+}
