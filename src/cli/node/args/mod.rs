@@ -107,6 +107,7 @@ pub struct NodeArgs {
     /// The lead moves to the healthy voter with the highest priority. raftkv transfer suspends priorities until the next
     /// election
     #[arg(long, value_name = "N", value_parser = number::<u32>(LEADER_PRIORITY), default_value_t = 0)]
+    #[arg(allow_negative_numbers = true)]
     pub leader_priority: u32,
 
     /// Shortest election timeout, in milliseconds
