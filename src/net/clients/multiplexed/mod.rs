@@ -28,6 +28,8 @@ use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits
 
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// The work of a protocol for one call, which the few bytes of its answer do not show.
+const CALL_COST_BYTES: usize = 3 * 1024;
 /// A connection keeps a written buffer up to this size for its next answers.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 /// It keeps none while the buffers of the port hold more. Otherwise thousands of quiet connections would fill the budget.
@@ -70,6 +72,8 @@ pub struct MultiplexedClient {
     pub caller: Caller,
     /// Too many of its calls wait for the scheduler.
     is_input_paused: bool,
+    /// The answers from consensus since the last step.
+    new_answers: usize,
     is_due: bool,
     is_long_lived: bool,
     input_ended: bool,
@@ -127,6 +131,7 @@ impl MultiplexedClient {
 
     #[inline]
     pub fn on_answer(&mut self, tag: CallTag, answer: Answer) {
+        self.new_answers += 1;
         self.protocol.on_answer(tag, answer);
     }
 
@@ -176,6 +181,7 @@ impl MultiplexedPort {
             wake: None,
             caller: Caller::ANONYMOUS,
             is_input_paused: false,
+            new_answers: 0,
             is_due: true,
             is_long_lived: false,
             input_ended: false,
@@ -212,18 +218,18 @@ impl MultiplexedPort {
 
     /// Lets the protocol work, if it has work. Returns the cost of that work, with the size of the new output.
     pub fn advance(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> usize {
-        let mut output_bytes = 0;
+        let mut cost_bytes = 0;
         if table.get_mut(id).and_then(OpenConnection::multiplexed).is_some_and(|client| client.has_work()) {
             self.with_context(table, id, dispatcher, |client, context| {
                 client.is_due = false;
                 client.protocol.advance(&mut client.output, context);
-                output_bytes = client.output.len();
+                cost_bytes = client.output.len() + CALL_COST_BYTES * std::mem::take(&mut client.new_answers);
             });
         }
         if let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) {
             client.is_input_paused = dispatcher.waiting().is_over_share(id);
         }
-        output_bytes + dispatcher.take_work_bytes()
+        cost_bytes + dispatcher.take_work_bytes()
     }
 
     /// The connection is about to close, or to linger. Returns its unwritten output.

@@ -33,8 +33,8 @@ const WINDOW_INCREMENT: u64 = 16 * 1024;
 const SCALE_PERCENT_MIN: u64 = 75;
 const SCALE_PERCENT_MAX: u64 = 200;
 const PROBE_SAMPLES: u8 = 2;
-/// A period lasts at least this many base delays, which bounds the share of the probes.
-const PERIOD_BASE_DELAYS: u32 = 64;
+/// A period lasts at least this many target delays, which bounds the share of the probes.
+const PERIOD_TARGETS: u32 = 32;
 const PERIOD_SECONDS_MAX: u64 = 16;
 /// After such a pause in the load, the first request shows the base delay without a probe.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -51,7 +51,7 @@ impl Objective {
     fn target(self, base_delay: Duration) -> Duration {
         match self {
             Objective::Latency => base_delay * 5 / 2 + Duration::from_millis(1),
-            Objective::Throughput => base_delay * 4 + Duration::from_millis(30),
+            Objective::Throughput => base_delay * 4 + Duration::from_millis(60),
         }
     }
 }
@@ -192,8 +192,9 @@ impl DelayControl {
         if before == cluster_second {
             return false;
         }
-        let seconds =
-            ((self.base_delay() * PERIOD_BASE_DELAYS).as_secs() + 1).next_power_of_two().min(PERIOD_SECONDS_MAX);
+        let seconds = ((self.objective.target(self.base_delay()) * PERIOD_TARGETS).as_secs() + 1)
+            .next_power_of_two()
+            .min(PERIOD_SECONDS_MAX);
         before / seconds != cluster_second / seconds
     }
 
