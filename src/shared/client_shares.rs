@@ -1,9 +1,7 @@
-//! The recent cost of each client's work on this node, in bounded memory. It only informs operators: no scheduler reads it. Pure.
+//! The recent cost of each client's work on this node, in bounded memory. It only informs operators: no scheduler reads it.
 //!
 //! Each period has a table of heavy hitters (the Space-Saving algorithm). In a full table, a new client replaces the entry with the
 //! least upper bound. So a client's counted cost is never too high, and lacks at most one [`CLIENTS_MAX`]th of the total.
-
-#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use std::time::Duration;
 

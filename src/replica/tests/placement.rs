@@ -80,7 +80,7 @@ fn a_stopping_leader_hands_over_to_the_highest_priority() {
     let fitness = Fitness { priority: 1, is_ready: true, ..Fitness::default() };
     let probe = Probe { sent: rig.now, echo: None, fitness, suspended_term: Term::ZERO, has_light_writers: false };
     rig.on_net(FromNet::Told { from: node(3), note: PeerNote::Probe(Box::new(probe)) });
-    let successor = rig.turn(Replica::stop).net.iter().find_map(|event| match event {
+    let successor = rig.turn(crate::Replica::stop).net.iter().find_map(|event| match event {
         ToNet::Send { message: Message { to, body: Body::TakeOver { .. }, .. } } => Some(*to),
         _ => None,
     });
