@@ -260,7 +260,7 @@ last backup: 12s ago, revision 1500, from node 2
         assert_eq!(census["last_backup"], json!({ "node": 2, "index": 12, "revision": 1500, "ended_ms": 1_500_000 }));
         assert_eq!(census["nodes"][0]["storage"]["snapshot"]["taken_ms"], 1_000_000);
         assert_eq!(census["nodes"][1]["storage"]["data_bytes_max"], Value::Null);
-        assert_eq!(census["nodes"][2], json!({ "id": 3, "storage": null }));
+        assert_eq!(census["nodes"][2], json!({ "id": 3, "storage": null, "leadership": null }));
     }
 
     #[test]
