@@ -4,7 +4,7 @@
 //! to wait for earlier reads. All multiplexed connections share one open run, which leaves at the end of the batch.
 
 use raftkv_api::protobuf::BorrowedWrite;
-use raftkv_api::{Answer, Error, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, WriteRun};
+use raftkv_api::{Answer, Error, Operation, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, SimpleWrite, WriteRun};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 
 /// Ordered connections make runs from this feature level on.
@@ -26,6 +26,10 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     let description = request.describe();
     if !description.is_write() || description.memory_bytes() > SIMPLE_BYTES_MAX {
         return Err(request);
+    }
+    // The simple form has the same encoding, and needs half of the instructions.
+    if let Request::Write(Operation::Put { key, value }) = &request {
+        return Ok(join_simple(open, &SimpleWrite::Put { key, value }, || 0));
     }
     if let Some(run) = open {
         let bytes_before = run.cost_bytes();
