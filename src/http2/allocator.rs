@@ -1,4 +1,4 @@
-//! Gives libnghttp2 the program's allocator. The library allocates six times for each call of gRPC.
+//! Gives libnghttp2 the program's allocator. The library allocates four times for each call of gRPC.
 //!
 //! Rust's interface for allocators would need the size of each freed block, which C does not pass.
 

@@ -1,7 +1,7 @@
 //! The functions that libnghttp2 calls while it receives or sends.
 //!
 //! A body bypasses the library's buffer. `read_body` appends it to the output, after a gap for the head of its frame. The library
-//! then calls `write_data_head`, before it makes any other frame.
+//! then calls `write_data_head`, before it makes any other frame. That function also appends a constant trailer.
 
 #![allow(unsafe_code)]
 
@@ -12,12 +12,19 @@ use bytes::{Buf, BytesMut};
 use libnghttp2_sys as sys;
 
 use crate::long_fields::HEAD_BYTES;
+use crate::trailers::{END_STREAM, LiteralTrailer, TrailerPolicy};
 use crate::{HeaderBlock, StreamId, Streams, with_pairs};
+
+/// The place of the flags in the head of a frame.
+const FLAGS_OFFSET: usize = 4;
 
 /// The user data of the session.
 pub struct CallbackState<'a> {
     pub streams: &'a mut dyn Streams,
     pub output: Output<'a>,
+    pub trailer_policy: TrailerPolicy,
+    /// The trailer that follows the body from the last `read_body`.
+    pub trailer: Option<LiteralTrailer>,
 }
 
 pub struct Output<'a> {
@@ -71,6 +78,21 @@ unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
     }
 }
 
+/// The entries of a SETTINGS frame. Other frames have no entries.
+///
+/// # Safety
+///
+/// `frame` comes from the library, in the current callback. The caller drops the result before it returns.
+unsafe fn settings_at<'a>(frame: *const sys::nghttp2_frame) -> &'a [sys::nghttp2_settings_entry] {
+    // SAFETY: the type tells which member of the union is valid, and `iv` points to `niv` entries.
+    unsafe {
+        if u32::from((*frame).hd.type_) != sys::NGHTTP2_SETTINGS || (*frame).settings.niv == 0 {
+            return &[];
+        }
+        slice::from_raw_parts((*frame).settings.iv, (*frame).settings.niv)
+    }
+}
+
 pub unsafe extern "C" fn on_header(
     _: *mut sys::nghttp2_session,
     frame: *const sys::nghttp2_frame,
@@ -97,12 +119,17 @@ pub unsafe extern "C" fn on_frame_received(
     user_data: *mut c_void,
 ) -> c_int {
     // SAFETY: the library passes valid pointers for the time of this call.
-    let (frame, streams) = unsafe { (frame_at(frame), &mut state_of(user_data).streams) };
+    let (frame, settings, state) = unsafe { (frame_at(frame), settings_at(frame), state_of(user_data)) };
+    for setting in settings {
+        if setting.settings_id.cast_unsigned() == sys::NGHTTP2_SETTINGS_HEADER_TABLE_SIZE {
+            state.trailer_policy.on_table_size(setting.value);
+        }
+    }
     if frame.opens_request {
-        streams.on_open(frame.stream);
+        state.streams.on_open(frame.stream);
     }
     if frame.ends_stream {
-        streams.on_input_end(frame.stream);
+        state.streams.on_input_end(frame.stream);
     }
     0
 }
@@ -160,7 +187,7 @@ pub unsafe extern "C" fn read_body(
     user_data: *mut c_void,
 ) -> sys::nghttp2_ssize {
     // SAFETY: the library calls this only while it sends.
-    let CallbackState { streams, output } = unsafe { state_of(user_data) };
+    let CallbackState { streams, output, trailer_policy, trailer } = unsafe { state_of(user_data) };
     let start = output.frames.len();
     output.frames.extend_from_slice(&[0; HEAD_BYTES]);
     let (mut length, mut end_flags) = (0, 0);
@@ -170,9 +197,11 @@ pub unsafe extern "C" fn read_body(
         body.advance(bytes);
         length += bytes;
     };
+    let mut literal = None;
     let mut end = |trailers: HeaderBlock<'_>| {
         end_flags = sys::NGHTTP2_DATA_FLAG_EOF;
-        if trailers.headers().is_empty() {
+        literal = trailer_policy.literal_of(trailers);
+        if literal.is_some() || trailers.headers().is_empty() {
             return;
         }
         // SAFETY: the library copies the trailers unless they are static, and allows this call from this callback.
@@ -182,6 +211,7 @@ pub unsafe extern "C" fn read_body(
         end_flags |= sys::NGHTTP2_DATA_FLAG_NO_END_STREAM;
     };
     let is_known = streams.send_body(stream, &mut take, &mut end);
+    *trailer = literal;
     // The library may leave an empty frame out.
     if length == 0 || !is_known {
         output.frames.truncate(start);
@@ -199,19 +229,27 @@ pub unsafe extern "C" fn read_body(
 
 pub unsafe extern "C" fn write_data_head(
     _: *mut sys::nghttp2_session,
-    _: *mut sys::nghttp2_frame,
+    frame: *mut sys::nghttp2_frame,
     head: *const u8,
     body_bytes: usize,
     _: *mut sys::nghttp2_data_source,
     user_data: *mut c_void,
 ) -> c_int {
     // SAFETY: the library calls this only while it sends, and passes the whole head of the frame.
-    let (head, output) = unsafe { (bytes_at(head, HEAD_BYTES), &mut state_of(user_data).output) };
-    if body_bytes == 0 {
-        output.frames.extend_from_slice(head);
-    } else {
+    let (frame, head, state) = unsafe { (frame_at(frame), bytes_at(head, HEAD_BYTES), state_of(user_data)) };
+    let CallbackState { output, trailer, .. } = state;
+    if body_bytes > 0 {
         let body_start = output.frames.len() - body_bytes;
-        output.frames[body_start - HEAD_BYTES..body_start].copy_from_slice(head);
+        let gap = &mut output.frames[body_start - HEAD_BYTES..body_start];
+        gap.copy_from_slice(head);
+        if trailer.is_some() {
+            gap[FLAGS_OFFSET] &= !END_STREAM;
+        }
+    } else if trailer.is_none() {
+        output.frames.extend_from_slice(head);
+    }
+    if let Some(trailer) = trailer.take() {
+        trailer.write(frame.stream, output.frames);
     }
     if output.has_room() { 0 } else { sys::NGHTTP2_ERR_PAUSE }
 }

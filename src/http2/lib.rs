@@ -14,12 +14,14 @@
 //! | `callbacks` | the functions that the library calls |
 //! | `allocator` | the memory of the library |
 //! | `long_fields` | truncates the header fields that would make the library end the connection |
+//! | `trailers` | encodes a constant trailer without the library |
 
 #![allow(unsafe_code)]
 
 mod allocator;
 mod callbacks;
 mod long_fields;
+mod trailers;
 
 use std::cell::RefCell;
 use std::ffi::{CStr, c_int};
@@ -33,6 +35,7 @@ use callbacks::{
 use libnghttp2_sys as sys;
 pub use long_fields::FIELD_BYTES_MAX;
 use long_fields::LongFieldFilter;
+use trailers::TrailerPolicy;
 
 /// Most further frames of one header block. They hold 16 MiB, which is the limit of etcd. Reached: the connection ends.
 pub const CONTINUATIONS_MAX: usize = 1024;
@@ -111,6 +114,7 @@ impl std::fmt::Display for Broken {
 pub struct Connection {
     session: NonNull<sys::nghttp2_session>,
     long_fields: LongFieldFilter,
+    trailer_policy: TrailerPolicy,
     /// The last stream in the first GOAWAY. A later GOAWAY must not name a higher one.
     last_accepted: Option<StreamId>,
     is_broken: bool,
@@ -161,6 +165,7 @@ impl Connection {
         let mut connection = Connection {
             session: NonNull::new(session).expect("the constructor has succeeded"),
             long_fields: LongFieldFilter::after(PREFACE.len()),
+            trailer_policy: TrailerPolicy::default(),
             last_accepted: None,
             is_broken: false,
         };
@@ -180,6 +185,7 @@ impl Connection {
         let result = work(session, &mut self.long_fields);
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_session_set_user_data(session, ptr::null_mut()) };
+        self.trailer_policy = state.borrow().trailer_policy;
         self.is_broken |= result.is_err();
         result
     }
@@ -187,7 +193,8 @@ impl Connection {
     /// Takes all of `input`. After an error, only close the connection.
     pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
         let mut unused = BytesMut::new();
-        let state = RefCell::new(CallbackState { streams, output: Output { frames: &mut unused, bytes_max: 0 } });
+        let output = Output { frames: &mut unused, bytes_max: 0 };
+        let state = RefCell::new(CallbackState { streams, output, trailer_policy: self.trailer_policy, trailer: None });
         self.with_state(&state, |session, long_fields| {
             long_fields.filter(input, |input| {
                 // SAFETY: the library reads `input` only during this call, and `state` is not borrowed.
@@ -199,7 +206,8 @@ impl Connection {
 
     /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only close the connection.
     pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
-        let state = RefCell::new(CallbackState { streams, output: Output { frames: out, bytes_max } });
+        let output = Output { frames: out, bytes_max };
+        let state = RefCell::new(CallbackState { streams, output, trailer_policy: self.trailer_policy, trailer: None });
         self.with_state(&state, |session, _| {
             while state.borrow().output.has_room() {
                 let mut data = ptr::null();

@@ -22,9 +22,9 @@ const INTEGER_BYTES_MAX: usize = 6;
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
 pub const HEAD_BYTES: usize = 9;
-const HEADERS: u8 = 1;
+pub const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
-const END_HEADERS: u8 = 0x04;
+pub const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
@@ -123,7 +123,14 @@ impl LongFieldFilter {
 }
 
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    [&frame_head(payload.len(), kind, flags, stream), payload].concat()
+}
+
+pub fn frame_head(payload_bytes: usize, kind: u8, flags: u8, stream: u32) -> FrameHead {
+    let mut head = [0, 0, 0, kind, flags, 0, 0, 0, 0];
+    head[..3].copy_from_slice(&(payload_bytes as u32).to_be_bytes()[1..]);
+    head[5..].copy_from_slice(&stream.to_be_bytes());
+    head
 }
 
 fn take_up_to<'a>(input: &mut &'a [u8], bytes: usize) -> &'a [u8] {

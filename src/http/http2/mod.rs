@@ -51,8 +51,8 @@ const QUEUED_FRAMES_MAX: usize = 4096;
 /// connections bounds that memory.
 const FRAME_BYTES: usize = 256;
 const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
-/// The heads of the three frames of a short answer, with its compressed headers and trailers.
-const FRAMING_BYTES: usize = 32;
+/// The heads of the three frames of a short answer, with its compressed headers and its trailer.
+const FRAMING_BYTES: usize = 48;
 /// A stream that has stalled for this many sweeps is reset.
 const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
 

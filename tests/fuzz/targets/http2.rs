@@ -58,7 +58,12 @@ impl Streams for Echo {
         let Some((body, is_complete)) = self.open.get_mut(&stream) else { return false };
         take(body);
         if body.is_empty() && *is_complete {
-            end(HeaderBlock::Borrowed(&[("grpc-status", &0.to_string())]));
+            // A constant trailer bypasses the library, so every second stream has one.
+            if stream % 4 == 1 {
+                end(HeaderBlock::Static(&[("grpc-status", "0")]));
+            } else {
+                end(HeaderBlock::Borrowed(&[("grpc-status", &0.to_string())]));
+            }
         }
         true
     }
