@@ -15,6 +15,8 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `ordered_requests` | takes the requests of ordered connections |
+//! | `replies` | passes each answer to its receivers |
 //! | `admission` | counts the requests in progress, and decides whether one more fits |
 //! | `scheduler` | the windows for admitted work, and the fair order of the other work |
 //! | `waiting` | the requests that wait for the scheduler, and the backpressure on their connections |
@@ -32,9 +34,11 @@ pub(crate) mod admission;
 pub(crate) mod context;
 pub(crate) mod local_reads;
 pub(crate) mod ordered_client;
+mod ordered_requests;
 pub(crate) mod outgoing;
 mod read_rounds;
 pub(crate) mod recipients;
+mod replies;
 pub(crate) mod runs;
 pub(crate) mod scheduler;
 mod scheduling;
@@ -47,25 +51,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{CloseReason, Error, ErrorCode, Reply, Request, Subject};
+use raftkv_api::{Error, ErrorCode, Reply, Request, Subject};
 use raftkv_base::Moment;
 use raftkv_metrics::NetCounters;
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{Charge, ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
-use raftkv_shared::reads::Unconfirmed;
-use raftkv_shared::users::UnmatchedCertificate;
+use raftkv_shared::events::{Charge, ConnectionId, FromNet, LoopId, Requester};
 
-use crate::clients::in_flight::is_large;
 use crate::dispatcher::outgoing::OutgoingQueue;
-use crate::dispatcher::read_rounds::{Confirmation, ReadRounds};
+use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
 use crate::dispatcher::tickets::{CallAddress, Tickets};
 use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
-use crate::limits::TURN_READ_COST_BYTES;
-use crate::{
-    Admission, BudgetShare, ConfirmedReads, Memory, OrderedClient, OtherSide, Outgoing, PendingRequest, ReadBatch,
-    Recipients, UnreadAnswer,
-};
+use crate::{Admission, BudgetShare, Memory, Outgoing, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
@@ -165,108 +162,6 @@ impl Dispatcher {
         self.admission.give_back(admitted as usize);
     }
 
-    // ---- requests of ordered connections -------------------------------------------------------------------
-
-    /// See [`Conversation::follow_access`](crate::Conversation::follow_access). Call it before the connection's next requests.
-    #[inline]
-    pub fn follow_access(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        if client.conversation.follow_access(&self.shared, certificate_name).is_some() {
-            self.outgoing.push(FromNet::Certified(client.requester()));
-        }
-    }
-
-    /// Admits the requests in the input, and encodes the answers. Appends to `pending` the requests whose turn has come.
-    #[inline]
-    pub fn advance(
-        &mut self,
-        client: &mut OrderedClient,
-        pending: &mut Vec<PendingRequest>,
-    ) -> Result<OtherSide, CloseReason> {
-        client.conversation.on_level(self.shared.served.level());
-        client.conversation.advance(&mut self.admission, pending)
-    }
-
-    /// Reads the connection's oldest open requests, if they are short reads and this node has published a lease. After `Some`, call
-    /// [`Dispatcher::confirm_batch`] before [`Dispatcher::advance`].
-    pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
-        if !pending.is_empty() {
-            local_reads::read_pending(&self.shared, client.conversation.caller(), pending)
-        } else if self.admission.has_room() && self.admission.memory() == Memory::Free {
-            local_reads::read_gets(&self.shared, &mut client.conversation)
-        } else {
-            None
-        }
-    }
-
-    /// `now` must be sampled after [`Dispatcher::read_batch`]. Takes the answered requests off `pending`, and shows each to `on_read`.
-    /// `None`: the lease has ended too early, so the answers are withdrawn.
-    pub fn confirm_batch(
-        &mut self,
-        client: &mut OrderedClient,
-        pending: &mut Vec<PendingRequest>,
-        batch: Unconfirmed<ReadBatch>,
-        now: Moment,
-        mut on_read: impl FnMut(&Request),
-    ) -> Option<ConfirmedReads> {
-        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, now) else {
-            client.conversation.withdraw_gets();
-            return None;
-        };
-        client.conversation.confirm_gets(&gets);
-        self.counters.count_reads(gets.count);
-        let mut confirmed =
-            ConfirmedReads { gets: gets.count, replies: replies.len(), work_bytes: gets.count * TURN_READ_COST_BYTES };
-        if replies.is_empty() {
-            return Some(confirmed);
-        }
-        for (read, reply) in pending.drain(..replies.len()).zip(replies) {
-            on_read(&read.request);
-            confirmed.work_bytes += local_reads::work_bytes(&read.request, &reply);
-            self.answer_locally(client, &read, reply);
-        }
-        Some(confirmed)
-    }
-
-    #[inline]
-    fn answer_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
-        self.count_request(&read.request);
-        self.count_reply(&reply, read.requests, read.admitted);
-        client.on_reply(read.sequence, reply, &mut self.admission);
-    }
-
-    /// Takes the `pending` requests that the lease has not answered. Call it after each [`Dispatcher::advance`].
-    #[inline]
-    pub fn submit(
-        &mut self,
-        client: &mut OrderedClient,
-        pending: &mut Vec<PendingRequest>,
-        clock: &dyn Fn() -> Moment,
-    ) {
-        if let Some(first) = pending.first() {
-            if let Some(rounds) = &mut self.rounds
-                && client.try_hold(first, &self.shared)
-            {
-                rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
-            } else {
-                self.send(client, pending, clock);
-            }
-        }
-        client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-    }
-
-    /// The connection ends. Drops the requests that consensus has not got, and ends its watches. A second call has no effect.
-    pub fn close_ordered(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
-        let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
-        pending.extend(queued.into_iter().map(|queued| queued.pending));
-        self.discard(pending);
-        self.admission.give_back(client.conversation.requests().take_undispatched());
-        client.end_watches(&mut self.admission, &mut self.outgoing);
-    }
-
-    fn discard(&mut self, pending: &mut Vec<PendingRequest>) {
-        self.admission.give_back(pending.drain(..).map(|request| request.admitted as usize).sum());
-    }
-
     // ---- requests of multiplexed connections, which come through a `RequestContext` ------------------------
 
     fn on_certified(&mut self, connection: ConnectionId, requester: Requester) {
@@ -360,148 +255,5 @@ impl Dispatcher {
     #[inline]
     pub fn take_outgoing(&mut self) -> std::vec::Drain<'_, Outgoing> {
         self.outgoing.drain()
-    }
-
-    // ---- the way back --------------------------------------------------------------------------------------
-
-    /// The connection that waits for the answer to `address`; the first one, if several share it.
-    pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
-        let ReplyAddress::Ticket(_, ticket) = address else { return address.connection() };
-        self.tickets.calls(ticket)?.first().map(|(connection, _)| *connection)
-    }
-
-    /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
-    #[inline]
-    pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
-        self.scheduler.on_answer(origin.charge, &reply.result);
-        match origin.address {
-            ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
-            ReplyAddress::Ticket(_, ticket) => self.answer_ticket(ticket, reply, recipients),
-            ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
-        }
-    }
-
-    #[inline]
-    fn answer_connection(
-        &mut self,
-        id: ConnectionId,
-        origin: &Origin,
-        mut reply: Reply,
-        recipients: &mut impl Recipients,
-    ) {
-        // Consensus has finished the request, even if the connection is closed.
-        self.count_reply(&reply, origin.requests, origin.admitted);
-        if let Err(error) = &mut reply.result
-            && let Some(client) = recipients.ordered(id)
-        {
-            client.on_error(error.code, &self.shared);
-            if error.code == ErrorCode::LoginRequired
-                && origin.requester.caller.is_anonymous()
-                && let Some(name) = recipients.certificate_name(id)
-            {
-                UnmatchedCertificate::new(name, &self.shared).revise(error);
-            }
-        }
-        if let Some(client) = recipients.ordered(id) {
-            client.on_reply(origin.sequence, reply, &mut self.admission);
-            recipients.on_replied(id, origin.requests);
-        }
-    }
-
-    fn answer_ticket(&mut self, ticket: TicketId, reply: Reply, recipients: &mut impl Recipients) {
-        let Some(calls) = self.tickets.calls(ticket).map(|calls| calls.len() as u32) else { return };
-        self.count_reply(&reply, calls, calls);
-        self.tickets.answer(ticket, reply.result, &mut self.admission, recipients);
-    }
-
-    #[inline(never)]
-    fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
-        let Some(rounds) = &mut self.rounds else { return };
-        rounds.on_reply(origin, reply);
-        while let Some((round, confirmation)) = self.rounds.as_mut().and_then(ReadRounds::take_answered) {
-            self.end_round(round, &confirmation, recipients);
-        }
-    }
-
-    /// Answers the reads of a round. Those that the state can't answer go to consensus.
-    fn end_round(&mut self, round: Vec<HeldReads>, confirmation: &Confirmation, recipients: &mut impl Recipients) {
-        let mut replies = Vec::new();
-        for held in round {
-            match held {
-                HeldReads::Ordered(id, batch) => self.end_held_batch(id, batch, confirmation, &mut replies, recipients),
-                HeldReads::Multiplexed((id, tag), requester, read) => {
-                    local_reads::read_confirmed(
-                        &self.shared,
-                        requester.caller,
-                        confirmation,
-                        None,
-                        [&read],
-                        &mut replies,
-                    );
-                    if let Some(reply) = replies.pop() {
-                        self.count_reply(&reply, 1, 1);
-                        recipients.on_answer(id, tag, reply.result);
-                    } else {
-                        self.tickets.set_requester(requester, &mut self.outgoing);
-                        self.tickets.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
-                    }
-                }
-            }
-        }
-    }
-
-    /// `replies` is empty scratch space.
-    fn end_held_batch(
-        &mut self,
-        id: ConnectionId,
-        mut batch: Vec<PendingRequest>,
-        confirmation: &Confirmation,
-        replies: &mut Vec<Reply>,
-        recipients: &mut impl Recipients,
-    ) {
-        let Some(client) = recipients.ordered(id) else { return self.discard(&mut batch) };
-        if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
-            client.on_error(error.code, &self.shared);
-        }
-        let caller = client.conversation.caller();
-        let answerable = client.answerable(&batch);
-        let mut answered = 0;
-        let mut large = None;
-        while answered < answerable {
-            let reads = &batch[answered..answerable];
-            let requests = reads.iter().map(|read| &read.request);
-            local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
-            if replies.is_empty() {
-                break;
-            }
-            answered += replies.len();
-            for (read, reply) in reads.iter().zip(replies.drain(..)) {
-                if large.is_none() && is_large(&reply) {
-                    large = UnreadAnswer::of(&read.request, caller);
-                }
-                self.answer_locally(client, read, reply);
-            }
-        }
-        batch.drain(..answered);
-        client.end_hold(&batch);
-        self.send(client, &mut batch, &|| Moment::ZERO);
-        client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-        if let Some(memory) = recipients.on_round_ended(id, answered, large) {
-            self.set_memory(memory);
-        }
-    }
-
-    /// Consensus has ended. Answers all open calls of multiplexed connections, and refuses further ones.
-    pub fn stop(&mut self, recipients: &mut impl Recipients) {
-        self.end_batch();
-        self.outgoing.drain();
-        self.has_stopped = true;
-        self.refuse_waiting(recipients);
-        let held = self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default();
-        self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
-        for ticket in self.tickets.ids() {
-            let code = if self.tickets.is_write(ticket) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };
-            self.answer_ticket(ticket, Reply::refused(code, STOPPED, None), recipients);
-        }
     }
 }

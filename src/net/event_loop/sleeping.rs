@@ -1,0 +1,69 @@
+//! The wait between two turns. The loop blocks nowhere else.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::Net;
+use crate::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
+
+impl Net {
+    pub(super) fn sleep(&mut self) -> io::Result<()> {
+        let has_work_left = !self.table.is_idle() || self.clients.has_work();
+        if !has_work_left && self.spin()? {
+            return Ok(());
+        }
+        self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
+        let idle = !has_work_left && !self.may_accept();
+        // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
+        let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
+        let polled = self.table.poll(&mut self.events, timeout);
+        self.inbox.awake();
+        match polled {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                self.events.clear();
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    /// Under light load, polls for the next event for a short time instead of sleeping. Returns whether an event came.
+    /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
+    /// sleeps at once if the last turn had no events, only a deadline.
+    fn spin(&mut self) -> io::Result<bool> {
+        let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX
+            && self.messages_taken <= SPIN_EVENTS_MAX
+            && self.peers.credit().turn_bytes() <= SPIN_PEER_BYTES_MAX;
+        let had_only_deadline = self.events.is_empty() && self.messages_taken == 0;
+        if self.spin.is_off() || !is_light || had_only_deadline {
+            return Ok(false);
+        }
+        let Net { spin, inbox, table, events, .. } = self;
+        let found = spin.wait(|| {
+            if !inbox.is_empty() {
+                return Some(Ok(()));
+            }
+            match table.poll(events, Some(Duration::ZERO)) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => Some(Err(error)),
+                _ => (!events.is_empty()).then_some(Ok(())),
+            }
+        });
+        found.transpose().map(|found| found.is_some())
+    }
+
+    /// Time until the next deadline. The poll may sleep slightly longer, since it counts in milliseconds.
+    fn until_deadline(&self) -> Option<Duration> {
+        let now = self.table.now();
+        let deadlines = [
+            self.table.deadline(),
+            self.peers.deadline(now),
+            self.clients.deadline(now),
+            self.listener.retry_at(),
+            self.next_idle_search(),
+            self.port.tls.settings().map(|_| self.certificate_checks.deadline(now)),
+            self.stopping,
+        ];
+        let next = deadlines.into_iter().flatten().min()?;
+        Some(next.saturating_duration_since(Instant::now()))
+    }
+}
