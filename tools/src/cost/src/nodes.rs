@@ -119,7 +119,7 @@ impl Nodes {
     /// Returns callgrind's file with all instructions since [`Nodes::begin_count`].
     pub fn end_count(&self) -> io::Result<String> {
         self.control("dump")?;
-        fs::read_to_string(self.path("counts.1"))
+        fs::read_to_string(self.path("counts.1")).map(|profile| count_open_calls(&profile))
     }
 
     /// vgdb answers much sooner than callgrind_control, so the count has hardly any idle ticks.
@@ -141,6 +141,12 @@ impl Drop for Nodes {
     }
 }
 
+/// A call that began before [`Nodes::begin_count`] has the count 0. callgrind_annotate then books the callee's instructions as the
+/// caller's own, and shows only the function that starts the threads.
+fn count_open_calls(profile: &str) -> String {
+    profile.replace("\ncalls=0 ", "\ncalls=1 ")
+}
+
 fn run(command: &mut Command) -> io::Result<()> {
     let output = command.stderr(Stdio::piped()).output()?;
     if output.status.success() {
@@ -148,4 +154,15 @@ fn run(command: &mut Command) -> io::Result<()> {
     }
     let (program, why) = (command.get_program().display(), String::from_utf8_lossy(&output.stderr));
     Err(io::Error::other(format!("{program} has failed: {why}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_that_began_before_the_count_counts_once() {
+        let profile = "cfn=(1)\ncalls=0 0\n4 90\ncfn=(2)\ncalls=20 0\n5 70\n";
+        assert_eq!(count_open_calls(profile), "cfn=(1)\ncalls=1 0\n4 90\ncfn=(2)\ncalls=20 0\n5 70\n");
+    }
 }
