@@ -6,14 +6,15 @@
 //! A *quiet* event wakes the thread only if the thread has asked for that ([`WokenBy`]). Otherwise the event keeps its
 //! place in the channel until the next wake. Quiet events have a sleeping flag of their own.
 //!
-//! Most threads wait in [`Inbox::receive`], which parks them. The net thread waits in its poll instead: it calls
+//! Most threads wait in [`Inbox::wait`], which parks them. The net thread waits in its poll instead: it calls
 //! [`Inbox::may_sleep`] before the poll and [`Inbox::awake`] after it. crossbeam's own receive doesn't fit here,
 //! because it polls the channel for a fixed time before it sleeps. The right time depends on the machine ([`Spin`]).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, Thread};
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
 use raftkv_base::Moment;
 
@@ -56,10 +57,15 @@ pub fn inbox<T>(spin: Spin) -> (InboxSender<T>, Inbox<T>) {
 /// Both ends, for a thread that `wake` wakes.
 pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<T, W>) {
     let (to_thread, from_all) = unbounded();
-    let notifier = Arc::new(Notifier { sleeper: Sleeper::default(), for_quiet: Sleeper::default(), wake });
+    let notifier = Arc::new(Notifier {
+        sleeper: Sleeper::default(),
+        for_quiet: Sleeper::default(),
+        senders: AtomicUsize::new(1),
+        wake,
+    });
     let inbox =
         Inbox { from_all, notifier: Arc::clone(&notifier), spin, spins: false, backoff: SpinBackoff::default() };
-    (InboxSender { to_thread: Some(to_thread), notifier }, inbox)
+    (InboxSender { to_thread, notifier }, inbox)
 }
 
 #[derive(Debug)]
@@ -67,6 +73,8 @@ struct Notifier<W> {
     sleeper: Sleeper,
     /// The flag that senders of quiet events check.
     for_quiet: Sleeper,
+    /// The channel itself shows the end of its senders only to an attempt to take an event.
+    senders: AtomicUsize,
     wake: W,
 }
 
@@ -81,8 +89,7 @@ impl<W: Wake> Notifier<W> {
 /// The sending end. Any thread may hold one.
 #[derive(Debug)]
 pub struct InboxSender<T, W: Wake = Parked> {
-    /// `None` while this sender is dropped.
-    to_thread: Option<Sender<T>>,
+    to_thread: Sender<T>,
     notifier: Arc<Notifier<W>>,
 }
 
@@ -105,7 +112,7 @@ impl<T, W: Wake> InboxSender<T, W> {
     /// Sends without a wake. Call [`InboxSender::ring`] after the last of several events, so that the thread finds all
     /// of them in one turn. With a wake for each request, 64 clients reach only 0.7 to 0.8 times the rate.
     pub fn put(&self, event: T) -> bool {
-        self.to_thread.as_ref().is_some_and(|to_thread| to_thread.send(event).is_ok())
+        self.to_thread.send(event).is_ok()
     }
 
     /// Wakes the thread if it sleeps.
@@ -116,6 +123,7 @@ impl<T, W: Wake> InboxSender<T, W> {
 
 impl<T, W: Wake> Clone for InboxSender<T, W> {
     fn clone(&self) -> InboxSender<T, W> {
+        self.notifier.senders.fetch_add(1, Ordering::Relaxed);
         InboxSender { to_thread: self.to_thread.clone(), notifier: Arc::clone(&self.notifier) }
     }
 }
@@ -123,7 +131,7 @@ impl<T, W: Wake> Clone for InboxSender<T, W> {
 impl<T, W: Wake> Drop for InboxSender<T, W> {
     /// Wakes the receiver, so that it notices when the last sender is gone.
     fn drop(&mut self) {
-        self.to_thread = None;
+        self.notifier.senders.fetch_sub(1, Ordering::Release);
         self.notifier.ring_if_asleep();
     }
 }
@@ -171,18 +179,19 @@ impl<T, W: Wake> Inbox<T, W> {
     }
 }
 
-fn look<T>(from_all: &Receiver<T>) -> Option<Result<T, Gone>> {
-    match from_all.try_recv() {
-        Ok(event) => Some(Ok(event)),
-        Err(TryRecvError::Disconnected) => Some(Err(Gone)),
-        Err(TryRecvError::Empty) => None,
-    }
+/// `Some`: a wait is over.
+#[inline]
+fn look<T>(from_all: &Receiver<T>, senders: &AtomicUsize) -> Option<Result<(), Gone>> {
+    // In the other order, the last sender could send and go between the two checks, and its event would be lost.
+    let are_gone = senders.load(Ordering::Acquire) == 0;
+    if from_all.is_empty() { are_gone.then_some(Err(Gone)) } else { Some(Ok(())) }
 }
 
 impl<T> Inbox<T> {
     /// Waits for the next event. Returns `None` if no event has come by `until`.
     pub fn receive(&mut self, until: Option<Moment>) -> Result<Option<T>, Gone> {
-        self.receive_woken_by(WokenBy::AllEvents, until)
+        self.wait(WokenBy::AllEvents, until)?;
+        Ok(self.from_all.try_recv().ok())
     }
 
     /// Makes the next wait sleep without polling, because the caller expects no event soon.
@@ -190,21 +199,23 @@ impl<T> Inbox<T> {
         self.spins = false;
     }
 
-    /// Like [`Inbox::receive`]. A quiet event that has not woken the thread is returned at `until`.
-    pub fn receive_woken_by(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<Option<T>, Gone> {
+    /// Waits for an event, at most until `until`. The event stays in the channel for [`Inbox::drain`], which saves several copies
+    /// of it.
+    pub fn wait(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<(), Gone> {
+        let look = || look(&self.from_all, &self.notifier.senders);
         let spins = std::mem::replace(&mut self.spins, true);
-        let found = if spins { self.backoff.attempt(|| self.spin.wait(|| look(&self.from_all))) } else { None };
-        if let Some(received) = found {
-            return received.map(Some);
+        let found = if spins { self.backoff.attempt(|| self.spin.wait(look)) } else { None };
+        if let Some(result) = found {
+            return result;
         }
         loop {
-            if let Some(received) = look(&self.from_all) {
-                return received.map(Some);
+            if let Some(result) = look() {
+                return result;
             }
             let left = until.map(|until| until.since(raftkv_clock::now()));
             if left.is_some_and(|left| left.is_zero()) {
                 self.spins = false;
-                return Ok(None);
+                return Ok(());
             }
             *self.notifier.wake.0.lock() = Some(thread::current());
             if woken_by == WokenBy::AllEvents {
@@ -213,7 +224,7 @@ impl<T> Inbox<T> {
             }
             let mut seen = None;
             let may_sleep = self.notifier.sleeper.may_sleep(|| {
-                seen = look(&self.from_all);
+                seen = look();
                 seen.is_none()
             });
             if may_sleep {
@@ -221,8 +232,8 @@ impl<T> Inbox<T> {
             }
             self.notifier.sleeper.awake();
             self.notifier.for_quiet.awake();
-            if let Some(received) = seen {
-                return received.map(Some);
+            if let Some(result) = seen {
+                return result;
             }
         }
     }
@@ -295,6 +306,19 @@ mod tests {
         let receiver = thread::spawn(move || inbox.receive(None));
         drop(sender);
         assert_eq!(receiver.join().unwrap(), Err(Gone));
+    }
+
+    #[test]
+    fn a_wait_leaves_the_events_and_reports_the_last_sender_after_them() {
+        let (sender, mut inbox) = inbox(Spin::OFF);
+        let last = sender.clone();
+        drop(sender);
+        assert_eq!(inbox.wait(WokenBy::AllEvents, Some(Moment::ZERO)), Ok(()));
+        last.send(7);
+        drop(last);
+        assert_eq!(inbox.wait(WokenBy::AllEvents, None), Ok(()));
+        assert_eq!(inbox.drain().collect::<Vec<_>>(), [7]);
+        assert_eq!(inbox.wait(WokenBy::AllEvents, None), Err(Gone));
     }
 
     #[test]

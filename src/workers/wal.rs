@@ -17,7 +17,7 @@ use raftkv_disk::{PreparedSegment, SyncTimer, Wal, WalError};
 use raftkv_metrics::Stages;
 use raftkv_raft::{DiskEvent, Persist};
 use raftkv_shared::events::ToNet;
-use raftkv_threads::Inbox;
+use raftkv_threads::{Inbox, WokenBy};
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
@@ -230,8 +230,10 @@ impl WalLoop {
     pub fn run(mut self) {
         while !self.work.is_stopping() {
             self.work.before_sleep(&mut self.exits);
-            let Ok(first) = self.inbox.receive(None) else { return };
-            for event in first.into_iter().chain(self.inbox.drain()) {
+            if self.inbox.wait(WokenBy::AllEvents, None).is_err() {
+                return;
+            }
+            for event in self.inbox.drain() {
                 if !self.work.take(event) {
                     return;
                 }

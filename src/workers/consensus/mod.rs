@@ -28,7 +28,7 @@ use raftkv_replica::jobs::EndedSnapshot;
 use raftkv_replica::script_work::ScriptResult;
 use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
 use raftkv_shared::events::{FromNet, PeerCredit, ToNet};
-use raftkv_threads::{Inbox, WokenBy};
+use raftkv_threads::{Gone, Inbox, WokenBy};
 
 use self::incidents::IncidentDetector;
 use self::tracer::Tracer;
@@ -424,9 +424,10 @@ pub struct ConsensusLoop {
 impl ConsensusLoop {
     pub fn run(mut self) {
         loop {
-            let first = self.consensus.sleeps_until().and_then(|tick_at| self.receive_until(tick_at));
-            let events = first.into_iter().chain(self.inbox.drain());
-            match self.consensus.turn(raftkv_clock::now, events, &mut self.exits) {
+            if self.wait().is_err() {
+                return; // all senders are gone, because the node is being dropped
+            }
+            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.exits) {
                 AfterTurn::Another => {}
                 AfterTurn::Abandoned => return,
                 AfterTurn::End(end) => return self.shutdown.end(end),
@@ -434,12 +435,12 @@ impl ConsensusLoop {
         }
     }
 
-    fn receive_until(&mut self, tick_at: Moment) -> Option<ConsensusEvent> {
+    fn wait(&mut self) -> Result<(), Gone> {
+        let Some(tick_at) = self.consensus.sleeps_until() else { return Ok(()) };
         if self.consensus.expects_pause() {
             self.inbox.skip_spin();
         }
-        // All senders are gone, because the node is being dropped.
-        self.inbox.receive_woken_by(self.consensus.woken_by(), Some(tick_at)).unwrap_or(Some(ConsensusEvent::Abandon))
+        self.inbox.wait(self.consensus.woken_by(), Some(tick_at))
     }
 }
 
