@@ -91,7 +91,7 @@ impl Histogram {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         add(&period.counts.ranges[range_of(nanos)], times);
         raise(&period.counts.max_ns, nanos);
-        add(&self.buckets[BUCKET_BOUNDS_US.partition_point(|bound_us| bound_us * 1000 < nanos)], times);
+        add(&self.buckets[bucket_of(nanos)], times);
         add(&self.sum_ns, nanos.wrapping_mul(times));
     }
 
@@ -161,6 +161,27 @@ fn raise(max: &AtomicU64, nanos: u64) {
     }
 }
 
+/// The bucket of 2^N ns, for each N.
+const BUCKET_OF_POWER: [u8; 64] = {
+    let mut buckets = [0; 64];
+    let mut bucket = 0;
+    let mut power = 0;
+    while power < buckets.len() {
+        if bucket < BUCKET_BOUNDS_US.len() && BUCKET_BOUNDS_US[bucket] * 1000 < 1 << power {
+            bucket += 1;
+        }
+        buckets[power] = bucket as u8;
+        power += 1;
+    }
+    buckets
+};
+
+/// Each bound is at least twice the one before, so at most one bound lies between two powers of 2.
+fn bucket_of(nanos: u64) -> usize {
+    let lowest = usize::from(BUCKET_OF_POWER[(nanos | 1).ilog2() as usize]);
+    lowest + usize::from(BUCKET_BOUNDS_US.get(lowest).is_some_and(|bound_us| bound_us * 1000 < nanos))
+}
+
 /// The number of the period at `now`. The first period has the number 1.
 fn period_of(now: Moment) -> u64 {
     now.0 / LATENCY_PERIOD.as_nanos() as u64 + 1
@@ -218,6 +239,15 @@ mod tests {
     use super::*;
 
     const START: Moment = Moment(1_000_000_000_000);
+
+    #[test]
+    fn a_duration_is_in_the_first_bucket_whose_bound_it_does_not_exceed() {
+        let edges = BUCKET_BOUNDS_US.iter().map(|bound_us| bound_us * 1000).chain((0..64).map(|power| 1 << power));
+        for nanos in edges.flat_map(|edge: u64| [edge - 1, edge, edge + 1]).chain([u64::MAX]) {
+            let expected = BUCKET_BOUNDS_US.partition_point(|bound_us| bound_us * 1000 < nanos);
+            assert_eq!(bucket_of(nanos), expected, "{nanos} ns");
+        }
+    }
 
     #[test]
     fn a_length_is_in_its_range_and_what_is_said_is_at_most_a_sixteenth_more() {
