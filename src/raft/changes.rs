@@ -17,6 +17,8 @@
 //! A new voter was a learner before. It *keeps up* if it answers, and has got everything that was in the log an election
 //! timeout ago. So the cluster does not have to wait for it when another node fails.
 
+use std::sync::Arc;
+
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryKind, LogIndex, Members, Moment, NodeId, Space};
 
@@ -39,6 +41,12 @@ impl CatchUpRound {
 }
 
 impl Raft {
+    /// The members of [`Raft::view`], without its cost.
+    #[inline]
+    pub fn members(&self) -> &Arc<Members> {
+        self.membership.current()
+    }
+
     /// The index of the entry that names the current members. 0 if no entry does.
     pub fn members_index(&self) -> LogIndex {
         self.membership.latest()

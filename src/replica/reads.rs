@@ -210,6 +210,9 @@ impl PendingReads {
         now: Moment,
         effects: &mut Effects,
     ) {
+        if effects.raft.reads_ready.is_empty() && effects.raft.reads_failed.is_empty() {
+            return;
+        }
         for ready in effects.raft.reads_ready.drain(..) {
             self.confirm(ready.id, ready.index);
         }

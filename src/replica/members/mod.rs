@@ -239,13 +239,18 @@ impl MembershipManager {
     /// Tells the net thread about the members in the log, also before they are committed. A change can need the new nodes, so
     /// this node must connect to them first.
     pub fn announce(&mut self, cluster: &mut ClusterState, effects: &mut Effects) {
-        let (members, index) = (connected_members(cluster), cluster.raft().members_index());
+        let index = cluster.raft().members_index();
         let committed = cluster.raft().members_committed();
         if index > committed && !holds(Guard::DialedWhenNamed) {
             return;
         }
-        let is_same = Arc::ptr_eq(&members, &self.known.members) || members == self.known.members;
-        if is_same && (index, committed) == (self.known.index, self.known.committed) {
+        let has_same_indexes = (index, committed) == (self.known.index, self.known.committed);
+        // Nearly every turn ends here.
+        if has_same_indexes && index == committed && Arc::ptr_eq(cluster.raft().members(), &self.known.members) {
+            return;
+        }
+        let members = connected_members(cluster);
+        if has_same_indexes && members == self.known.members {
             return;
         }
         let me = cluster.id();

@@ -57,11 +57,16 @@ impl Replica {
     }
 
     /// At the end of each turn: held requests go on if something has changed for them.
+    #[inline(always)]
     pub fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
         self.follow_new_leader(now, effects);
-        if !self.forwarder.is_release_due() {
-            return;
+        if self.forwarder.is_release_due() {
+            self.admit_released(now, effects);
         }
+    }
+
+    #[inline(never)]
+    fn admit_released(&mut self, now: Moment, effects: &mut Effects) {
         for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
             self.admit(now, recipient, request, deadline, effects);
         }
