@@ -91,7 +91,11 @@ impl<T: Clone> ChunkedQueue<T> {
 
     pub fn push_back(&mut self, item: T) {
         match self.chunks.back_mut().filter(|chunk| chunk.len() < CHUNK) {
-            Some(last) => Arc::make_mut(last).push_back(item),
+            // `make_mut` is too large to be inlined, and a chunk is seldom shared.
+            Some(last) => match Arc::get_mut(last) {
+                Some(unshared) => unshared.push_back(item),
+                None => Arc::make_mut(last).push_back(item),
+            },
             None => {
                 let mut chunk = VecDeque::with_capacity(CHUNK);
                 chunk.push_back(item);

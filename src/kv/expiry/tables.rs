@@ -227,6 +227,11 @@ impl Expiries {
         if self.keys_by_end.is_empty() {
             return None;
         }
+        self.remove_end(key)
+    }
+
+    #[inline(never)]
+    fn remove_end(&mut self, key: &[u8]) -> Option<KeyExpiry> {
         self.trees.keys.remove(key).map(|expiring| self.forget(expiring))
     }
 

@@ -28,18 +28,24 @@ impl Blocks {
     }
 
     /// Appends the string that consists of both parts. It must be neither empty nor longer than a block. Returns its address.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, first: &[u8], second: &[u8]) -> u64 {
-        if self.open.len() + first.len() + second.len() > BLOCK_BYTES {
-            self.full.push_back(Arc::new(std::mem::replace(&mut self.open, Vec::with_capacity(BLOCK_BYTES))));
-        }
-        if self.open.capacity() < BLOCK_BYTES {
-            self.open.reserve_exact(BLOCK_BYTES - self.open.len());
+        let bytes = first.len() + second.len();
+        if self.open.len() + bytes > BLOCK_BYTES || self.open.capacity() < BLOCK_BYTES {
+            self.make_room(bytes);
         }
         let address = self.end();
         self.open.extend_from_slice(first);
         self.open.extend_from_slice(second);
         address
+    }
+
+    #[cold]
+    fn make_room(&mut self, bytes: usize) {
+        if self.open.len() + bytes > BLOCK_BYTES {
+            self.full.push_back(Arc::new(std::mem::take(&mut self.open)));
+        }
+        self.open.reserve_exact(BLOCK_BYTES - self.open.len());
     }
 
     #[inline]
