@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{NodeId, Revision};
 
+use super::simple::only;
 use super::{encode_frame, transactions};
 use crate::protobuf::fields::{Fields, Measured, Message, Reader};
 use crate::protobuf::generated::raft_message::Type;
@@ -104,7 +105,13 @@ impl Message for GetDone<'_> {
 
 impl Message for Committed<'_> {
     fn write(&self, out: &mut impl Fields) {
-        self.0.iter().for_each(|result| out.message(2, result));
+        for result in self.0 {
+            match result {
+                // These bytes are known at compile time.
+                ActionResult::Put => out.message(2, &only::<1, _>(PutDone)),
+                _ => out.message(2, result),
+            }
+        }
     }
 }
 

@@ -155,6 +155,7 @@ pub fn expected(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option
     })
 }
 
+#[inline(always)]
 fn action(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes + Copy) -> Option<Action> {
     if let Some(operation) = operation(fields, [1, 2], own)? {
         return Some(operation.into());
