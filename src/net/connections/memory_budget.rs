@@ -108,14 +108,20 @@ impl MemoryBudget {
         let waits_below = (is_over && holds(Guard::BufferBounded)).then_some(from);
         let before = std::mem::replace(&mut client.waits_below_bytes, waits_below);
         if before != waits_below {
-            if let Some(waiting) = before.and_then(|from| self.waiting_clients.get_mut(&from)) {
-                waiting.remove(&id);
-            }
-            if let Some(from) = waits_below {
-                self.waiting_clients.entry(from).or_default().insert(id);
-            }
+            self.move_waiting_client(id, before, waits_below);
         }
         waits_below.is_some()
+    }
+
+    /// `before` and `after` are values of [`OpenConnection::waits_below_bytes`].
+    #[cold]
+    fn move_waiting_client(&mut self, id: ConnectionId, before: Option<usize>, after: Option<usize>) {
+        if let Some(waiting) = before.and_then(|from| self.waiting_clients.get_mut(&from)) {
+            waiting.remove(&id);
+        }
+        if let Some(from) = after {
+            self.waiting_clients.entry(from).or_default().insert(id);
+        }
     }
 
     /// Whether the buffers have been nearly full for [`NetLimits::jam_deadline`]. After `true`, the time starts again.

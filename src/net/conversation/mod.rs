@@ -119,7 +119,7 @@ impl Conversation {
 
     /// Follows the changes of the cluster's users. `certificate_name` gives the common name of the client's verified certificate.
     /// Returns the caller if the certificate has just logged it in.
-    #[inline]
+    #[inline(always)]
     pub fn follow_access(
         &mut self,
         shared: &SharedState,
@@ -128,6 +128,15 @@ impl Conversation {
         if !self.requests.user.is_behind(shared) {
             return None;
         }
+        self.on_access_changed(shared, certificate_name)
+    }
+
+    #[cold]
+    fn on_access_changed(
+        &mut self,
+        shared: &SharedState,
+        certificate_name: impl FnOnce() -> Option<String>,
+    ) -> Option<Caller> {
         let (before, has_requests) = (self.caller(), !self.requests.is_idle());
         self.requests.user.follow(shared, certificate_name().as_deref(), has_requests);
         self.update_protocol_user();

@@ -236,7 +236,7 @@ impl Dispatcher {
     // ---- the way out ---------------------------------------------------------------------------------------
 
     /// Closes the requests that several connections share, so that they can leave: the get, the run and the confirmation.
-    #[inline]
+    #[inline(always)]
     pub fn end_batch(&mut self) {
         self.tickets.end_batch(&mut self.outgoing);
         if let Some(rounds) = &mut self.rounds

@@ -11,7 +11,7 @@ use crate::{ConfirmedReads, Memory, OrderedClient, OtherSide, PendingRequest, Re
 
 impl Dispatcher {
     /// See [`Conversation::follow_access`](crate::Conversation::follow_access). Call it before the connection's next requests.
-    #[inline]
+    #[inline(always)]
     pub fn follow_access(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
         if client.conversation.follow_access(&self.shared, certificate_name).is_some() {
             self.outgoing.push(FromNet::Certified(client.requester()));

@@ -64,6 +64,7 @@ impl Net {
         }
     }
 
+    #[inline(always)]
     fn serve_next(&mut self, queue: QueueKind) {
         if let Some(id) = self.table.next_ready(queue) {
             self.serve(id);
