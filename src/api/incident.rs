@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftkv_base::{LogIndex, Moment, NodeId};
 
 use crate::Timeline;
-use crate::probe::Probe;
+use crate::fitness::FitnessReport;
 
 /// Most incidents in one [`PeerNote`].
 pub const NOTE_INCIDENTS_MAX: usize = 64;
@@ -104,5 +104,5 @@ pub enum PeerNote {
     /// The leader answers `no_space` to a write that adds `wanted_bytes`. 0 ends the alarm. `sent` is as in `Snapshot`.
     SpaceAlarm { sent: Moment, wanted_bytes: u64 },
     /// The sender's fitness to lead. An older version reads this note as `Incidents` without incidents.
-    Probe(Box<Probe>),
+    FitnessReport(Box<FitnessReport>),
 }

@@ -11,7 +11,7 @@
 // | `simple`, `run` | small requests for one key; joined writes |
 // | `record`, `range`, `paged_scan`, `expiry` | stored keys, ranges, scans and lifetimes |
 // | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
-// | `access`, `members`, `probe` | users and rights; the cluster's members, and their fitness to lead |
+// | `access`, `members`, `fitness` | users and rights; the cluster's members, and their fitness to lead |
 // | `image`, `log`, `restored_revision` | backups and restores |
 // | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
 // | `latency`, `slow`, `incident`, `timeline` | the timing of requests |
@@ -35,6 +35,8 @@ mod description;
 mod error;
 #[doc(hidden)]
 pub mod expiry;
+#[doc(hidden)]
+pub mod fitness;
 mod image;
 #[doc(hidden)]
 pub mod incident;
@@ -53,8 +55,6 @@ mod paged_scan;
 pub mod past;
 #[doc(hidden)]
 pub mod prefetch;
-#[doc(hidden)]
-pub mod probe;
 #[doc(hidden)]
 pub mod protobuf;
 #[doc(hidden)]

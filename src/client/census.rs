@@ -109,7 +109,7 @@ impl Client {
         let settings = self.settings();
         let until = Instant::now() + settings.timeout.min(settings.dial_timeout);
         let patience = Patience { until, interrupt: settings.interrupt.as_deref() };
-        // Nodes recognize this key, and keep its refusal out of the audit log: see `is_probe` in the replica.
+        // Nodes recognize this key, and keep its refusal out of the audit log: see `is_status_query` in the replica.
         let read = Request::Get { key: Bytes::from_static(b"\0"), revision: None };
         let confirmed = retry(patience, RetryPacing::SteadyUntilDeadline, || {
             let (_, reply) = self.greet(address, &read, patience).map_err(Failure::Final)?;

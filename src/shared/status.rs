@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftkv_api::ContinuousBackup;
-use raftkv_api::probe::ProcessLoad;
+use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::{Moment, Term};
 
 use crate::users::PublishedUsersState;

@@ -196,8 +196,8 @@ fn a_name_is_durable_before_anything_counts_on_it() {
     if !has("strace", "-V") {
         return skip(NAME, "strace is not installed (apt-get install strace)");
     }
-    let probe = Command::new("strace").args(["-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
-    if !probe.is_ok_and(|status| status.success()) {
+    let trial = Command::new("strace").args(["-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
+    if !trial.is_ok_and(|status| status.success()) {
         return skip(NAME, "strace may not trace a process here (ptrace is not permitted)");
     }
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

@@ -18,12 +18,12 @@ Result = TypeVar("Result")
 Command = Sequence[str | Path]
 
 
-def eventually(claim: str, probe: Callable[[], Result | None]) -> Result:
-    """Returns the first true result of `probe`. A refused connection counts as false."""
+def eventually(claim: str, check: Callable[[], Result | None]) -> Result:
+    """Returns the first true result of `check`. A refused connection counts as false."""
     deadline = time.monotonic() + DEADLINE_S
     while True:
         try:
-            result = probe()
+            result = check()
             if result:
                 return result
             last = repr(result)
@@ -55,14 +55,14 @@ class Process:
     def is_running(self) -> bool:
         return self.child.poll() is None
 
-    def await_that(self, claim: str, probe: Callable[[], Result | None]) -> Result:
+    def await_that(self, claim: str, check: Callable[[], Result | None]) -> Result:
         """Like `eventually`, but fails at once if the program ends."""
 
-        def probe_while_running() -> Result | None:
+        def check_while_running() -> Result | None:
             assert self.is_running(), f"{self.log} ends before {claim}:\n{self.output()[-3000:]}"
-            return probe()
+            return check()
 
-        return eventually(f"{claim} (see {self.log})", probe_while_running)
+        return eventually(f"{claim} (see {self.log})", check_while_running)
 
     def await_output(self, text: str) -> None:
         self.await_that(f"the output has {text!r}", lambda: text in self.output())

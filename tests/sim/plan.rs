@@ -230,7 +230,7 @@ pub struct Plan {
     pub read_stands: Delay,
     /// The number of loops for the clients of each node. With several, the loops answer confirmed reads.
     pub net_threads: u32,
-    /// Whether the nodes exchange probes. Each start of a node then draws its leader priority.
+    /// Whether the nodes exchange fitness reports. Each start of a node then draws its leader priority.
     pub has_priorities: bool,
     /// Each request counts as this much work, so that few requests fill the windows. Without users, the greedy client then runs too.
     pub work_bytes_min: Option<usize>,

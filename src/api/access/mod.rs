@@ -41,7 +41,7 @@ pub struct Caller(pub u64);
 
 impl Caller {
     pub const ANONYMOUS: Caller = Caller(0);
-    /// The node's own writes and probes.
+    /// The node's own writes and health probes.
     pub const NODE: Caller = Caller(u64::MAX);
     /// An operator who has given a node a rescue password. It has the rights of root.
     pub const RESCUE: Caller = Caller(u64::MAX - 1);

@@ -1501,7 +1501,7 @@ pub mod peer_frame {
         Subscribers(::prost::bytes::Bytes),
     }
 }
-/// Evidence about slow and traced requests, turns for snapshots, and probes. No safety depends on it.
+/// Evidence about slow and traced requests, turns for snapshots, and fitness reports. No safety depends on it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
     #[prost(oneof = "peer_note::Note", tags = "1, 2, 3")]
@@ -1544,11 +1544,11 @@ pub struct Incidents {
     pub wanted_bytes: ::core::option::Option<u64>,
     /// In place of incidents.
     #[prost(message, optional, tag = "5")]
-    pub probe: ::core::option::Option<Probe>,
+    pub fitness_report: ::core::option::Option<FitnessReport>,
 }
-/// How well the sender could lead. src/api/probe.rs describes the fields.
+/// How well the sender could lead. src/api/fitness.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Probe {
+pub struct FitnessReport {
     #[prost(uint64, optional, tag = "1")]
     pub echo_ns: ::core::option::Option<u64>,
     #[prost(uint64, tag = "2")]

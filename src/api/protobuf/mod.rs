@@ -65,11 +65,11 @@ pub mod frame;
 #[rustfmt::skip]
 #[allow(clippy::all)]
 pub mod generated;
+mod fitness;
 mod leases;
 mod legacy;
 pub mod log;
 mod members;
-mod probe;
 mod reports;
 pub mod routines;
 mod runs;

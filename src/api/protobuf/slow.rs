@@ -6,10 +6,10 @@ use std::time::Duration;
 use raftkv_base::{LogIndex, Moment, NodeId};
 
 use super::convert::node_id;
+use super::fitness::{fitness_report_from_proto, fitness_report_to_proto};
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
-use super::probe::{probe_from_proto, probe_to_proto};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
@@ -128,9 +128,9 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
             let wanted_bytes = Some(*wanted_bytes);
             Note::Incidents(proto::Incidents { sent_ns: sent.0, wanted_bytes, ..Default::default() })
         }
-        PeerNote::Probe(probe) => Note::Incidents(proto::Incidents {
-            sent_ns: probe.sent.0,
-            probe: Some(probe_to_proto(probe)),
+        PeerNote::FitnessReport(report) => Note::Incidents(proto::Incidents {
+            sent_ns: report.sent.0,
+            fitness_report: Some(fitness_report_to_proto(report)),
             ..Default::default()
         }),
         PeerNote::Trace { id } => Note::Trace(*id),
@@ -154,8 +154,8 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         Some(Incident { kind, from: Moment(from_ns), to: Moment(to_ns), figure })
     };
     Ok(match note.note.ok_or_else(|| BadFrame::new("a note of a kind that this version does not know"))? {
-        Note::Incidents(proto::Incidents { sent_ns, probe: Some(probe), .. }) => {
-            PeerNote::Probe(Box::new(probe_from_proto(Moment(sent_ns), probe)))
+        Note::Incidents(proto::Incidents { sent_ns, fitness_report: Some(report), .. }) => {
+            PeerNote::FitnessReport(Box::new(fitness_report_from_proto(Moment(sent_ns), report)))
         }
         Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
             PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }

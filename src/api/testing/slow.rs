@@ -5,8 +5,8 @@ use std::time::Duration;
 use raftkv_base::{LogIndex, Moment, Random, Term};
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
+use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
 use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
-use crate::probe::{Fitness, Probe, ProcessLoad};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
@@ -63,7 +63,7 @@ pub fn slow_list(random: &mut Random) -> SlowList {
     }
 }
 
-fn probe(random: &mut Random) -> Probe {
+fn fitness_report(random: &mut Random) -> FitnessReport {
     let load = ProcessLoad {
         median_delay: time(random),
         high_delay: time(random),
@@ -77,7 +77,7 @@ fn probe(random: &mut Random) -> Probe {
         quorum_round_trip: maybe(random, time),
         load,
     };
-    Probe {
+    FitnessReport {
         sent: Moment(number(random)),
         echo: maybe(random, number).map(Moment),
         fitness,
@@ -103,7 +103,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         },
         4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
         5 => PeerNote::SpaceAlarm { sent: Moment(number(random)), wanted_bytes: number(random) },
-        6 => PeerNote::Probe(Box::new(probe(random))),
+        6 => PeerNote::FitnessReport(Box::new(fitness_report(random))),
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

@@ -17,11 +17,11 @@ use socket2::{SockRef, TcpKeepalive};
 use crate::traffic;
 
 /// If the other side vanishes without closing the connection, the kernel ends the connection after two minutes. After
-/// one minute of silence, it sends a probe every 15 seconds. It gives up after four probes without an answer. With the
+/// one minute of silence, it sends a keep-alive packet every 15 seconds. It gives up after four packets without an answer. With the
 /// system's default times, a vanished client would keep its connection for more than two hours.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
-/// The kernel sends no probes while sent data is not acknowledged. It repeats the data instead, by default for a
+/// The kernel sends no keep-alive packets while sent data is not acknowledged. It repeats the data instead, by default for a
 /// quarter of an hour. With this option, it ends the connection after this time without an acknowledgement. Only Linux
 /// has the option.
 #[cfg(target_os = "linux")]
@@ -154,9 +154,9 @@ mod tests {
     fn patience(socket: &Socket) -> Duration {
         let Socket(stream) = socket;
         let socket = SockRef::from(stream);
-        assert!(socket.keepalive().unwrap(), "no probes are sent");
-        let probes = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
-        socket.tcp_keepalive_time().unwrap() + probes
+        assert!(socket.keepalive().unwrap(), "no keep-alive packets are sent");
+        let retry_time = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
+        socket.tcp_keepalive_time().unwrap() + retry_time
     }
 
     #[test]

@@ -157,31 +157,31 @@ fn nothing_is_lost_with_a_budget_of_one_and_buffers_that_hold_little_when_the_cl
 #[test]
 fn an_answer_that_comes_long_after_the_client_ended_its_input_still_reaches_it() {
     let node = Node::alone(NetLimits::default());
-    let (mut client, mut probe) = (node.connect(), node.connect());
+    let (mut client, mut observer) = (node.connect(), node.connect());
     client.write("GET a\nGET b\n");
     client.end();
     let [a, b] = [node.request().0, node.request().0];
     // During these turns, the loop sees the end of the client's output. It must not close the connection for that.
     for _ in 0..10 {
-        assert_eq!(probe.ask("PING"), "PONG");
+        assert_eq!(observer.ask("PING"), "PONG");
     }
     assert_eq!(node.counters.open.load(std::sync::atomic::Ordering::Relaxed), 2);
     node.send(ToNet::Reply { origin: b, ready: Moment::ZERO, reply: value(&"second".into()) });
     node.send(ToNet::Reply { origin: a, ready: Moment::ZERO, reply: value(&"first".into()) });
     assert_eq!(client.rest_text(), "first\nsecond\n");
-    node.await_count(&mut probe, "its end", |counters| counters.closed(CloseReason::Finished) == 1);
+    node.await_count(&mut observer, "its end", |counters| counters.closed(CloseReason::Finished) == 1);
 }
 
 #[test]
 fn an_answer_for_a_closed_connection_never_reaches_the_next_one_in_its_slot() {
     let node = Node::alone(NetLimits::default());
-    let (mut gone, mut probe) = (node.connect(), node.connect());
+    let (mut gone, mut observer) = (node.connect(), node.connect());
     gone.write("GET old\n");
     let (old, _) = node.request();
-    assert_eq!(probe.ask("PING"), "PONG");
+    assert_eq!(observer.ask("PING"), "PONG");
     socket2::SockRef::from(&gone.0).set_linger(Some(Duration::ZERO)).unwrap();
     drop(gone);
-    node.await_count(&mut probe, "a reset", |counters| counters.closed(CloseReason::Broken) == 1);
+    node.await_count(&mut observer, "a reset", |counters| counters.closed(CloseReason::Broken) == 1);
     let mut next = node.connect();
     next.write("GET new\n");
     let (new, _) = node.request();

@@ -114,8 +114,8 @@ fn a_frame_that_is_none_is_told_why_and_closes_the_connection() {
             assert_eq!(client.rest(), b"", "a request after the bad frame was answered");
         }
     }
-    let mut probe = node.connect();
-    node.await_count(&mut probe, "the ends of all", |counters| counters.closed(CloseReason::BadFrame) == 8);
+    let mut observer = node.connect();
+    node.await_count(&mut observer, "the ends of all", |counters| counters.closed(CloseReason::BadFrame) == 8);
 }
 
 #[test]
@@ -184,8 +184,8 @@ fn announcing_large_frames_costs_nothing() {
     for client in &mut crowd {
         client.write([&0x0100_0000u32.to_be_bytes()[..], &[7; 100]].concat());
     }
-    let mut probe = node.connect();
-    node.await_count(&mut probe, "500 beginnings", |counters| {
+    let mut observer = node.connect();
+    node.await_count(&mut observer, "500 beginnings", |counters| {
         counters.buffered_bytes.load(Ordering::Relaxed) >= 500 * 104
     });
     let peak = node.counters.buffered_bytes_peak.load(Ordering::Relaxed);
@@ -217,8 +217,8 @@ fn peak_of_half_frames(bound: usize, count: usize, bytes: usize) -> usize {
         })
         .collect();
     senders.into_iter().for_each(|sender| sender.join().unwrap());
-    let mut probe = node.connect();
-    node.await_count(&mut probe, "all ends", |counters| counters.closed(CloseReason::TooSlow) == count as u64);
+    let mut observer = node.connect();
+    node.await_count(&mut observer, "all ends", |counters| counters.closed(CloseReason::TooSlow) == count as u64);
     node.counters.buffered_bytes_peak.load(Ordering::Relaxed)
 }
 
@@ -251,8 +251,8 @@ fn a_client_that_does_not_read_is_paused_and_then_dropped() {
     socket2::SockRef::from(&client.0).set_recv_buffer_size(1).unwrap();
     assert_eq!(client.ask(&format!("PUT a {}", "x".repeat(500_000))), "OK");
     client.0.set_nonblocking(true).unwrap();
-    let mut probe = node.connect();
-    node.await_count(&mut probe, "dropping it", |counters| {
+    let mut observer = node.connect();
+    node.await_count(&mut observer, "dropping it", |counters| {
         while client.0.write(b"GET a\nGET a\nGET a\nGET a\n").is_ok() {}
         counters.closed(CloseReason::Unread) == 1
     });

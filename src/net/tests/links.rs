@@ -215,8 +215,8 @@ fn a_hello_that_is_not_from_a_peer_to_this_node_is_refused_and_nothing_behind_it
         other.end();
         assert_eq!(other.rest(), b"");
     }
-    let mut probe = node.connect();
-    node.await_count(&mut probe, "six refusals", |counters| counters.closed(CloseReason::HelloRefused) == 6);
+    let mut observer = node.connect();
+    node.await_count(&mut observer, "six refusals", |counters| counters.closed(CloseReason::HelloRefused) == 6);
     assert!(node.from_net.try_iter().all(|event| is_about_links(&event)), "a message got through");
 }
 

@@ -229,13 +229,13 @@ impl Node {
         assert_eq!(self.connect().ask("PING"), "PONG");
     }
 
-    /// Sends requests on `probe` until the counters satisfy `reached`. Each request causes at least one turn of the
+    /// Sends requests on `observer` until the counters satisfy `reached`. Each request causes at least one turn of the
     /// loop.
-    fn await_count(&self, probe: &mut Client, what: &str, mut reached: impl FnMut(&NetCounters) -> bool) {
+    fn await_count(&self, observer: &mut Client, what: &str, mut reached: impl FnMut(&NetCounters) -> bool) {
         let deadline = Instant::now() + DEADLINE;
         while !reached(&self.counters) {
             assert!(Instant::now() < deadline, "node {} did not reach {what}: {:?}", self.id, self.counters);
-            assert_eq!(probe.ask("PING"), "PONG");
+            assert_eq!(observer.ask("PING"), "PONG");
         }
     }
 

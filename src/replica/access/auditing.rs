@@ -29,8 +29,8 @@ pub struct Auditor {
     last_at_start: LogIndex,
     /// Events of this turn that are not in the effects yet.
     events: Vec<AuditEvent>,
-    /// The unanswered probes of `raftkv status`, whose refusals the audit log leaves out.
-    open_probes: BTreeSet<Origin>,
+    /// The unanswered queries of `raftkv status`, whose refusals the audit log leaves out.
+    open_status_queries: BTreeSet<Origin>,
     /// The last connections that have read the log. The audit log names each of them once.
     log_readers: VecDeque<ReplyAddress>,
 }
@@ -46,8 +46,8 @@ impl Auditor {
         self.audited_last = settings.audited_last.min(self.last_at_start);
     }
 
-    pub fn ignore_refusal_of(&mut self, probe: Origin) {
-        self.open_probes.insert(probe);
+    pub fn ignore_refusal_of(&mut self, query: Origin) {
+        self.open_status_queries.insert(query);
     }
 
     #[inline]
@@ -183,7 +183,7 @@ impl Auditor {
         use ErrorCode::{LoginRequired, PermissionDenied, QuotaExceeded};
         for event in events {
             let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
-            if self.open_probes.remove(origin) {
+            if self.open_status_queries.remove(origin) {
                 continue;
             }
             let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };

@@ -154,7 +154,7 @@ impl AccessControl {
     ) -> Result<(), Error> {
         let store = state.store();
         let (authorizer, description) = (store.view().authorizer(origin.requester.caller), request.describe());
-        if auditor.is_on() && authorizer.rights().is_some() && is_probe(origin, request) {
+        if auditor.is_on() && authorizer.rights().is_some() && is_status_query(origin, request) {
             auditor.ignore_refusal_of(origin);
         }
         if description.handling == Handling::AboutNode || origin.requester.caller.is_anonymous() {
@@ -179,7 +179,7 @@ impl AccessControl {
         if self.mode == AccessMode::Trial
             && !authorizer.is_enforcing()
             && let Err(refusal) = authorizer.decide(request)
-            && !(authorizer.rights().is_some() && is_probe(origin, request))
+            && !(authorizer.rights().is_some() && is_status_query(origin, request))
         {
             let user = authorizer.rights().map(|rights| audited_name(origin.requester.caller, &rights.user));
             self.note_trial_refusal(state, auditor, now, origin, user.as_deref(), refusal);
@@ -365,7 +365,7 @@ pub enum ArrivalRefusal {
 
 /// Whether `raftkv status` sends this request for each user, and works without the right for it. It asks for the storage, and
 /// confirms the leader with a read of the zero byte.
-fn is_probe(origin: Origin, request: &Request) -> bool {
+fn is_status_query(origin: Origin, request: &Request) -> bool {
     let is_of_status = match request {
         Request::Storage => true,
         Request::Get { key, .. } => key[..] == [0],

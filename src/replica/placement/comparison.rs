@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::probe::Fitness;
+use raftkv_api::fitness::Fitness;
 
 /// A leader's own work explains its delays, unless the successor may use this many times its processor time.
 const HEADROOM_FACTOR: u32 = 3;
@@ -53,7 +53,7 @@ pub fn slowness(one: &Fitness, other: &Fitness, margin: Margin) -> Option<Slowne
     if is_starved && other_round_trip <= round_trip + delay {
         return Some(Slowness { resource: Resource::Processor, slow: delay, fast: other.load.median_delay });
     }
-    // A probe also waits for the processor, when it leaves and when its echo arrives.
+    // A report also waits for the processor, when it leaves and when its echo arrives.
     let on_links = round_trip.saturating_sub(one.load.high_delay * 2);
     let is_distant = on_links >= margin.round_trip_min.max((other_round_trip + other.load.high_delay) * margin.factor);
     is_distant.then_some(Slowness { resource: Resource::Links, slow: round_trip, fast: other_round_trip })

@@ -1,40 +1,40 @@
 //! Leader placement: a slow leader gives way, and the lead returns to the member with the highest priority.
 //!
-//! In each round, every member sends a probe to every other member. The probes measure the round trips, and carry the
+//! In each round, every member sends a fitness report to every other member. The reports measure the round trips, and carry the
 //! sender's [`Fitness`]. The leader compares the voters, and starts an ordinary leadership transfer. So no safety depends on
-//! this module. An older version sends no probes, and is never chosen.
+//! this module. An older version sends no reports, and is never chosen.
 //!
 //! | file | content |
 //! |---|---|
 //! | this one | the rounds, and the facts from the Raft state |
-//! | `probes` | the last probe of each peer, and the round trips |
+//! | `reports` | the last fitness report of each peer, and the round trips |
 //! | `comparison` | whether one member is slower than another |
 //! | `policy` | when the leader hands over, and to whom; the back-off |
 
 mod comparison;
 mod policy;
-mod probes;
+mod reports;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use log::Level;
+use raftkv_api::fitness::{Fitness, FitnessReport};
 use raftkv_api::incident::PeerNote;
-use raftkv_api::probe::{Fitness, Probe};
 use raftkv_api::{HandOver, PlacementStatus};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 use raftkv_shared::events::ToNet;
 
 use self::policy::{Candidate, Policy, Priorities, Reason};
-use self::probes::ReceivedProbes;
+use self::reports::ReceivedReports;
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// A peer's measurements count for this long, and for an election timeout more.
-const PROBE_TTL: Duration = Duration::from_secs(1);
+const REPORT_TTL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct LeaderPlacement {
@@ -43,9 +43,9 @@ pub struct LeaderPlacement {
     next_round: Moment,
     /// The commit index at the last round. A member keeps up if it has these entries.
     earlier_commit: LogIndex,
-    /// See [`Probe::suspended_term`].
+    /// See [`FitnessReport::suspended_term`].
     suspended_term: Term,
-    probes: ReceivedProbes,
+    reports: ReceivedReports,
     policy: Policy,
     last_hand_over: Option<(Moment, NodeId, Reason)>,
 }
@@ -57,7 +57,7 @@ impl LeaderPlacement {
             next_round: Moment::ZERO,
             earlier_commit: LogIndex::ZERO,
             suspended_term: Term::ZERO,
-            probes: ReceivedProbes::default(),
+            reports: ReceivedReports::default(),
             policy: Policy::new(me),
             last_hand_over: None,
         }
@@ -68,11 +68,11 @@ impl LeaderPlacement {
     }
 
     #[inline(never)]
-    pub fn on_probe(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, probe: &Probe) {
-        if probe.suspended_term == cluster.raft().term_and_leader().0 {
-            self.suspended_term = probe.suspended_term;
+    pub fn on_fitness_report(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, report: &FitnessReport) {
+        if report.suspended_term == cluster.raft().term_and_leader().0 {
+            self.suspended_term = report.suspended_term;
         }
-        self.probes.insert(now, from, probe);
+        self.reports.insert(now, from, report);
     }
 
     /// An operator has chosen the leader of this term. The others learn that at once, because this node may be stopped next.
@@ -91,22 +91,23 @@ impl LeaderPlacement {
     ) -> Option<NodeId> {
         let priority = self.priority.filter(|_| now >= self.next_round && !cluster.peers().is_empty())?;
         self.next_round = now + ROUND_INTERVAL;
-        self.probes.expire(now, PROBE_TTL + cluster.raft().election_timeout_max());
+        self.reports.expire(now, REPORT_TTL + cluster.raft().election_timeout_max());
         let view = cluster.raft().view();
         let voters: Vec<NodeId> = view.members.voters.iter().map(|voter| voter.id).collect();
         self.policy.observe_resignation(now, cluster.raft().resigned_term());
         let fitness = Fitness {
             priority,
             is_ready: self.is_ready(cluster, state, now),
-            quorum_round_trip: self.probes.quorum_round_trip(&voters),
+            quorum_round_trip: self.reports.quorum_round_trip(&voters),
             load: state.shared().status.process_load(),
         };
         log::trace!("{fitness:?}");
         let has_light_writers = state.shared().light_writers.has_own(state.shared().status.cluster_second());
         for (peer, _) in cluster.peers().iter() {
-            let echo = self.probes.echo(now, *peer);
-            let probe = Probe { sent: now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
-            effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::Probe(Box::new(probe)) });
+            let echo = self.reports.echo(now, *peer);
+            let report =
+                FitnessReport { sent: now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
+            effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::FitnessReport(Box::new(report)) });
         }
         self.policy.observe_leader(now, view.term, view.leader);
         let successor = self.choose_successor(cluster, now, &fitness, &voters);
@@ -116,7 +117,7 @@ impl LeaderPlacement {
 
     /// 0 for a peer that is not ready to lead.
     pub fn priority_of(&self, peer: NodeId) -> u32 {
-        self.probes.fitness(peer).filter(|fitness| fitness.is_ready).map_or(0, |fitness| fitness.priority)
+        self.reports.fitness(peer).filter(|fitness| fitness.is_ready).map_or(0, |fitness| fitness.priority)
     }
 
     fn is_ready(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
@@ -142,7 +143,7 @@ impl LeaderPlacement {
         let progress = raft.progress();
         let candidate = |&id: &NodeId| {
             let keeps_up = progress.get(&id)?.matched >= self.earlier_commit && raft.why_unfit(now, id).is_none();
-            Some(Candidate { id, fitness: self.probes.fitness(id)?, keeps_up })
+            Some(Candidate { id, fitness: self.reports.fitness(id)?, keeps_up })
         };
         let candidates: Vec<Candidate> = voters.iter().filter_map(candidate).collect();
         let (to, reason) = self.policy.decide(now, own, &candidates, self.priorities(cluster))?;
@@ -157,13 +158,13 @@ impl LeaderPlacement {
         if term == self.suspended_term && term > Term::ZERO { Priorities::Suspended } else { Priorities::InForce }
     }
 
-    pub fn report(&self, cluster: &ClusterState, now: Moment) -> Option<PlacementStatus> {
-        let mut report = PlacementStatus::default();
-        report.priority = self.priority?;
-        report.are_priorities_suspended = self.priorities(cluster) == Priorities::Suspended;
-        report.back_off = self.policy.back_off(now, cluster.id());
-        report.last_hand_over =
+    pub fn status(&self, cluster: &ClusterState, now: Moment) -> Option<PlacementStatus> {
+        let mut status = PlacementStatus::default();
+        status.priority = self.priority?;
+        status.are_priorities_suspended = self.priorities(cluster) == Priorities::Suspended;
+        status.back_off = self.policy.back_off(now, cluster.id());
+        status.last_hand_over =
             self.last_hand_over.map(|(at, to, reason)| HandOver::new(to, now.since(at), reason.to_string()));
-        Some(report)
+        Some(status)
     }
 }

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
-use raftkv_api::probe::Fitness;
+use raftkv_api::fitness::Fitness;
 use raftkv_base::{Moment, NodeId, Term, brief};
 
 use super::comparison::{Margin, Resource, Slowness, slowness, why_give_way};

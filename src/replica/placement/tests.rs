@@ -1,6 +1,6 @@
-//! Three members in virtual time. A model gives their scheduling delays and the times of their probes.
+//! Three members in virtual time. A model gives their scheduling delays and the times of their reports.
 
-use raftkv_api::probe::ProcessLoad;
+use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::Random;
 
 use super::comparison::{Resource, Slowness};
@@ -47,7 +47,7 @@ impl Machine {
 struct Member {
     priority: u32,
     delays: [Duration; 24],
-    probes: ReceivedProbes,
+    reports: ReceivedReports,
     policy: Policy,
 }
 
@@ -89,7 +89,7 @@ impl Model {
         let members = std::array::from_fn(|at| Member {
             priority: priorities[at],
             delays: Default::default(),
-            probes: ReceivedProbes::default(),
+            reports: ReceivedReports::default(),
             policy: Policy::new(ids[at]),
         });
         Model {
@@ -119,13 +119,13 @@ impl Model {
         let mut hand_overs = Vec::new();
         while self.now.since(began).as_secs() < seconds {
             self.now = self.now + ROUND_INTERVAL + ms(self.random.below(10));
-            let fitness = self.exchange_probes(machines(self.leader));
+            let fitness = self.exchange_reports(machines(self.leader));
             hand_overs.extend(self.decide(fitness).map(|reason| (self.now.since(began).as_secs(), reason)));
         }
         hand_overs
     }
 
-    fn exchange_probes(&mut self, machines: [Machine; 3]) -> [Fitness; 3] {
+    fn exchange_reports(&mut self, machines: [Machine; 3]) -> [Fitness; 3] {
         let mut in_flight = Vec::new();
         let all = std::array::from_fn(|from| {
             let member = &mut self.members[from];
@@ -133,23 +133,23 @@ impl Model {
             let fitness = Fitness {
                 priority: member.priority,
                 is_ready: member.policy.back_off(self.now, self.ids[from]).is_zero(),
-                quorum_round_trip: member.probes.quorum_round_trip(&self.ids),
+                quorum_round_trip: member.reports.quorum_round_trip(&self.ids),
                 load: member.measure(&machines[from], self.now, &mut self.random),
             };
             let sent = machines[from].runs_at(self.now);
             for to in (0..3).filter(|to| *to != from) {
-                let echo = member.probes.echo(sent, self.ids[to]);
+                let echo = member.reports.echo(sent, self.ids[to]);
                 in_flight.push((
                     from,
                     to,
-                    Probe { sent, echo, fitness, suspended_term: Term::ZERO, has_light_writers: false },
+                    FitnessReport { sent, echo, fitness, suspended_term: Term::ZERO, has_light_writers: false },
                 ));
             }
             fitness
         });
-        for (from, to, probe) in in_flight {
-            let arrived = machines[to].runs_at(probe.sent + ms(machines[from].link_ms + machines[to].link_ms));
-            self.members[to].probes.insert(arrived, self.ids[from], &probe);
+        for (from, to, report) in in_flight {
+            let arrived = machines[to].runs_at(report.sent + ms(machines[from].link_ms + machines[to].link_ms));
+            self.members[to].reports.insert(arrived, self.ids[from], &report);
         }
         all
     }

@@ -185,7 +185,7 @@ impl Replica {
         self
     }
 
-    /// Lets this node exchange probes, and give way to a faster member or to one with a higher `priority`.
+    /// Lets this node exchange fitness reports, and give way to a faster member or to one with a higher `priority`.
     pub fn placing_leader(mut self, priority: u32) -> Replica {
         self.placement.enable(priority);
         self
@@ -423,7 +423,7 @@ impl Replica {
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
         stored.continuous_backup = self.state.shared().status.continuous_backup(now);
-        stored.leadership = self.placement.report(&self.cluster, now);
+        stored.leadership = self.placement.status(&self.cluster, now);
         stored
     }
 }

@@ -52,11 +52,11 @@ impl Replica {
             FromNet::Told { note: PeerNote::SpaceAlarm { wanted_bytes, .. }, .. } => {
                 self.budget.on_alarm_note(&self.cluster, now, wanted_bytes)
             }
-            FromNet::Told { from, note: PeerNote::Probe(probe) } => {
-                if probe.has_light_writers {
+            FromNet::Told { from, note: PeerNote::FitnessReport(report) } => {
+                if report.has_light_writers {
                     self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
                 }
-                self.placement.on_probe(&self.cluster, now, from, &probe)
+                self.placement.on_fitness_report(&self.cluster, now, from, &report)
             }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),

@@ -1,7 +1,7 @@
-//! How probes and transfers reach leader placement.
+//! How fitness reports and transfers reach leader placement.
 
+use raftkv_api::fitness::{Fitness, FitnessReport};
 use raftkv_api::incident::PeerNote;
-use raftkv_api::probe::{Fitness, Probe};
 
 use super::*;
 
@@ -17,9 +17,14 @@ fn hands_over(rig: &mut Rig, is_ready: bool, suspended_term: Term) -> bool {
     (0..60).any(|_| {
         rig.now = rig.now + Duration::from_millis(50);
         commit(rig);
-        let probe =
-            Probe { sent: Moment(u64::MAX), echo: Some(rig.now), fitness, suspended_term, has_light_writers: false };
-        rig.on_net(FromNet::Told { from: node(2), note: PeerNote::Probe(Box::new(probe)) });
+        let report = FitnessReport {
+            sent: Moment(u64::MAX),
+            echo: Some(rig.now),
+            fitness,
+            suspended_term,
+            has_light_writers: false,
+        };
+        rig.on_net(FromNet::Told { from: node(2), note: PeerNote::FitnessReport(Box::new(report)) });
         rig.tick()
             .net
             .iter()
@@ -50,24 +55,24 @@ fn a_transfer_to_the_leader_itself_suspends_priorities() {
 }
 
 #[test]
-fn probes_tell_of_the_own_light_writers_and_not_of_those_of_a_peer() {
+fn reports_tell_of_the_own_light_writers_and_not_of_those_of_a_peer() {
     let tells = |rig: &mut Rig| {
         rig.now = rig.now + Duration::from_millis(250);
         rig.tick().net.iter().find_map(|event| match event {
-            ToNet::Tell { note: PeerNote::Probe(probe), .. } => Some(probe.has_light_writers),
+            ToNet::Tell { note: PeerNote::FitnessReport(report), .. } => Some(report.has_light_writers),
             _ => None,
         })
     };
     let mut rig = leader();
     let second = rig.shared.status.cluster_second();
-    let probe = Probe {
+    let report = FitnessReport {
         sent: rig.now,
         echo: None,
         fitness: Fitness::default(),
         suspended_term: Term::ZERO,
         has_light_writers: true,
     };
-    rig.on_net(FromNet::Told { from: node(2), note: PeerNote::Probe(Box::new(probe)) });
+    rig.on_net(FromNet::Told { from: node(2), note: PeerNote::FitnessReport(Box::new(report)) });
     assert!(rig.shared.light_writers.has_any(second));
     assert_eq!(tells(&mut rig), Some(false));
     rig.shared.light_writers.note_own(second);
@@ -78,8 +83,9 @@ fn probes_tell_of_the_own_light_writers_and_not_of_those_of_a_peer() {
 fn a_stopping_leader_hands_over_to_the_highest_priority() {
     let mut rig = leader();
     let fitness = Fitness { priority: 1, is_ready: true, ..Fitness::default() };
-    let probe = Probe { sent: rig.now, echo: None, fitness, suspended_term: Term::ZERO, has_light_writers: false };
-    rig.on_net(FromNet::Told { from: node(3), note: PeerNote::Probe(Box::new(probe)) });
+    let report =
+        FitnessReport { sent: rig.now, echo: None, fitness, suspended_term: Term::ZERO, has_light_writers: false };
+    rig.on_net(FromNet::Told { from: node(3), note: PeerNote::FitnessReport(Box::new(report)) });
     let successor = rig.turn(crate::Replica::stop).net.iter().find_map(|event| match event {
         ToNet::Send { message: Message { to, body: Body::TakeOver { .. }, .. } } => Some(*to),
         _ => None,

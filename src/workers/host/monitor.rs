@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{io, thread};
 
-use raftkv_api::probe::ProcessLoad;
+use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::{Moment, Random};
 use raftkv_shared::SharedState;
 

@@ -57,19 +57,19 @@ fn a_new_connection_displaces_the_longest_idle_one_of_any_loop() {
     site.cluster
         .put_before(1, &["prlimit", &format!("--nofile={}", DESCRIPTORS_RESERVED + OF_FURTHER_LOOPS + 6 * SLOTS)]);
     let site = site.start(&THREE_LOOPS);
-    let probe = |talk: &mut Talk<TcpStream>| {
+    let check = |talk: &mut Talk<TcpStream>| {
         assert_eq!(talk.say("HEAD /health HTTP/1.1\n").line(), "HTTP/1.1 200 OK");
         while !talk.line().is_empty() {}
     };
     let mut talks = Vec::new();
     for opened in 0..2 * SLOTS {
         talks.push(talk(&site.http(1)));
-        probe(talks.last_mut().unwrap());
+        check(talks.last_mut().unwrap());
         if opened >= SLOTS {
             assert_eq!(talks.remove(0).line(), "");
         }
     }
-    talks.iter_mut().for_each(probe);
+    talks.iter_mut().for_each(check);
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl World {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
             ToNet::WatchSignal(_) => self.on_watch_signal(at),
-            ToNet::Tell { to: Some(to), note: note @ PeerNote::Probe(_) } => {
+            ToNet::Tell { to: Some(to), note: note @ PeerNote::FitnessReport(_) } => {
                 self.queue_for(at, to, Urgency::Control, &PeerFrame::Note(note));
             }
             ToNet::Dismiss(_) => {}

@@ -120,7 +120,7 @@ impl Peers {
             PeerNote::Incidents { .. }
             | PeerNote::Snapshot { .. }
             | PeerNote::SpaceAlarm { .. }
-            | PeerNote::Probe(_) => Urgency::Control,
+            | PeerNote::FitnessReport(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
         };
         let frame = PeerFrame::Note(note);

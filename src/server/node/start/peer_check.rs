@@ -40,7 +40,7 @@ pub struct CheckedNode {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ProbeRound {
+enum CheckRound {
     /// The question at the start of this node.
     First,
     Later,
@@ -73,7 +73,7 @@ impl CheckedNode {
             ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
         let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
         let started = Instant::now();
-        let mut question = ProbeRound::First;
+        let mut question = CheckRound::First;
         while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
             let sign = match client.status(address) {
                 Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
@@ -85,14 +85,14 @@ impl CheckedNode {
             if let Some(sign) = sign {
                 self.to_consensus.send(ConsensusEvent::FromNet(sign));
             }
-            question = ProbeRound::Later;
+            question = CheckRound::Later;
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
             Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
         }
     }
 
     /// A cluster with another name is unrelated, and has only taken over the address.
-    fn other_cluster(&self, address: &Arc<str>, status: &Status, question: ProbeRound) -> Option<OtherCluster> {
+    fn other_cluster(&self, address: &Arc<str>, status: &Status, question: CheckRound) -> Option<OtherCluster> {
         let (name, id) = status.cluster_name_and_id();
         let own = self.roster.get().known.members.cluster.to_string();
         let cluster = id.filter(|id| name == self.cluster_name && *id != own)?.to_string();
@@ -101,7 +101,7 @@ impl CheckedNode {
             status.revision.follows_restore()
         } else {
             // Old nodes that return later must not stop their successor.
-            question == ProbeRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
+            question == CheckRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
         };
         let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
         Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })

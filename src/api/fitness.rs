@@ -1,4 +1,4 @@
-//! The probes that members exchange, so that the leader can tell whether another member should lead.
+//! The fitness reports that members exchange, so that the leader can tell whether another member should lead.
 
 use std::time::Duration;
 
@@ -24,16 +24,16 @@ pub struct Fitness {
     pub priority: u32,
     /// The member could take over now.
     pub is_ready: bool,
-    /// The round trip within which the member reaches a majority. `None`: too few voters have answered its probes.
+    /// The round trip within which the member reaches a majority. `None`: too few voters have answered its reports.
     pub quorum_round_trip: Option<Duration>,
     pub load: ProcessLoad,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probe {
+pub struct FitnessReport {
     /// On the sender's clock.
     pub sent: Moment,
-    /// The `sent` of the receiver's last probe, plus the time since that probe arrived.
+    /// The `sent` of the receiver's last report, plus the time since that report arrived.
     pub echo: Option<Moment>,
     pub fitness: Fitness,
     /// The last term whose leader an operator has chosen, or zero. Priorities don't count in that term.

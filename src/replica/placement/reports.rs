@@ -1,11 +1,11 @@
-//! The last probe of each peer, and the round trips to the peers.
+//! The last fitness report of each peer, and the round trips to the peers.
 //!
-//! A probe needs no answer. The next probe in the other direction echoes its time, plus the time for which the peer has held
+//! A report needs no answer. The next report in the other direction echoes its time, plus the time for which the peer has held
 //! it, as in RTCP. So the clocks need not agree.
 
 use std::time::Duration;
 
-use raftkv_api::probe::{Fitness, Probe};
+use raftkv_api::fitness::{Fitness, FitnessReport};
 use raftkv_base::{Moment, NodeId};
 
 /// The round trip is the minimum of this many samples, so a passing queue or pause does not count.
@@ -14,7 +14,7 @@ const SAMPLES: usize = 5;
 #[derive(Debug)]
 struct Peer {
     id: NodeId,
-    last: Probe,
+    last: FitnessReport,
     arrived: Moment,
     /// The newest sample comes first.
     round_trips: [Option<Duration>; SAMPLES],
@@ -28,15 +28,15 @@ impl Peer {
 }
 
 #[derive(Debug, Default)]
-pub struct ReceivedProbes(Vec<Peer>);
+pub struct ReceivedReports(Vec<Peer>);
 
-impl ReceivedProbes {
-    pub fn insert(&mut self, now: Moment, from: NodeId, probe: &Probe) {
+impl ReceivedReports {
+    pub fn insert(&mut self, now: Moment, from: NodeId, report: &FitnessReport) {
         let mut round_trips = self.get(from).map_or([None; SAMPLES], |peer| peer.round_trips);
         round_trips.copy_within(..SAMPLES - 1, 1);
-        round_trips[0] = probe.echo.map(|echo| now.since(echo));
+        round_trips[0] = report.echo.map(|echo| now.since(echo));
         self.0.retain(|peer| peer.id != from);
-        self.0.push(Peer { id: from, last: *probe, arrived: now, round_trips });
+        self.0.push(Peer { id: from, last: *report, arrived: now, round_trips });
     }
 
     pub fn expire(&mut self, now: Moment, ttl: Duration) {
@@ -51,7 +51,7 @@ impl ReceivedProbes {
         Some(self.get(id)?.last.fitness)
     }
 
-    /// See [`Probe::echo`].
+    /// See [`FitnessReport::echo`].
     pub fn echo(&self, now: Moment, to: NodeId) -> Option<Moment> {
         let peer = self.get(to)?;
         peer.last.sent.0.checked_add(now.0.saturating_sub(peer.arrived.0)).map(Moment)
