@@ -107,7 +107,7 @@ pub enum Cause {
     Pause,
     ProcessorQuota,
     SlowClient,
-    /// The request waited for its turn, because the node's admission window was full.
+    /// The request waited for its turn, because the node's admission window was full. Or bulk work in that window delayed it.
     Admission,
 }
 

@@ -17,6 +17,8 @@
 //!
 //! A candidate is the main cause only with half of the request's time. A processor quota or a snapshot on the candidate's node
 //! then takes its place, because both cause pauses and long fsyncs.
+//!
+//! Bulk work spreads its delay over many short waits, none of which is a main cause. So it is the cause of a request that has no other.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -69,6 +71,7 @@ pub(super) enum Candidate {
     LongCommand,
     Fsync,
     Admission,
+    BulkWork,
     Backlog,
     Link { from: NodeId },
 }
@@ -94,7 +97,10 @@ pub fn attribute(timing: &RequestTiming, evidence: &Evidence, now: Moment) -> At
     if now.since(timing.ended) >= SETTLING_TIME {
         analysis.assign_to_links();
     }
-    let main = analysis.main_share();
+    let mut main = analysis.main_share();
+    if main.is_none_or(|share| share.candidate == Candidate::Backlog) {
+        main = analysis.bulk_work().or(main);
+    }
     let cause = main.map_or(Cause::Unknown, |share| cause_of(share.candidate));
     let has_node = !matches!(cause, Cause::Unknown | Cause::Election | Cause::SlowClient);
     Attribution {
@@ -114,7 +120,7 @@ fn cause_of(candidate: Candidate) -> Cause {
         Candidate::InstalledSnapshot | Candidate::WrittenSnapshot => Cause::Snapshot,
         Candidate::LargeAhead { .. } | Candidate::LargeItself { .. } | Candidate::LongCommand => Cause::LargeRequest,
         Candidate::Fsync => Cause::Fsync,
-        Candidate::Admission => Cause::Admission,
+        Candidate::Admission | Candidate::BulkWork => Cause::Admission,
         Candidate::Backlog => Cause::Unknown,
         Candidate::Link { .. } => Cause::Link,
     }
@@ -291,6 +297,12 @@ impl<'a> Analysis<'a> {
             return Some(ExplainedTime { candidate: Candidate::WrittenSnapshot, ..share });
         }
         Some(share)
+    }
+
+    fn bulk_work(&self) -> Option<ExplainedTime> {
+        let time = self.timing.time_under_load();
+        let share = ExplainedTime { candidate: Candidate::BulkWork, node: self.evidence.id, time };
+        (time * 2 > self.timing.took()).then_some(share)
     }
 
     fn timeline(&self) -> Timeline {

@@ -23,6 +23,8 @@ const MERGED_INCIDENTS_MAX: usize = 16;
 const UNSETTLED_MAX: usize = 256;
 /// The same for requests that have waited for admission. They have their own bound, so that they hide no other request.
 const QUEUED_MAX: usize = 32;
+/// From this many sightings on, requests beside bulk work count as queued. A flood that fits the window never waits for admission.
+const BESIDE_BULK_WORK_MAX: usize = 32;
 /// The queued requests of one client share a sighting if they end within the same period of this length.
 const QUEUED_PERIOD_NS: u64 = 1_000_000_000;
 /// An incident of less than half of the threshold is no main cause by itself, so nobody notes it. The upper bound lets
@@ -37,6 +39,8 @@ pub struct Recorder {
     last_write_ns: AtomicU64,
     /// The start and the end of the last fsync.
     last_fsync: [AtomicU64; 2],
+    /// The last time at which a loop has admitted a request behind bulk work, or 0.
+    bulk_work_at: AtomicU64,
     /// Slow requests by their cause.
     counts: [AtomicU64; Cause::ALL.len()],
     recorded: Mutex<Recorded>,
@@ -72,6 +76,7 @@ impl Default for Recorder {
             incident_min_ns: AtomicU64::default(),
             last_write_ns: AtomicU64::default(),
             last_fsync: Default::default(),
+            bulk_work_at: AtomicU64::default(),
             counts: Default::default(),
             recorded: Mutex::default(),
         };
@@ -175,6 +180,12 @@ impl Recorder {
 
     // ---- sightings -----------------------------------------------------------------------------------------
 
+    /// A loop admits a request behind bulk work.
+    #[inline]
+    pub fn note_bulk_work(&self, now: Moment) {
+        self.bulk_work_at.store(now.0, Relaxed);
+    }
+
     /// A request has got its answer.
     #[inline]
     pub fn on_ended(&self, timing: &RequestTiming) {
@@ -193,8 +204,10 @@ impl Recorder {
     fn add_timing(&self, timing: &RequestTiming) {
         let mut recorded = self.recorded.lock();
         recorded.timings += 1;
-        let new = Unsettled { number: recorded.timings, timing: *timing, weight: timing.requests.into() };
-        if timing.was_queued {
+        let is_beside_bulk_work = !timing.is_unread && self.bulk_work_at.load(Relaxed) >= timing.began.0.max(1);
+        let timing = RequestTiming { is_beside_bulk_work, ..*timing };
+        let new = Unsettled { number: recorded.timings, timing, weight: timing.requests.into() };
+        if timing.was_queued || (is_beside_bulk_work && recorded.unsettled.len() >= BESIDE_BULK_WORK_MAX) {
             return self.add_queued(&mut recorded.queued, new);
         }
         if recorded.unsettled.len() < UNSETTLED_MAX {
@@ -221,7 +234,7 @@ impl Recorder {
             kept.weight += faster.weight;
         } else if queued.len() < QUEUED_MAX {
             queued.push(new);
-        } else if new.timing.handed_on.since(new.timing.began) * 2 >= new.timing.took() {
+        } else if new.timing.time_under_load() * 2 >= new.timing.took() {
             self.count(Cause::Admission, new.weight);
         } else {
             self.count(Cause::Unknown, new.weight);

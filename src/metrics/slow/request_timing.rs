@@ -76,6 +76,8 @@ pub struct RequestTiming {
     pub began: Moment,
     /// The request has waited for admission from `began` until `handed_on`.
     pub was_queued: bool,
+    /// A loop of this node had bulk work in flight meanwhile. The recorder sets it for a slow request.
+    pub is_beside_bulk_work: bool,
     /// The loop gave the request to consensus.
     pub handed_on: Moment,
     /// Consensus had the answer.
@@ -99,6 +101,7 @@ impl RequestTiming {
             requests: 1,
             began: now,
             was_queued: false,
+            is_beside_bulk_work: false,
             handed_on: now,
             ready: now,
             ended: now,
@@ -109,6 +112,17 @@ impl RequestTiming {
 
     pub fn took(&self) -> Duration {
         self.ended.since(self.began)
+    }
+
+    /// The time that the load of clients can explain. A request that has failed may have waited for a missing node instead.
+    pub(super) fn time_under_load(&self) -> Duration {
+        if self.leader.is_some() && (self.was_queued || self.is_beside_bulk_work) {
+            self.took()
+        } else if self.was_queued {
+            self.handed_on.since(self.began)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// The stage before consensus. `node`: this node.

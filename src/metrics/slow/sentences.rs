@@ -33,6 +33,7 @@ pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
                 "The request waited {time} for its turn, because clients sent more work than node {node} could admit."
             )
         }
+        Candidate::BulkWork => format!("The request took {time} beside bulk work that node {node} had admitted."),
         Candidate::Backlog => format!("The cause is unknown: node {node} was busy for {time}."),
         Candidate::Link { from } => format!("The link from node {from} to node {node} delayed the request by {time}."),
     }

@@ -229,3 +229,27 @@ fn the_queued_requests_of_a_flood_are_counted_and_hide_no_other_request() {
     assert_eq!((first, kept.len()), ([(1, 100), (500, 599), (1, 100)], 33));
     assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>() + recorder.counted(Cause::Admission), 1001);
 }
+
+#[test]
+fn bulk_work_is_the_cause_of_a_served_request_that_has_no_other() {
+    let admitted_at_once = RequestTiming { is_beside_bulk_work: true, ..write() };
+    let briefly_queued = RequestTiming { handed_on: Moment(1010 * MS), ..queued() };
+    for timing in [admitted_at_once, briefly_queued] {
+        assert_eq!(blamed(&timing, &[]), (Cause::Admission, Some(1)));
+        assert_eq!(blamed(&timing, &[(1, Backlog, 900, 1200, 0)]), (Cause::Admission, Some(1)));
+        assert_eq!(blamed(&timing, &[WAITS_FOR_2, (2, Fsync, 1002, 1097, 0)]), (Cause::Fsync, Some(2)));
+        assert_eq!(blamed(&timing, &[WAITS_FOR_2]), (Cause::Link, Some(2)));
+        assert_eq!(blamed(&RequestTiming { leader: None, ..timing }, &[]), UNKNOWN);
+    }
+}
+
+#[test]
+fn a_flood_that_fits_the_window_hides_no_other_client() {
+    let recorder = Recorder::default();
+    recorder.note_bulk_work(Moment(1050 * MS));
+    (0..1000).for_each(|_| recorder.on_ended(&write()));
+    recorder.on_ended(&RequestTiming { caller: Caller(1), ..write() });
+    let kept = recorder.take_unsettled(SETTLED);
+    assert!(kept.iter().any(|open| open.timing.caller == Caller(1)));
+    assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>(), 1001);
+}

@@ -22,6 +22,8 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 
 /// Most requests in the table of one loop. The loop does not track further ones.
 const REQUESTS_MAX: usize = 8192;
+/// From this cost on, the requests in flight are bulk work, which delays the next request. It is half of the smallest window.
+const BULK_COST: u64 = 128 * 1024;
 
 #[derive(Debug, Default)]
 pub struct InFlightRequests {
@@ -33,6 +35,8 @@ pub struct InFlightRequests {
     free: Vec<u32>,
     /// The requests whose answers have arrived in this turn.
     answered: Vec<u32>,
+    /// The cost of the requests in the table.
+    cost: u64,
 }
 
 #[derive(Debug)]
@@ -40,6 +44,8 @@ struct InFlightRequest {
     timing: RequestTiming,
     /// Otherwise the request waits on purpose, and is here only for its trace.
     may_be_slow: bool,
+    /// Its part of the admission window.
+    cost: u32,
 }
 
 /// A request on its way to consensus.
@@ -88,8 +94,11 @@ impl InFlightRequests {
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
         let &Handoff { request, origin, client, began, queued_at, handed_on, is_traced } = handoff;
         let summary = RequestSummary::of(request);
-        if self.stages.is_none() || (summary.is_none() && !is_traced) {
+        let Some(stages) = self.stages.as_ref().filter(|_| summary.is_some() || is_traced) else {
             return InFlightId::NONE;
+        };
+        if self.cost >= BULK_COST {
+            stages.recorder.note_bulk_work(handed_on);
         }
         let was_queued = queued_at != Moment::ZERO;
         // Several connections share the reading `handed_on`, so it may be the older one.
@@ -97,18 +106,22 @@ impl InFlightRequests {
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
         let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
+        let cost = origin.charge.regular;
         let entry = InFlightRequest {
             timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
             may_be_slow: summary.is_some(),
+            cost,
         };
         if let Some(place) = self.free.pop() {
             self.table[place as usize % REQUESTS_MAX] = entry;
+            self.cost += u64::from(cost);
             return InFlightId::new(place, is_traced);
         }
         if self.table.len() == REQUESTS_MAX {
             return InFlightId::NONE;
         }
         self.table.push(entry);
+        self.cost += u64::from(cost);
         InFlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
     }
 
@@ -116,7 +129,7 @@ impl InFlightRequests {
     #[inline]
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let place = id.place()?;
-        let InFlightRequest { timing, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+        let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[place as usize % REQUESTS_MAX];
         timing.ready = ready.max(timing.handed_on);
         timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
         self.answered.push(place);
@@ -130,7 +143,8 @@ impl InFlightRequests {
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
         while let Some(place) = self.answered.pop() {
-            let InFlightRequest { timing, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+            let InFlightRequest { timing, may_be_slow, cost } = &mut self.table[place as usize % REQUESTS_MAX];
+            self.cost -= u64::from(*cost);
             timing.ended = written.max(timing.ready);
             if *may_be_slow && let Some(stages) = &self.stages {
                 stages.recorder.on_ended(timing);
@@ -200,5 +214,51 @@ pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
 pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
     if trace.len() < TRACE_TIMELINES_MAX {
         trace.push(timeline);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::{Operation, Outcome};
+    use raftkv_base::Revision;
+    use raftkv_shared::events::ConnectionId;
+
+    use super::*;
+
+    /// The requests of a turn are in flight together for a second. Each has the cost of bulk work.
+    fn timings_of(turns: &[&[Request]]) -> Vec<RequestTiming> {
+        let stages = Arc::new(Stages::new(|| Moment::ZERO));
+        let mut in_flight = InFlightRequests::new(LoopId::FIRST, Some(Arc::clone(&stages)));
+        let mut origin = Origin::single(ConnectionId { slot: 0, generation: 0 }, 0);
+        origin.charge.regular = BULK_COST as u32;
+        let reply = Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None };
+        let mut now = Moment(1);
+        for requests in turns {
+            for request in *requests {
+                let id = in_flight.add(&Handoff {
+                    request,
+                    origin: &origin,
+                    client: ([127, 0, 0, 1], 9).into(),
+                    began: now,
+                    queued_at: Moment::ZERO,
+                    handed_on: now,
+                    is_traced: false,
+                });
+                in_flight.on_reply(id, &reply, now);
+            }
+            now = now + Duration::from_secs(1);
+            in_flight.end_turn(now);
+        }
+        stages.recorder.unsettled().iter().map(|open| open.timing).collect()
+    }
+
+    fn deletes(count: usize) -> Request {
+        Request::Writes(vec![Operation::Delete { key: "k".into() }; count])
+    }
+
+    #[test]
+    fn a_request_is_beside_bulk_work_only_while_other_requests_are_in_flight() {
+        let timings = timings_of(&[&[deletes(1)], &[deletes(1), deletes(1)], &[deletes(1)]]);
+        assert_eq!(Vec::from_iter(timings.iter().map(|timing| timing.is_beside_bulk_work)), [false, true, true, false]);
     }
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::incident::{Incident, IncidentKind};
-use raftkv_api::{SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest, SpanKind};
+use raftkv_api::{Cause, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest, SpanKind};
 use raftkv_base::{Moment, NodeId};
 use raftkv_clock::unix_ms;
 use raftkv_metrics::Stages;
@@ -32,7 +32,7 @@ const QUOTA_STEP_INTERVAL: Duration = Duration::from_millis(100);
 const NEWEST_KEPT: usize = SLOW_REQUESTS_MAX / 2;
 /// After this time, a request gives way before all faster ones.
 const RECENT_MS: u64 = 3_600_000;
-/// Most listed requests that have waited for admission: of all clients, and of one user at one address.
+/// Most listed requests that have waited for admission or behind bulk work: of all clients, and of one user at one address.
 const QUEUED_KEPT: usize = SLOW_REQUESTS_MAX / 4;
 const CLIENT_QUEUED_KEPT: usize = 3;
 
@@ -175,7 +175,8 @@ fn make_room(list: &mut Vec<SlowRequest>, limit: usize, is_in_group: &dyn Fn(&Sl
 }
 
 fn was_queued(slow: &SlowRequest) -> bool {
-    slow.timeline.spans.first().is_some_and(|span| span.kind == SpanKind::AdmissionWait)
+    slow.cause == Cause::Admission
+        || slow.timeline.spans.first().is_some_and(|span| span.kind == SpanKind::AdmissionWait)
 }
 
 /// The user, and the address without its port.
@@ -220,6 +221,15 @@ mod tests {
         assert_eq!(clients, ["10.0.0.1:1", "10.0.0.2:198", "10.0.0.2:199", "10.0.0.2:200"]);
         (1..=200).for_each(|host| add_queued(&mut list, host, 1));
         assert_eq!((list.len(), was_queued(&list[0])), (1 + QUEUED_KEPT, false));
+    }
+
+    #[test]
+    fn a_flood_that_fits_the_window_does_not_fill_the_list() {
+        let mut list = Vec::new();
+        let mut slow = SlowRequest::default();
+        slow.cause = Cause::Admission;
+        (0..200).for_each(|_| keep(&mut list, slow.clone()));
+        assert_eq!(list.len(), CLIENT_QUEUED_KEPT);
     }
 
     #[test]
