@@ -67,7 +67,7 @@ pub(super) enum Candidate {
     InstalledSnapshot,
     WrittenSnapshot,
     LargeAhead { bytes: u64 },
-    LargeItself { bytes: u64 },
+    LargeItself { bytes: u64, writes: u32 },
     LongCommand,
     Fsync,
     Admission,
@@ -201,7 +201,7 @@ impl<'a> Analysis<'a> {
         let bytes = large.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.figure));
         let own_bytes = u64::from(self.timing.summary.bytes);
         let candidate = if own_bytes >= LARGE_BYTES as u64 && large.len() == 1 {
-            Candidate::LargeItself { bytes: own_bytes }
+            Candidate::LargeItself { bytes: own_bytes, writes: self.timing.requests }
         } else {
             Candidate::LargeAhead { bytes }
         };

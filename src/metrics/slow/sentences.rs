@@ -23,7 +23,10 @@ pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
         Candidate::LargeAhead { bytes } => {
             format!("The request waited {time} after large writes with {}.", mebibytes(bytes))
         }
-        Candidate::LargeItself { bytes } => {
+        Candidate::LargeItself { bytes, writes: writes @ 2.. } => {
+            format!("The request is a batch of {writes} writes: their {} took {time}.", mebibytes(bytes))
+        }
+        Candidate::LargeItself { bytes, .. } => {
             format!("The request itself is large: its {} took {time}.", mebibytes(bytes))
         }
         Candidate::LongCommand => format!("A script or a command with very many keys occupied node {node} for {time}."),

@@ -253,3 +253,13 @@ fn a_flood_that_fits_the_window_hides_no_other_client() {
     assert!(kept.iter().any(|open| open.timing.caller == Caller(1)));
     assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>(), 1001);
 }
+
+#[test]
+fn a_large_batch_is_described_by_the_number_of_its_writes() {
+    for (requests, expected) in [(1, "itself is large"), (500, "a batch of 500 writes")] {
+        let mut timing = RequestTiming { requests, ..write() };
+        timing.summary.bytes = 1 << 20;
+        let verdict = attribute(&timing, &evidence(&[(1, LargeEntry, 1001, 1098, 1 << 20)]), SETTLED);
+        assert!(verdict.sentence.contains(expected), "{}", verdict.sentence);
+    }
+}

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Reply, Request, Span, SpanKind, TRACE_TIMELINES_MAX, Timeline};
+use raftkv_api::{Reply, Request, Span, SpanKind, Subject, TRACE_TIMELINES_MAX, Timeline};
 use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
@@ -105,7 +105,11 @@ impl InFlightRequests {
         let began = if was_queued { queued_at.min(handed_on) } else { began };
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
-        let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
+        let requests = match request.describe().subject {
+            Subject::Run(run) => run.len() as u32,
+            Subject::Operations(operations) => operations.len() as u32,
+            _ => origin.requests,
+        };
         let cost = origin.charge.regular;
         let entry = InFlightRequest {
             timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
@@ -219,8 +223,8 @@ pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::{Operation, Outcome};
-    use raftkv_base::Revision;
+    use raftkv_api::{Operation, Outcome, WriteId};
+    use raftkv_base::{Revision, SessionId};
     use raftkv_shared::events::ConnectionId;
 
     use super::*;
@@ -254,6 +258,13 @@ mod tests {
 
     fn deletes(count: usize) -> Request {
         Request::Writes(vec![Operation::Delete { key: "k".into() }; count])
+    }
+
+    #[test]
+    fn a_list_counts_as_its_writes_with_and_without_a_session() {
+        let id = WriteId { session: SessionId(1), number: 1, confirmed: 0 };
+        let timings = timings_of(&[&[deletes(3)], &[deletes(5).numbered(Some(id))]]);
+        assert_eq!(Vec::from_iter(timings.iter().map(|timing| timing.requests)), [3, 5]);
     }
 
     #[test]
