@@ -139,6 +139,7 @@ fn the_named_node_takes_over_and_no_request_fails() {
     let leader = cluster.leader();
     let (status, text) = raftkv(&cluster, leader, &["transfer", &leader.to_string()]);
     assert!(status == Some(0) && text.contains(&format!("node {leader} at")), "it leads already: {text}");
+    assert_eq!(text.lines().count(), 1, "no node has a priority: {text}");
     let (status, text) = raftkv(&cluster, leader, &["transfer", "9"]);
     assert!(status == Some(1) && text.contains("; node 9: it is no voter"), "{text}");
 }
@@ -164,6 +165,11 @@ fn the_lead_returns_to_the_preferred_node_and_no_request_fails() {
     eventually("the new leader learns of the suspension", || {
         let stored = cluster.client().storage(&cluster.address(old)).expect("the node answers");
         stored.leadership.is_some_and(|leadership| leadership.are_priorities_suspended)
+    });
+    // The command waits only briefly for the priorities, so a loaded machine may need further attempts.
+    eventually("the command notes the suspension after its usual line", || {
+        let (_, text) = raftkv(&cluster, old, &["transfer", &old.to_string()]);
+        text.contains(" leads\nraftkv: leader priorities are suspended")
     });
     let (_, text) = raftkv(&cluster, old, &["status"]);
     assert!(text.contains(&format!("leader priority of node {preferred}: 5, suspended")), "{text}");

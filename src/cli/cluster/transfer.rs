@@ -1,24 +1,30 @@
 //! `raftkv transfer`: another node takes over the lead.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftkv_api::{Leader, Status};
+use raftkv_api::{Leader, PlacementStatus, Status};
 use raftkv_args::addresses::parse_id;
 use raftkv_base::{NodeId, Role, Term};
-use raftkv_client::{Client, Error};
+use raftkv_client::{Client, ClientSettings, Error};
 use serde_json::json;
 
-use super::status::await_leader;
+use super::status::{await_leader, storage};
 use crate::arguments::client::ServerArgs;
-use crate::output::{emit, emit_json};
+use crate::output::{complain, emit, emit_json};
 use crate::{Exit, VERSION, output};
+
+/// The time for each answer about priorities. The hand-over is complete by then, so a silent node must not hold up the command.
+const PRIORITIES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Lets another node take over the lead, without a pause for clients
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A node that is stopped with SIGTERM or Ctrl-C hands over by itself. This command is for a machine that is about to become \
-slow, or if a certain node is to lead. It suspends --leader-priority until the next election.
+slow, or if a certain node is to lead.
+
+The command suspends leader priorities (--leader-priority) until the next election, even if it names the present leader. To end \
+the suspension, restart the leader.
 
 Examples:
   raftkv transfer                  the node that can lead soonest takes over
@@ -43,14 +49,33 @@ pub fn run(args: HandoverArgs) -> Exit {
         Err(error @ Error::OutcomeUnknown { .. }) => await_election(&mut client, args.id, until).ok_or(error),
         Err(error) => Err(error),
     };
-    match answer {
+    let has_succeeded = answer.is_ok();
+    let exit = match answer {
         Ok((term, Some(leader))) if json => {
             emit_json(&json!({ "leader": leader.id.get(), "address": &*leader.address, "term": term.0 }))
         }
         Ok((_, Some(leader))) => emit(format!("node {} at {} leads\n", leader.id, leader.address).as_bytes()),
         Ok((_, None)) => emit(b"the leader has handed over\n"),
         Err(error) => fail(&error, json),
+    };
+    if has_succeeded && !json && is_priority_suspended(&ask_placement(&client, until)) {
+        complain("leader priorities are suspended until the next election; to end the suspension, restart the leader");
     }
+    exit
+}
+
+/// The status of leader placement at each node that answers in time.
+fn ask_placement(client: &Client, until: Instant) -> Vec<PlacementStatus> {
+    // The census takes up to two rounds, and the question about the storage a third.
+    let timeout = PRIORITIES_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 3);
+    let mut client = client.sibling(ClientSettings { timeout, ..client.settings().clone() });
+    let census = client.census();
+    storage::ask(&client, &census).nodes.into_iter().filter_map(|(_, stored)| stored?.leadership).collect()
+}
+
+/// At first, only the former leader knows of the suspension.
+fn is_priority_suspended(nodes: &[PlacementStatus]) -> bool {
+    nodes.iter().any(|node| node.priority > 0) && nodes.iter().any(|node| node.are_priorities_suspended)
 }
 
 /// With slow disks, the election outlasts the request. Returns its term and its winner, if that is `wanted` or a node that is
