@@ -324,6 +324,19 @@ fn requests_outlast_a_long_backlog_and_the_oldest_upload_goes_on_first() {
 }
 
 #[test]
+fn an_unread_answer_is_reset_only_after_the_throttling_of_its_connection_has_ended() {
+    let mut peer = Peer::after(&greeting(0));
+    peer.send(&unary(1, RANGE, &read_of("a")));
+    peer.0.hold_writes();
+    assert!((3..LATE).step_by(2).any(|stream| !peer.try_large_put(stream)));
+    peer.wait(2 * HTTP_DEADLINE.as_secs());
+    assert!(peer.payloads(RESET, 1).is_empty(), "the client's window update may lie unread");
+    peer.0.release_writes();
+    peer.wait(HTTP_DEADLINE.as_secs() + 1);
+    assert!(!peer.payloads(RESET, 1).is_empty());
+}
+
+#[test]
 fn a_queued_call_leaves_at_its_cancel_or_deadline() {
     let (mut peer, throttled) = Peer::with_backlog();
     let queued = peer.0.queued_requests();

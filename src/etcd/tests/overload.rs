@@ -70,6 +70,31 @@ fn a_cancel_drops_only_a_call_of_grpc() {
 }
 
 #[test]
+fn a_contender_of_the_gateway_withdraws_its_queued_put_at_its_cancel_or_deadline() {
+    let (mut node, caller) = queue(Dialect::Gateway, LOCK, &lock_request());
+    caller.call.cancel(&mut node);
+    assert!(node.queued.is_empty());
+
+    let (mut node, mut caller) = queue(Dialect::Gateway, LOCK, &lock_request());
+    assert!(sweep_after(TIMEOUT, &mut node, &mut caller).is_some());
+    assert!(node.queued.is_empty());
+}
+
+#[test]
+fn the_time_for_retries_begins_after_the_wait_for_the_scheduler() {
+    for (refused_after_s, is_retried) in [(4, true), (5, false)] {
+        let (mut node, mut caller) = queue_put(Dialect::Grpc);
+        assert_eq!(sweep_after(TIMEOUT / 2, &mut node, &mut caller), None);
+        node.queued.clear();
+        node.is_overloaded = false;
+        caller.call.on_answer(0, Err(Error::new(ErrorCode::NoLeader, "")));
+        node.pass(Duration::from_secs(refused_after_s), &mut caller);
+        node.pass(Duration::from_millis(10), &mut caller);
+        assert_eq!(caller.end.unwrap().is_ok(), is_retried);
+    }
+}
+
+#[test]
 fn the_timeout_of_the_node_begins_after_the_wait_for_the_scheduler() {
     let (mut node, mut caller) = queue_put(Dialect::Grpc);
     assert_eq!(sweep_after(TIMEOUT / 4, &mut node, &mut caller), None);
