@@ -22,6 +22,7 @@ use raftkv_api::access::{Caller, Secret};
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Moment;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
+use raftkv_shared::events::CLEAN_UP_PART;
 
 use crate::host::CallHost;
 use crate::methods::{self, CallShape, Method};
@@ -373,7 +374,7 @@ impl Call {
 
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
-            node.ask(u16::MAX, self.exchange.caller(), *request, None);
+            node.ask(CLEAN_UP_PART, self.exchange.caller(), *request, None);
             // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }

@@ -120,6 +120,10 @@ impl InFlightId {
     }
 }
 
+/// Marks the request with which a failed call cleans up, in place of its number within the call. It removes a lock contender's
+/// key, for example.
+pub const CLEAN_UP_PART: u16 = u16::MAX;
+
 /// The client behind a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Requester {

@@ -138,7 +138,7 @@ impl Dispatcher {
     }
 
     fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
-        if !self.waiting.has_room_for_call() {
+        if !self.waiting.has_room_for(&queued) {
             self.shared.refusals.count(CapacityLimit::Queues);
             let message =
                 format!("{} MiB of requests wait for their turn; try again later", self.waiting.bytes() >> 20);

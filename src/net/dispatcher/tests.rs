@@ -11,7 +11,7 @@ use raftkv_api::{
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 use raftkv_base::{LeaseId, Moment, NodeId, Revision};
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
+use raftkv_shared::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
 
 use crate::clients::resp_host::resp_host;
 use crate::{
@@ -280,6 +280,39 @@ fn a_waiting_request_is_dropped_with_its_connection_its_call_or_its_deadline() {
     assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
     assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
     assert_eq!((dispatcher.waiting().bytes(), dispatcher.admission().requests()), (0, 2));
+}
+
+/// Sends `request` from 127.0.0.`host`, on a new connection each time, until it gets `busy`. Returns the number of waiting calls.
+fn queue_until_busy(dispatcher: &mut Dispatcher, host: u8, request: &Request) -> usize {
+    let remote = Remote { address: [127, 0, 0, host].into(), ..Remote::LOCAL };
+    let before = dispatcher.waiting().count();
+    for slot in before as u32..20_000 {
+        let mut context =
+            RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), remote);
+        if let Some(answer) = context.ask(CallTag { call: 9, part: 0 }, Default::default(), request.clone()) {
+            assert_eq!(answer.unwrap_err().code, ErrorCode::Busy);
+            return dispatcher.waiting().count() - before;
+        }
+    }
+    panic!("the waiting calls have no bound");
+}
+
+#[test]
+fn beyond_the_limit_of_waiting_calls_small_ones_have_a_reserve_and_a_clean_up_is_exempt() {
+    let (mut dispatcher, _, _) = full_dispatcher();
+    let [small, large] =
+        [15_000, 1 << 20].map(|bytes| Request::Write(Operation::Put { key: "k".into(), value: vec![0; bytes].into() }));
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &large)), [128, 0]);
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &small)), [62, 62], "1 MiB for each client");
+    let last = connection(dispatcher.waiting().count() as u32 - 1);
+    assert_eq!(dispatcher.withdraw_call(last, 9), 1);
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &small)), [0, 1]);
+    assert_eq!((3..100).find(|host| queue_until_busy(&mut dispatcher, *host, &small) == 0), Some(17));
+
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), Remote::LOCAL);
+    assert_eq!(context.ask(CallTag { call: 1, part: CLEAN_UP_PART }, Default::default(), put()), None);
+    assert!(context.is_queued(1));
 }
 
 #[test]

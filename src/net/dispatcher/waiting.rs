@@ -11,7 +11,7 @@ use raftkv_api::Request;
 use raftkv_api::access::{Caller, UserId};
 use raftkv_base::Moment;
 use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, Requester};
+use raftkv_shared::events::{CLEAN_UP_PART, ConnectionId, Requester};
 use raftkv_shared::fair_queue::Flow;
 
 use crate::PendingRequest;
@@ -31,8 +31,12 @@ const SHARED_WEIGHT: usize = 16 * 1024 * 1024;
 const READ_BYTES_MIN: usize = 2048;
 /// From this memory on, only connections without waiting calls may begin a large message.
 const LARGE_MESSAGES_BYTES: usize = 8 * 1024 * 1024;
-/// Backpressure can't stop a client that abandons its calls. Reached: further calls get `busy`.
+/// Backpressure can't stop a client that abandons its calls. Reached: further calls get `busy`, unless they fit the reserve.
 const CALLS_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Further room for small calls, and the most memory of one client's small calls with which it may use that room.
+const RESERVE_BYTES: usize = 16 * 1024 * 1024;
+const CLIENT_RESERVE_BYTES: usize = 1024 * 1024;
+const SMALL_CALL_BYTES_MAX: usize = 16 * 1024;
 /// Reached: the cache of users is emptied.
 const KNOWN_CALLERS_MAX: usize = 16 * 1024;
 
@@ -58,6 +62,12 @@ pub(super) struct QueuedCall {
     pub demand: Demand,
     pub since: Moment,
     pub deadline: Option<Moment>,
+}
+
+impl QueuedCall {
+    fn is_small(&self) -> bool {
+        self.demand.memory_bytes <= SMALL_CALL_BYTES_MAX
+    }
 }
 
 #[derive(Debug)]
@@ -115,6 +125,8 @@ pub struct WaitingRequests {
     /// By connection, call and part.
     calls: BTreeMap<(ConnectionId, u32, u16), LanePosition>,
     connection_weights: BTreeMap<ConnectionId, usize>,
+    /// By client, because each new connection would otherwise get a part of the reserve.
+    small_call_bytes: BTreeMap<Requester, usize>,
     /// A user may have many credentials. The look-up needs the lock of the state.
     users: BTreeMap<Caller, UserId>,
 }
@@ -191,8 +203,16 @@ impl WaitingRequests {
 
     // ---- multiplexed connections ---------------------------------------------------------------------------
 
-    pub(super) fn has_room_for_call(&self) -> bool {
-        self.bytes < CALLS_BYTES_MAX
+    /// Nobody repeats a refused clean-up. Each one follows an admitted request of an open call, so their number is bounded.
+    pub(super) fn has_room_for(&self, queued: &QueuedCall) -> bool {
+        let (_, tag) = queued.call.address;
+        self.bytes < CALLS_BYTES_MAX || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
+    }
+
+    fn fits_reserve(&self, queued: &QueuedCall) -> bool {
+        queued.is_small()
+            && self.bytes < CALLS_BYTES_MAX + RESERVE_BYTES
+            && self.small_call_bytes.get(&queued.call.requester).is_none_or(|bytes| *bytes < CLIENT_RESERVE_BYTES)
     }
 
     pub(super) fn push_call(&mut self, flow: Flow, queued: QueuedCall, scheduler: &mut Scheduler<QueuedWork>) {
@@ -201,6 +221,9 @@ impl WaitingRequests {
         let bytes = demand.memory_bytes + CALL_OVERHEAD_BYTES;
         self.add(1, bytes);
         *self.connection_weights.entry(id).or_default() += bytes.min(WEIGHT_MAX);
+        if queued.is_small() {
+            *self.small_call_bytes.entry(queued.call.requester).or_default() += bytes;
+        }
         let position = scheduler.enqueue(demand.lane, flow, demand.cost(), QueuedWork::Call(Box::new(queued)));
         self.calls.insert((id, tag.call, tag.part), position);
     }
@@ -211,10 +234,9 @@ impl WaitingRequests {
         let bytes = queued.demand.memory_bytes + CALL_OVERHEAD_BYTES;
         self.subtract(1, bytes);
         self.calls.remove(&(id, tag.call, tag.part));
-        let weight = self.connection_weights.get_mut(&id).expect("the call has added its weight");
-        *weight -= bytes.min(WEIGHT_MAX);
-        if *weight == 0 {
-            self.connection_weights.remove(&id);
+        reduce_total(&mut self.connection_weights, id, bytes.min(WEIGHT_MAX));
+        if queued.is_small() {
+            reduce_total(&mut self.small_call_bytes, queued.call.requester, bytes);
         }
     }
 
@@ -237,5 +259,14 @@ impl WaitingRequests {
     #[inline]
     pub(super) fn has_calls(&self, id: ConnectionId) -> bool {
         self.connection_weights.contains_key(&id)
+    }
+}
+
+/// Removes a total that reaches zero.
+fn reduce_total<K: Ord>(totals: &mut BTreeMap<K, usize>, key: K, amount: usize) {
+    let total = totals.get_mut(&key).expect("the call has added its amount");
+    *total -= amount;
+    if *total == 0 {
+        totals.remove(&key);
     }
 }
