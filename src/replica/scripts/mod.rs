@@ -285,7 +285,7 @@ impl Scripts {
     /// Takes the queued scripts for the next job. It may raise the fence.
     fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
         if self.queue.failures_max() < FAILURES_BEFORE_FENCE || !holds(Guard::ScriptFence) {
-            return self.queue.take_job(state.applied(), state.shared());
+            return self.queue.take_job(state.applied(), now + self.request_timeout / 2, state.shared());
         }
         if !self.proposed.is_empty() {
             return Vec::new();

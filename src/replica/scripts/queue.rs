@@ -2,6 +2,9 @@
 //!
 //! Scripts that have failed go first. The others keep the order of their arrival while one job takes them all. Otherwise they form a
 //! *backlog*, which a [`FairQueue`] orders. A script pays an estimate when it enters a job, and the rest of its cost after its run.
+//!
+//! That cost is elapsed time, so one preemption of the worker can put a connection many rounds behind. *Aging* saves its next script
+//! from the timeout: some jobs begin with the oldest script, if that script is near its deadline.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv6Addr;
@@ -20,6 +23,8 @@ use crate::script_work::{JOB_TIME, ScriptResult};
 const JOB_SCRIPTS_MAX: usize = 256;
 /// One quick script says little about the next ones, so the jobs grow by this factor at most.
 const JOB_GROWTH_MAX: usize = 4;
+/// One of this many jobs has a place for an aged script. More places would weaken the fair shares.
+const JOBS_PER_AGED: u64 = 8;
 /// About 30 µs. Most scripts cost less, and so need no second charge.
 const ESTIMATED_COST_BYTES: u64 = 8 * 1024;
 
@@ -69,6 +74,8 @@ pub struct ScriptQueue {
     arrivals: VecDeque<OpenScript>,
     /// About as many as the worker runs in [`JOB_TIME`]. So the result of a quick script seldom waits for a slow one.
     job_scripts_max: usize,
+    /// Counts the jobs from the backlog.
+    backlog_jobs: u64,
 }
 
 impl Default for ScriptQueue {
@@ -79,6 +86,7 @@ impl Default for ScriptQueue {
             turns: FairQueue::default(),
             arrivals: VecDeque::new(),
             job_scripts_max: JOB_SCRIPTS_MAX,
+            backlog_jobs: 0,
         }
     }
 }
@@ -119,12 +127,16 @@ impl ScriptQueue {
         if self.retries.front().is_some_and(must_leave) {
             return self.retries.pop_front();
         }
-        if let Some(oldest) = self.backlog.first_entry().filter(|oldest| must_leave(&oldest.get().0)) {
-            let (script, position) = oldest.remove();
-            self.turns.remove(position);
-            return Some(*script);
+        if let Some(script) = self.pop_backlog_if(must_leave) {
+            return Some(script);
         }
         if self.arrivals.front().is_some_and(must_leave) { self.arrivals.pop_front() } else { None }
+    }
+
+    fn pop_backlog_if(&mut self, must_leave: &dyn Fn(&OpenScript) -> bool) -> Option<OpenScript> {
+        let (script, position) = self.backlog.first_entry().filter(|oldest| must_leave(&oldest.get().0))?.remove();
+        self.turns.remove(position);
+        Some(*script)
     }
 
     /// The most failures of a script that [`ScriptQueue::take_retries`] would return.
@@ -136,8 +148,9 @@ impl ScriptQueue {
         self.retries.drain(..self.retries.len().min(JOB_SCRIPTS_MAX)).collect()
     }
 
-    /// The retries, and then the next scripts for which the `applied` state is new enough.
-    pub fn take_job(&mut self, applied: LogIndex, shared: &SharedState) -> Vec<OpenScript> {
+    /// The retries, and then the next scripts for which the `applied` state is new enough. A script has aged if its deadline comes
+    /// before `soon`.
+    pub fn take_job(&mut self, applied: LogIndex, soon: Moment, shared: &SharedState) -> Vec<OpenScript> {
         let mut job = self.take_retries();
         let ready =
             self.arrivals.partition_point(|script| script.commit <= applied || !holds(Guard::ScriptAfterApplied));
@@ -148,6 +161,10 @@ impl ScriptQueue {
         for _ in 0..ready {
             let script = self.arrivals.pop_front().expect("the loop has counted them");
             self.add_to_backlog(script, shared);
+        }
+        self.backlog_jobs += 1;
+        if self.backlog_jobs.is_multiple_of(JOBS_PER_AGED) {
+            job.extend(self.pop_backlog_if(&|script| script.deadline < soon));
         }
         while job.len() < self.job_scripts_max
             && let Some((_, arrival)) = self.turns.pop()
@@ -170,5 +187,35 @@ impl ScriptQueue {
         let fitting = (JOB_TIME.as_nanos() as u64 * results.len() as u64).checked_div(time_ns).unwrap_or(u64::MAX);
         let largest = JOB_SCRIPTS_MAX.min(JOB_GROWTH_MAX * self.job_scripts_max);
         self.job_scripts_max = fitting.clamp(1, largest as u64) as usize;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn script(arrival: u64, connection: u64) -> OpenScript {
+        let client = Some(ScriptClient { address: Ipv6Addr::LOCALHOST.into(), connection });
+        OpenScript {
+            arrival,
+            recipient: Recipient::Script { number: arrival, caller: Default::default() },
+            term: Term::ZERO,
+            call: Arc::new(ScriptCall { client, ..ScriptCall::default() }),
+            commit: LogIndex(0),
+            deadline: Moment(100 + arrival),
+            failures: 0,
+        }
+    }
+
+    #[test]
+    fn a_script_of_an_indebted_connection_passes_the_others_only_near_its_deadline() {
+        let shared = SharedState::default();
+        let mut queue = ScriptQueue { job_scripts_max: 1, ..ScriptQueue::default() };
+        queue.put_back((0..100).map(|arrival| script(arrival, arrival.min(1))), &shared);
+        queue.charge(&script(0, 0), 1000 * ESTIMATED_COST_BYTES, &shared);
+        for (soon, has_run) in [(Moment(100), false), (Moment(101), true)] {
+            let mut ran = (0..JOBS_PER_AGED).flat_map(|_| queue.take_job(LogIndex(0), soon, &shared));
+            assert_eq!(ran.any(|script| script.arrival == 0), has_run);
+        }
     }
 }
