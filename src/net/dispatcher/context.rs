@@ -14,6 +14,7 @@ use crate::clients::in_flight::is_large;
 use crate::dispatcher::local_reads;
 use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
 use crate::dispatcher::waiting::CallRequest;
+use crate::dispatcher::write_pattern::StepWrites;
 use crate::limits::TURN_READ_COST_BYTES;
 use crate::{CallTag, Dispatcher, UnreadAnswer};
 
@@ -54,6 +55,7 @@ pub struct RequestContext<'a> {
     pub(crate) unread: Option<Box<UnreadAnswer>>,
     /// The last caller for which the connection has worked.
     pub(crate) caller: Option<Caller>,
+    pub(crate) writes: StepWrites,
     /// See [`RequestContext::confirm_by_lease`].
     confirmed: Option<Revision>,
     dispatcher: &'a mut Dispatcher,
@@ -76,6 +78,7 @@ impl<'a> RequestContext<'a> {
             has_seen_secret: false,
             unread: None,
             caller: None,
+            writes: StepWrites::default(),
             confirmed: None,
             dispatcher,
             connection,
@@ -126,7 +129,7 @@ impl<'a> RequestContext<'a> {
         }
         let requester = Requester::new(caller, self.remote.address);
         let call = CallRequest { address: (self.connection, tag), requester, request };
-        self.dispatcher.submit_call(call, deadline, self.clock).err().map(Err)
+        self.dispatcher.submit_call(call, deadline, &mut self.writes, self.clock).err().map(Err)
     }
 
     /// Begins a linearizable read that the protocol does itself, and returns the revision that its state must have. All input has

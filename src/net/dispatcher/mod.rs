@@ -21,6 +21,7 @@
 //! | `scheduler` | the windows for admitted work, and the fair order of the other work |
 //! | `waiting` | the requests that wait for the scheduler, and the backpressure on their connections |
 //! | `scheduling` | passes each request through the scheduler |
+//! | `write_pattern` | tells light writers from bulk writers |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until their confirmation |
 //! | `runs` | joins writes, and splits their answer |
@@ -46,6 +47,7 @@ mod scheduling;
 mod tests;
 mod tickets;
 pub(crate) mod waiting;
+pub(crate) mod write_pattern;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,11 +10,9 @@ use raftkv_shared::fair_queue::Flow;
 use super::scheduler::demand::Demand;
 use super::scheduler::{Objective, WindowPart};
 use super::waiting::{CallRequest, QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
+use super::write_pattern::{LIGHT_BYTES_MAX, StepWrites, WritePattern};
 use super::{HeldReads, STOPPED};
 use crate::{Dispatcher, OrderedClient, PendingRequest, Recipients};
-
-/// A write is light if its connection has at most this many bytes of writes open. See [`raftkv_shared::light_writers`].
-const LIGHT_BYTES_MAX: usize = 16 * 1024;
 
 impl Dispatcher {
     #[inline]
@@ -59,6 +57,17 @@ impl Dispatcher {
     #[inline]
     fn note_light_write(&self) {
         self.shared.light_writers.note_own(self.shared.status.cluster_second());
+    }
+
+    /// A multiplexed connection has submitted `writes` in one step.
+    #[inline]
+    pub(crate) fn classify_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
+        if writes.count > 0
+            && pattern.on_step(writes, self.shared.status.cluster_second())
+            && !self.waiting.has_backlog(id)
+        {
+            self.note_light_write();
+        }
     }
 
     /// `None`: the request must wait.
@@ -110,6 +119,7 @@ impl Dispatcher {
         &mut self,
         call: CallRequest,
         deadline: Option<Moment>,
+        writes: &mut StepWrites,
         clock: &dyn Fn() -> Moment,
     ) -> Result<(), Error> {
         if self.has_stopped {
@@ -125,11 +135,9 @@ impl Dispatcher {
             self.rounds.as_mut().expect("it was checked above").add(held);
             return Ok(());
         }
-        if demand.lane == Lane::Writes
-            && demand.memory_bytes <= LIGHT_BYTES_MAX
-            && !self.waiting.has_calls(call.address.0)
-        {
-            self.note_light_write();
+        if demand.lane == Lane::Writes {
+            writes.count += 1;
+            writes.cost_bytes += demand.cost() as usize;
         }
         match self.scheduler.try_admit(demand) {
             Some(charge) => self.start_call(call, charge),
@@ -190,14 +198,16 @@ impl Dispatcher {
         let is_contended = self.scheduler.is_contended();
         self.awaits_input &= is_contended;
         while !self.awaits_input
-            && let Some((work, room)) = self.scheduler.next()
+            && let Some((batch, room)) = self.scheduler.next()
         {
-            match work {
-                QueuedWork::Ordered { id, requests } => {
-                    let has_resumed = self.admit_ordered(id, requests, room, recipients);
-                    self.awaits_input = is_contended && has_resumed && recipients.has_input(id);
+            for work in batch {
+                match work {
+                    QueuedWork::Ordered { id, requests } => {
+                        let has_resumed = self.admit_ordered(id, requests, room, recipients);
+                        self.awaits_input = is_contended && has_resumed && recipients.has_input(id);
+                    }
+                    QueuedWork::Call(queued) => self.admit_call(*queued, room, now, recipients),
                 }
-                QueuedWork::Call(queued) => self.admit_call(*queued, room, now, recipients),
             }
         }
         self.tickets.end_batch(&mut self.outgoing);

@@ -11,6 +11,9 @@
 //! | such a *fresh* child is served | the virtual time advances by one share of the cost, so a stream of new children starves nobody |
 //! | a round of services ends | the virtual time rises to the earliest start; idle children without debt are dropped |
 //!
+//! With a *quantum*, one service takes several items of a connection. Their answers then share system calls. A connection with a
+//! backlog also ranks by the whole batch, so that several small items of another connection pass it.
+//!
 //! Each operation takes amortised logarithmic time. The items of one connection may overtake each other. So a connection with an
 //! order queues one item at a time.
 
@@ -24,6 +27,9 @@ use std::net::IpAddr;
 
 use raftkv_api::access::UserId;
 use raftkv_base::guard::{Guard, holds};
+
+/// Bounds the search for the end of a batch.
+const BATCH_ITEMS_MAX: usize = 32;
 
 /// The names of a user, an address and a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,15 +69,21 @@ pub struct FairQueue<T> {
     items: Vec<Option<T>>,
     free: Vec<usize>,
     arrivals: u64,
+    quantum: u64,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> FairQueue<T> {
-        FairQueue { root: FlowNode::default(), items: Vec::new(), free: Vec::new(), arrivals: 0 }
+        FairQueue::with_quantum(0)
     }
 }
 
 impl<T> FairQueue<T> {
+    /// [`FairQueue::pop_batch`] takes the first items of a connection up to this cost.
+    pub fn with_quantum(quantum: u64) -> FairQueue<T> {
+        FairQueue { root: FlowNode::default(), items: Vec::new(), free: Vec::new(), arrivals: 0, quantum }
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.items.len() - self.free.len()
@@ -90,7 +102,8 @@ impl<T> FairQueue<T> {
         });
         self.items[place] = Some(item);
         self.arrivals += 1;
-        QueuePosition { flow, rank: self.root.push(flow, self.arrivals, QueuedItem { cost: cost.max(1), place }) }
+        let item = QueuedItem { cost: cost.max(1), place };
+        QueuePosition { flow, rank: self.root.push(flow, self.arrivals, item, self.quantum) }
     }
 
     /// Whether several users or addresses have items, or have had some in this round.
@@ -98,15 +111,23 @@ impl<T> FairQueue<T> {
         self.root.children.len() > 1 || self.root.children.values().any(|user| user.children.len() > 1)
     }
 
-    /// The cost of the item that [`FairQueue::pop`] returns next.
+    /// The cost of the next batch. Without a quantum, a batch is one item.
     pub fn next_cost(&self) -> Option<u64> {
         self.root.head.map(|head| head.cost)
     }
 
     pub fn pop(&mut self) -> Option<(Flow, T)> {
         let mut names = [0; 3];
-        let item = self.root.pop(&mut names)?;
-        Some((Flow(names), self.take(item)))
+        let mut first = None;
+        self.root.pop(&mut names, 0, &mut |item| first = Some(item));
+        Some((Flow(names), self.take(first?)))
+    }
+
+    /// The batch is empty only if the queue is empty.
+    pub fn pop_batch(&mut self) -> Vec<T> {
+        let mut batch = Vec::new();
+        self.root.pop(&mut [0; 3], self.quantum, &mut |item| batch.push(item));
+        batch.into_iter().map(|item| self.take(item)).collect()
     }
 
     /// Removes an item without cost. `None`: it has left the queue.
@@ -131,7 +152,7 @@ struct QueuedItem {
     place: usize,
 }
 
-/// The next item below a node.
+/// The next batch below a node.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     cost: u64,
@@ -154,6 +175,7 @@ struct FlowNode {
     round_services_left: usize,
     /// Only connections have items. Each item counts as a fresh child.
     items: BTreeMap<Rank, QueuedItem>,
+    quantum: u64,
 }
 
 impl FlowNode {
@@ -161,11 +183,12 @@ impl FlowNode {
         self.head.map(|head| (self.start + head.cost, head.arrival))
     }
 
-    fn push(&mut self, flow: Flow, arrival: u64, item: QueuedItem) -> Rank {
+    fn push(&mut self, flow: Flow, arrival: u64, item: QueuedItem, quantum: u64) -> Rank {
         let mut rank = Rank::default();
         self.update(&flow.0, 0, &mut |connection| {
             rank = (connection.virtual_time + item.cost, arrival);
             connection.items.insert(rank, item);
+            connection.quantum = quantum;
         });
         rank
     }
@@ -205,28 +228,46 @@ impl FlowNode {
         self.find_head();
     }
 
-    /// Fills `path` with the names on the way to the item.
-    fn pop(&mut self, path: &mut [u64]) -> Option<QueuedItem> {
+    /// Fills `path` with the names on the way to the batch. Returns its cost.
+    fn pop(&mut self, path: &mut [u64], quantum: u64, take: &mut dyn FnMut(QueuedItem)) -> Option<u64> {
         let Some((served, rest)) = path.split_first_mut() else {
-            let (_, item) = self.items.pop_first()?;
-            self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
+            let (count, cost) = self.next_batch(quantum);
+            for _ in 0..count {
+                let (_, item) = self.items.pop_first()?;
+                self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
+                take(item);
+            }
             self.find_head();
-            return Some(item);
+            return Some(cost);
         };
         let (_, (name, _)) = self.active.pop_first()?;
         *served = name;
         let child = self.children.get_mut(&name).expect("only idle children are dropped");
-        let item = child.pop(rest).expect("an active child has an item");
-        child.start += item.cost;
+        let cost = child.pop(rest, quantum, take).expect("an active child has an item");
+        child.start += cost;
         child.was_fresh = std::mem::take(&mut child.is_fresh);
         if child.was_fresh {
-            self.virtual_time += item.cost.div_ceil(self.active.len() as u64 + 1);
+            self.virtual_time += cost.div_ceil(self.active.len() as u64 + 1);
         }
         self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
         let served_start = child.start;
         self.count_service(served_start);
         self.find_head();
-        Some(item)
+        Some(cost)
+    }
+
+    /// The number and the cost of a connection's first items that fit `quantum`. The first item always fits.
+    fn next_batch(&self, quantum: u64) -> (usize, u64) {
+        let mut count = 0;
+        let mut cost = 0;
+        for item in self.items.values().take(BATCH_ITEMS_MAX) {
+            if count > 0 && cost + item.cost > quantum {
+                break;
+            }
+            count += 1;
+            cost += item.cost;
+        }
+        (count, cost)
     }
 
     /// A round has one service for each child, which pays for the scan at its end. The served child counts as active, because it
@@ -248,7 +289,8 @@ impl FlowNode {
 
     fn find_head(&mut self) {
         let of_child = self.active.first_key_value().map(|(rank, (_, cost))| (rank, *cost));
-        let next = of_child.or_else(|| self.items.first_key_value().map(|(rank, item)| (rank, item.cost)));
+        let next =
+            of_child.or_else(|| self.items.first_key_value().map(|(rank, _)| (rank, self.next_batch(self.quantum).1)));
         self.head = next.map(|(&(_, arrival), cost)| Head { cost, arrival });
     }
 }

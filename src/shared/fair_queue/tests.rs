@@ -125,3 +125,21 @@ fn each_item_leaves_once_with_its_flow_and_its_cost() {
         assert_eq!(queue.len(), model.len());
     }
 }
+
+#[test]
+fn a_backlog_leaves_in_batches_and_several_small_items_pass_it() {
+    let connection = |number| Flow([0, 0, number]);
+    let mut queue = FairQueue::with_quantum(40);
+    for item in 0..6 {
+        queue.push(connection(1), 10, item);
+    }
+    queue.push(connection(1), 100, 6);
+    for item in 10..13 {
+        queue.push(connection(2), 10, item);
+        assert_eq!(queue.pop_batch(), [item]);
+    }
+    for (cost, batch) in [(Some(40), &[0, 1, 2, 3][..]), (Some(20), &[4, 5]), (Some(100), &[6]), (None, &[])] {
+        assert_eq!(queue.next_cost(), cost);
+        assert_eq!(queue.pop_batch(), batch);
+    }
+}

@@ -22,6 +22,7 @@ use crate::clients::{LoopPhase, NextStep};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::socket::Socket;
+use crate::dispatcher::write_pattern::WritePattern;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
 use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, PortState, Remote, RequestContext};
@@ -74,6 +75,7 @@ pub struct MultiplexedClient {
     is_input_paused: bool,
     /// The answers from consensus since the last step.
     new_answers: usize,
+    write_pattern: WritePattern,
     is_due: bool,
     is_long_lived: bool,
     input_ended: bool,
@@ -182,6 +184,7 @@ impl MultiplexedPort {
             caller: Caller::ANONYMOUS,
             is_input_paused: false,
             new_answers: 0,
+            write_pattern: WritePattern::default(),
             is_due: true,
             is_long_lived: false,
             input_ended: false,
@@ -271,6 +274,8 @@ impl MultiplexedPort {
         if let Some(unread) = context.unread {
             connection.unread.get_or_insert(*unread);
         }
+        let writes = context.writes;
+        dispatcher.classify_writes(id, &mut client.write_pattern, writes);
         let is_long_lived = client.protocol.phase() == ConnectionPhase::LongLived;
         match (std::mem::replace(&mut client.is_long_lived, is_long_lived), is_long_lived) {
             (false, true) => self.counts.add_long_lived(),

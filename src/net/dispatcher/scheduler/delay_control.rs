@@ -6,13 +6,13 @@
 //!
 //! A busy disk reaches its full rate only with large batches. So the target is higher while no light client writes.
 //!
-//! A lasting load hides the base delay. So once in each *period*, a *probe* shrinks the window for two round trips. All loops of
-//! all nodes take their periods from the cluster time, and so probe together. Otherwise each would take the others' queue for
+//! A lasting load hides the base delay. So once in each *period*, a *calibration* shrinks the window for two round trips. All loops of
+//! all nodes take their periods from the cluster time, and so calibrate together. Otherwise each would take the others' queue for
 //! the base delay, and the windows would push each other up.
 //!
 //! | timer | event | next state |
 //! |---|---|---|
-//! | idle | a request is admitted under load, or in a probe | started |
+//! | idle | a request is admitted under load, or in a calibration | started |
 //! | started | a tick, in the same turn | running |
 //! | any other | a request nearly fills the window, unlike the timed one | started |
 //! | running | the answer | stopped; idle if the request was not served |
@@ -23,7 +23,7 @@ use std::time::Duration;
 use raftkv_base::Moment;
 use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
 
-/// The window of a probe, and the smallest one. It holds about 600 small writes, so ordinary loads never wait.
+/// The window of a calibration, and the smallest one. It holds about 600 small writes, so ordinary loads never wait.
 pub const WINDOW_MIN: u64 = 256 * 1024;
 /// A larger window would meet the limits of the links and of the log, which refuse requests.
 const WINDOW_MAX: u64 = UNCOMMITTED_BYTES_MAX as u64 / 8 * 3;
@@ -32,11 +32,11 @@ const WINDOW_INCREMENT: u64 = 16 * 1024;
 /// The bounds of one resize. A single slow fsync must not empty the window.
 const SCALE_PERCENT_MIN: u64 = 75;
 const SCALE_PERCENT_MAX: u64 = 200;
-const PROBE_SAMPLES: u8 = 2;
-/// A period lasts at least this many target delays, which bounds the share of the probes.
+const CALIBRATION_SAMPLES: u8 = 2;
+/// A period lasts at least this many target delays, which bounds the share of the calibrations.
 const PERIOD_TARGETS: u32 = 32;
 const PERIOD_SECONDS_MAX: u64 = 16;
-/// After such a pause in the load, the first request shows the base delay without a probe.
+/// After such a pause in the load, the first request shows the base delay without a calibration.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// The quantity that a window favours.
@@ -71,8 +71,8 @@ pub struct DelayControl {
     /// The window has lacked room since its last resize. Only then may it grow.
     was_full: bool,
     timer: Timer,
-    /// The timed request was admitted in a probe.
-    times_probe: bool,
+    /// The timed request was admitted in a calibration.
+    times_calibration: bool,
     /// It has nearly filled the window, so no later request takes the timer over.
     times_queue: bool,
     /// The unanswered requests that have had the timer: at most two.
@@ -82,7 +82,7 @@ pub struct DelayControl {
     least_delays: [Option<Duration>; 2],
     /// The cluster time of the last tick.
     cluster_second: u64,
-    probe_samples_left: u8,
+    calibration_samples_left: u8,
 }
 
 impl Default for DelayControl {
@@ -92,24 +92,24 @@ impl Default for DelayControl {
             objective: Objective::default(),
             was_full: false,
             timer: Timer::Idle,
-            times_probe: false,
+            times_calibration: false,
             times_queue: false,
             timed_requests: 0,
             last_sample_at: Moment::ZERO,
             least_delays: [None; 2],
             cluster_second: 0,
-            probe_samples_left: 0,
+            calibration_samples_left: 0,
         }
     }
 }
 
 impl DelayControl {
     pub fn window(&self) -> u64 {
-        if self.is_probing() { WINDOW_MIN } else { self.window }
+        if self.is_calibrating() { WINDOW_MIN } else { self.window }
     }
 
-    pub fn is_probing(&self) -> bool {
-        self.probe_samples_left > 0
+    pub fn is_calibrating(&self) -> bool {
+        self.calibration_samples_left > 0
     }
 
     pub fn is_timing(&self) -> bool {
@@ -117,24 +117,24 @@ impl DelayControl {
     }
 
     pub fn on_full(&mut self) {
-        self.was_full |= !self.is_probing();
+        self.was_full |= !self.is_calibrating();
     }
 
     /// A request has raised the cost in flight to `in_flight`. Returns whether its answer must reach [`DelayControl::on_answer`].
     /// A light load is not timed, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
-        if in_flight <= WINDOW_MIN / 4 && !self.is_probing() {
+        if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
             return false;
         }
         // The first request of a burst meets an empty queue. Its delay would let the window grow too far.
-        let meets_queue = self.is_probing() || in_flight > self.window / 4 * 3;
+        let meets_queue = self.is_calibrating() || in_flight > self.window / 4 * 3;
         if self.is_timing() && (self.times_queue || !meets_queue) {
             return false;
         }
         self.timer = Timer::Started;
         self.timed_requests += 1;
-        self.times_probe = self.is_probing();
+        self.times_calibration = self.is_calibrating();
         self.times_queue = meets_queue;
         true
     }
@@ -177,7 +177,7 @@ impl DelayControl {
         if self.enters_period(cluster_second) {
             self.least_delays = [None, self.least_delays[0].or(self.least_delays[1])];
             if since.since(self.last_sample_at) < PAUSE_MIN {
-                self.probe_samples_left = PROBE_SAMPLES;
+                self.calibration_samples_left = CALIBRATION_SAMPLES;
             }
         }
     }
@@ -200,8 +200,8 @@ impl DelayControl {
 
     fn on_sample(&mut self, delay: Duration) {
         self.least_delays[0] = Some(self.least_delays[0].map_or(delay, |least| least.min(delay)));
-        if self.times_probe {
-            self.probe_samples_left -= 1;
+        if self.times_calibration {
+            self.calibration_samples_left -= 1;
             return;
         }
         let target = self.objective.target(self.base_delay());

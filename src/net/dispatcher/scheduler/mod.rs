@@ -30,6 +30,8 @@ use self::demand::Demand;
 use self::window::AdmissionWindow;
 pub use self::window::WindowPart;
 
+/// A connection's turn covers its first requests up to this cost.
+pub const QUANTUM: u64 = 32 * 1024;
 /// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
 /// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
 const STALL_TIME: Duration = Duration::from_millis(500);
@@ -60,7 +62,7 @@ impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
         let lanes = Lane::ALL.map(|lane| LaneState {
             window: AdmissionWindow::new(lane),
-            queue: FairQueue::default(),
+            queue: FairQueue::with_quantum(QUANTUM),
             has_served: false,
             has_failed: false,
             served_at: Moment::ZERO,
@@ -140,12 +142,12 @@ impl<W> Scheduler<W> {
             && self.lanes.iter().any(|lane| !lane.queue.is_empty() && lane.queue.has_several_clients())
     }
 
-    /// The next waiter whose window has room.
-    pub fn next(&mut self) -> Option<(W, WindowPart)> {
+    /// The next waiters whose window has room. They belong to one connection.
+    pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
         self.lanes.iter_mut().find_map(|lane| {
             let room =
                 lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(WindowPart::Regular))?;
-            lane.queue.pop().map(|(_, waiter)| (waiter, room))
+            Some((lane.queue.pop_batch(), room))
         })
     }
 

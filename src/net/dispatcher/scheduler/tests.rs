@@ -62,7 +62,7 @@ impl Cluster {
     fn admit(&mut self, at: usize) {
         let scheduler = &mut self.loops[at];
         scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000, self.objective);
-        while let Some(((), room)) = scheduler.next() {
+        while let Some((_, room)) = scheduler.next() {
             self.busy_until_us = self.busy_until_us.max(self.now_us) + WRITE.cost() / BYTES_PER_US;
             let answered = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
             self.in_flight.push_back((answered, self.now_us, at, scheduler.admit(room, WRITE)));
@@ -123,7 +123,7 @@ fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
         scheduler.on_answer(charges[0], &other_answer);
         scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
         scheduler.tick(Moment::ZERO + STALL_TIME, 0, Objective::Latency);
-        let admitted = std::iter::from_fn(|| scheduler.next().map(|((), room)| scheduler.admit(room, WRITE)));
+        let admitted = std::iter::from_fn(|| scheduler.next().map(|(_, room)| scheduler.admit(room, WRITE)));
         assert_eq!(admitted.count(), released);
     }
 }

@@ -106,7 +106,7 @@ impl AdmissionWindow {
         control.set_objective(if self.lane == Lane::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();
-        self.charge_max = if control.is_probing() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };
+        self.charge_max = if control.is_calibrating() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };
         control.is_timing()
     }
 }
