@@ -29,7 +29,7 @@ use raftkv_api::access::UserId;
 use raftkv_base::guard::{Guard, holds};
 
 /// Bounds the search for the end of a batch.
-const BATCH_ITEMS_MAX: usize = 32;
+const BATCH_ITEMS_MAX: usize = 128;
 
 /// The names of a user, an address and a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,14 +119,14 @@ impl<T> FairQueue<T> {
     pub fn pop(&mut self) -> Option<(Flow, T)> {
         let mut names = [0; 3];
         let mut first = None;
-        self.root.pop(&mut names, 0, &mut |item| first = Some(item));
+        self.root.pop(&mut names, 1, &mut |item| first = Some(item));
         Some((Flow(names), self.take(first?)))
     }
 
     /// The batch is empty only if the queue is empty.
     pub fn pop_batch(&mut self) -> Vec<T> {
         let mut batch = Vec::new();
-        self.root.pop(&mut [0; 3], self.quantum, &mut |item| batch.push(item));
+        self.root.pop(&mut [0; 3], usize::MAX, &mut |item| batch.push(item));
         batch.into_iter().map(|item| self.take(item)).collect()
     }
 
@@ -159,6 +159,24 @@ struct Head {
     arrival: u64,
 }
 
+/// The first items of a connection that fit the quantum. The first item always fits.
+#[derive(Clone, Copy, Debug, Default)]
+struct NextBatch {
+    items: usize,
+    cost: u64,
+}
+
+impl NextBatch {
+    fn try_add(&mut self, cost: u64, quantum: u64) -> bool {
+        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && self.cost + cost <= quantum);
+        if fits {
+            self.items += 1;
+            self.cost += cost;
+        }
+        fits
+    }
+}
+
 #[derive(Debug, Default)]
 struct FlowNode {
     /// In the parent's virtual time.
@@ -176,6 +194,7 @@ struct FlowNode {
     /// Only connections have items. Each item counts as a fresh child.
     items: BTreeMap<Rank, QueuedItem>,
     quantum: u64,
+    batch: NextBatch,
 }
 
 impl FlowNode {
@@ -187,15 +206,18 @@ impl FlowNode {
         let mut rank = Rank::default();
         self.update(&flow.0, 0, &mut |connection| {
             rank = (connection.virtual_time + item.cost, arrival);
-            connection.items.insert(rank, item);
             connection.quantum = quantum;
+            connection.add_item(rank, item);
         });
         rank
     }
 
     fn remove(&mut self, position: QueuePosition) -> Option<QueuedItem> {
         let mut item = None;
-        self.update(&position.flow.0, 0, &mut |connection| item = connection.items.remove(&position.rank));
+        self.update(&position.flow.0, 0, &mut |connection| {
+            item = connection.items.remove(&position.rank);
+            connection.find_batch();
+        });
         item
     }
 
@@ -229,21 +251,23 @@ impl FlowNode {
     }
 
     /// Fills `path` with the names on the way to the batch. Returns its cost.
-    fn pop(&mut self, path: &mut [u64], quantum: u64, take: &mut dyn FnMut(QueuedItem)) -> Option<u64> {
+    fn pop(&mut self, path: &mut [u64], items_max: usize, take: &mut dyn FnMut(QueuedItem)) -> Option<u64> {
         let Some((served, rest)) = path.split_first_mut() else {
-            let (count, cost) = self.next_batch(quantum);
-            for _ in 0..count {
+            let mut cost = 0;
+            for _ in 0..self.batch.items.min(items_max) {
                 let (_, item) = self.items.pop_first()?;
                 self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
+                cost += item.cost;
                 take(item);
             }
+            self.find_batch();
             self.find_head();
             return Some(cost);
         };
         let (_, (name, _)) = self.active.pop_first()?;
         *served = name;
         let child = self.children.get_mut(&name).expect("only idle children are dropped");
-        let cost = child.pop(rest, quantum, take).expect("an active child has an item");
+        let cost = child.pop(rest, items_max, take).expect("an active child has an item");
         child.start += cost;
         child.was_fresh = std::mem::take(&mut child.is_fresh);
         if child.was_fresh {
@@ -256,18 +280,24 @@ impl FlowNode {
         Some(cost)
     }
 
-    /// The number and the cost of a connection's first items that fit `quantum`. The first item always fits.
-    fn next_batch(&self, quantum: u64) -> (usize, u64) {
-        let mut count = 0;
-        let mut cost = 0;
-        for item in self.items.values().take(BATCH_ITEMS_MAX) {
-            if count > 0 && cost + item.cost > quantum {
-                break;
-            }
-            count += 1;
-            cost += item.cost;
+    /// Most new items rank last, and so need no search.
+    fn add_item(&mut self, rank: Rank, item: QueuedItem) {
+        let is_last = self.items.last_key_value().is_none_or(|(last, _)| *last < rank);
+        self.items.insert(rank, item);
+        if !is_last {
+            self.find_batch();
+        } else if self.batch.items + 1 == self.items.len() {
+            self.batch.try_add(item.cost, self.quantum);
         }
-        (count, cost)
+    }
+
+    fn find_batch(&mut self) {
+        self.batch = NextBatch::default();
+        for item in self.items.values() {
+            if !self.batch.try_add(item.cost, self.quantum) {
+                return;
+            }
+        }
     }
 
     /// A round has one service for each child, which pays for the scan at its end. The served child counts as active, because it
@@ -289,8 +319,7 @@ impl FlowNode {
 
     fn find_head(&mut self) {
         let of_child = self.active.first_key_value().map(|(rank, (_, cost))| (rank, *cost));
-        let next =
-            of_child.or_else(|| self.items.first_key_value().map(|(rank, _)| (rank, self.next_batch(self.quantum).1)));
+        let next = of_child.or_else(|| self.items.first_key_value().map(|(rank, _)| (rank, self.batch.cost)));
         self.head = next.map(|(&(_, arrival), cost)| Head { cost, arrival });
     }
 }
