@@ -16,9 +16,13 @@ use raftkv_shared::fair_queue::Flow;
 
 use crate::PendingRequest;
 use crate::dispatcher::scheduler::demand::Demand;
-use crate::dispatcher::scheduler::{LanePosition, QUANTUM, Scheduler};
+use crate::dispatcher::scheduler::{LanePosition, Scheduler};
 use crate::dispatcher::tickets::CallAddress;
 
+/// An ordered connection's turn covers its first requests up to this cost.
+const QUANTUM: u64 = 32 * 1024;
+/// A multiplexed connection with more waiting weight is no light writer.
+const BACKLOG_WEIGHT: usize = 32 * 1024;
 /// The memory of a waiting call in its protocol.
 const CALL_OVERHEAD_BYTES: usize = 2048;
 /// The *weight* of a request is its memory up to this size. Reading less helps little against larger requests.
@@ -254,10 +258,9 @@ impl WaitingRequests {
         self.bytes < LARGE_MESSAGES_BYTES || !self.has_calls(id)
     }
 
-    /// Whether the connection's waiting calls need more than one turn.
     #[inline]
     pub(super) fn has_backlog(&self, id: ConnectionId) -> bool {
-        self.connection_weights.get(&id).is_some_and(|weight| *weight > QUANTUM as usize)
+        self.connection_weights.get(&id).is_some_and(|weight| *weight > BACKLOG_WEIGHT)
     }
 
     #[inline]

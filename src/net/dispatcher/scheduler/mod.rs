@@ -30,8 +30,9 @@ use self::demand::Demand;
 use self::window::AdmissionWindow;
 pub use self::window::WindowPart;
 
-/// A connection's turn covers its first requests up to this cost.
-pub const QUANTUM: u64 = 32 * 1024;
+/// A multiplexed connection's turn covers its first calls up to this cost. With a quarter of it, a flood of gRPC has 0.92 times the
+/// rate, and a light writer beside it has 1.4 times the p99.
+const CALLS_QUANTUM: u64 = 128 * 1024;
 /// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
 /// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
 const STALL_TIME: Duration = Duration::from_millis(500);
@@ -62,7 +63,7 @@ impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
         let lanes = Lane::ALL.map(|lane| LaneState {
             window: AdmissionWindow::new(lane),
-            queue: FairQueue::with_quantum(QUANTUM),
+            queue: FairQueue::with_quantum(CALLS_QUANTUM),
             has_served: false,
             has_failed: false,
             served_at: Moment::ZERO,
