@@ -30,6 +30,8 @@ use raftkv_base::guard::{Guard, holds};
 
 /// Bounds the search for the end of a batch.
 const BATCH_ITEMS_MAX: usize = 128;
+/// An item with more than this multiple of a batch's cost stays out of it. Otherwise a small item would wait like a large one.
+const BATCH_GROWTH_MAX: u64 = 8;
 
 /// The names of a user, an address and a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +170,8 @@ struct NextBatch {
 
 impl NextBatch {
     fn try_add(&mut self, cost: u64, quantum: u64) -> bool {
-        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && self.cost + cost <= quantum);
+        let room = quantum.saturating_sub(self.cost).min(BATCH_GROWTH_MAX * self.cost);
+        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && cost <= room);
         if fits {
             self.items += 1;
             self.cost += cost;

@@ -143,3 +143,11 @@ fn a_backlog_leaves_in_batches_and_several_small_items_pass_it() {
         assert_eq!(queue.pop_batch(), batch);
     }
 }
+
+#[test]
+fn a_small_item_leaves_without_a_far_larger_item_of_its_connection() {
+    let mut queue = FairQueue::with_quantum(1000);
+    queue.push(Flow([0; 3]), 900, "large");
+    queue.push(Flow([0; 3]), 10, "small");
+    assert_eq!(queue.pop_batch(), ["small"]);
+}
