@@ -14,7 +14,16 @@ const BYTES_PER_US: u64 = 20;
 const WRITE: Demand = Demand { lane: Lane::Writes, memory_bytes: 32_000, work_bytes: 0 };
 
 fn enqueue(scheduler: &mut Scheduler<()>) {
-    scheduler.enqueue(Lane::Writes, Flow::new(UserId::NOBODY, Ipv4Addr::LOCALHOST.into(), 0), WRITE.cost(), ());
+    enqueue_from(scheduler, 0);
+}
+
+fn enqueue_from(scheduler: &mut Scheduler<()>, connection: u64) {
+    scheduler.enqueue(
+        Lane::Writes,
+        Flow::new(UserId::NOBODY, Ipv4Addr::LOCALHOST.into(), connection),
+        WRITE.cost(),
+        (),
+    );
 }
 
 /// A request passes a processor, waits for the running fsync and for its own, and takes a round trip.
@@ -119,7 +128,7 @@ fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
     {
         let mut scheduler = Scheduler::default();
         let charges = Vec::from_iter(std::iter::from_fn(|| scheduler.try_admit(WRITE)));
-        (0..100).for_each(|_| enqueue(&mut scheduler));
+        (0..100).for_each(|connection| enqueue_from(&mut scheduler, connection));
         scheduler.on_answer(charges[0], &other_answer);
         scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
         scheduler.tick(Moment::ZERO + STALL_TIME, 0, Objective::Latency);
