@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        KEY_LISTS_LEVEL.. => 12,
+        LEAN_STORAGE_LEVEL.. => 13,
+        KEY_LISTS_LEVEL => 12,
         LABELS_LEVEL => 11,
         REDIS_LEVEL => 10,
         ACCESS_LEVEL => 9,
@@ -95,6 +96,8 @@ pub const LABELS_LEVEL: u32 = 13;
 pub const KEY_LISTS_LEVEL: u32 = 14;
 /// The first level at which nodes tell each other how many subscribers they have.
 pub const SUBSCRIBER_COUNTS_LEVEL: u32 = 14;
+/// The first level with a compressed history in files of its own, one budget for data and history, and reused segments.
+pub const LEAN_STORAGE_LEVEL: u32 = 15;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
