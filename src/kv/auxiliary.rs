@@ -26,6 +26,11 @@
 //!
 //! from `KEY_LISTS_LEVEL` on:
 //! staged part of a list   | 21 | caller | id of the list | cluster time, in ms | key | key | ... |
+//!
+//! from `LEAN_STORAGE_LEVEL` on, in place of the past versions:
+//! extent of the history   | 22 | oldest revision | total before u64 | total u64 |    adds the total to the digest; left out while that is 0
+//! entry of its index      | 23 | revision | key |                                    not in the digest
+//! block, after all other items, or in a file of its own   | 24 |                     see `history/block`
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
@@ -46,7 +51,9 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
 use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead};
+use super::history::block::{FrozenHistory, HistoryBlock};
 use super::history::labels::{AuthorId, Label, Labels};
+use super::history::loader::{HistoryExtent, IndexEntry};
 use super::history::{PastVersions, Replacement};
 use super::key_lists::PackedPart;
 use super::result::CommandResult;
@@ -68,12 +75,19 @@ const OLDEST_KEYS: u8 = 12;
 const VERSION_WITH_DEADLINE: u8 = 19;
 const LABEL: u8 = 20;
 pub(super) const STAGED_PART: u8 = 21;
+const HISTORY_EXTENT: u8 = 22;
+const INDEX_ENTRY: u8 = 23;
+pub(super) const HISTORY_BLOCK: u8 = 24;
 
 /// A frozen auxiliary state.
 #[derive(Debug, Default)]
 pub(super) struct AuxiliaryState {
     pub counters: Counters,
     pub versions: PastVersions,
+    /// `None`: each past version is an item.
+    pub extent: Option<HistoryExtent>,
+    pub lost_index: Arc<Vec<IndexEntry>>,
+    pub blocks: Option<FrozenHistory>,
     pub labels: Labels,
     pub sessions: Tree<Arc<StoredSession>>,
     pub expiries: ExpiryTrees,
@@ -94,6 +108,8 @@ pub(super) struct Counters {
 #[derive(Clone, Debug, Default)]
 pub struct AuxiliaryCursor {
     has_counters: bool,
+    has_extent: bool,
+    lost_entries: usize,
     versions: usize,
     labels: usize,
     /// The lowest id of the sessions that are left, and how many items of the first of them are done.
@@ -103,6 +119,7 @@ pub struct AuxiliaryCursor {
     lease: u64,
     key: Vec<u8>,
     others: usize,
+    versions_in_blocks: usize,
 }
 
 impl AuxiliaryState {
@@ -113,13 +130,9 @@ impl AuxiliaryState {
             offer(item.bytes())?;
             cursor.has_counters = true;
         }
-        let mut item = Vec::new();
-        for version in self.versions.iter_from(cursor.versions) {
-            let RecordParts { key, value, create_revision, mod_revision, version: number } = version.record().parts();
-            item.clear();
-            item.raw(version_head(version.replacement()).bytes()).sized(key).sized(value);
-            offer(item.number(create_revision.0).number(mod_revision.0).number(number))?;
-            cursor.versions += 1;
+        match self.extent {
+            Some(extent) => self.offer_index(extent, cursor, &mut offer)?,
+            None => self.offer_versions(cursor, &mut offer)?,
         }
         for label in self.labels.iter_from(cursor.labels) {
             offer(label_item(label).bytes())?;
@@ -146,6 +159,50 @@ impl AuxiliaryState {
         for item in &self.others[cursor.others..] {
             offer(item)?;
             cursor.others += 1;
+        }
+        while let Some((block, span)) = self.blocks.as_ref().and_then(|all| all.block_at(cursor.versions_in_blocks)) {
+            offer(&block)?;
+            cursor.versions_in_blocks += span.versions;
+        }
+        Some(())
+    }
+
+    fn offer_versions(&self, cursor: &mut AuxiliaryCursor, offer: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+        let mut item = Vec::new();
+        for version in self.versions.iter_from(cursor.versions) {
+            pack_version(version.replacement(), version.record().parts(), &mut item);
+            offer(&item)?;
+            cursor.versions += 1;
+        }
+        Some(())
+    }
+
+    /// `apply` asks the index when a key was deleted, so the index must survive the loss of blocks.
+    fn offer_index(
+        &self,
+        extent: HistoryExtent,
+        cursor: &mut AuxiliaryCursor,
+        offer: &mut dyn FnMut(&[u8]) -> Option<()>,
+    ) -> Option<()> {
+        if !cursor.has_extent && extent.total != Digest::default() {
+            let mut item = ShortItem::of(HISTORY_EXTENT, &[extent.oldest.0]);
+            offer(item.raw(&extent.total_before.to_bytes()).raw(&extent.total.to_bytes()).bytes())?;
+            cursor.has_extent = true;
+        }
+        let mut item = Vec::new();
+        let mut offer_entry = |revision: Revision, key: &[u8]| {
+            item.clear();
+            offer(item.tag(INDEX_ENTRY).number(revision.0).sized(key))
+        };
+        for (key, revision) in &self.lost_index[cursor.lost_entries..] {
+            offer_entry(*revision, key)?;
+            cursor.lost_entries += 1;
+        }
+        for version in self.versions.iter_from(cursor.versions) {
+            if version.replacement().is_indexed {
+                offer_entry(version.replacement().revision, version.record().parts().key)?;
+            }
+            cursor.versions += 1;
         }
         Some(())
     }
@@ -215,6 +272,33 @@ fn version_head(replacement: Replacement) -> ShortItem {
         head.number(end);
     }
     head
+}
+
+/// Replaces the content of `item`.
+#[inline]
+pub(super) fn pack_version(replacement: Replacement, parts: RecordParts<'_>, item: &mut Vec<u8>) {
+    item.clear();
+    item.raw(version_head(replacement).bytes()).sized(parts.key).sized(parts.value);
+    item.number(parts.create_revision.0).number(parts.mod_revision.0).number(parts.version);
+}
+
+#[inline]
+pub(super) fn unpack_version(item: &[u8]) -> Option<(Replacement, RecordParts<'_>)> {
+    let mut from = Unpacker(item);
+    let tag = from.tag()?;
+    let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
+    let is_indexed = from.flag()?;
+    let end = match tag {
+        VERSION => None,
+        VERSION_WITH_LEASE => Some(KeyExpiry::Lease(LeaseId(from.number().filter(|id| *id != 0)?))),
+        VERSION_WITH_DEADLINE => Some(KeyExpiry::DeadlineMs(from.number()?)),
+        _ => return None,
+    };
+    let replacement = Replacement::new(revision, time_s, is_indexed, end);
+    let (key, value) = (from.sized()?, from.sized()?);
+    let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
+    let version = from.number()?;
+    from.end((replacement, RecordParts { key, value, create_revision, mod_revision, version }))
 }
 
 #[inline]
@@ -303,6 +387,9 @@ pub(super) fn item_digest(item: &[u8]) -> Digest {
 pub(super) enum AuxiliaryItem<'a> {
     Counters(Counters),
     Version(Replacement, RecordParts<'a>),
+    Extent(HistoryExtent),
+    IndexEntry(Revision, &'a [u8]),
+    Block(HistoryBlock<'a>),
     Label(Label),
     Session(SessionHead),
     /// `write` is the fingerprint of the write.
@@ -327,20 +414,16 @@ impl AuxiliaryItem<'_> {
         let mut from = Unpacker(item);
         let item = match from.tag()? {
             COUNTERS => AuxiliaryItem::Counters(Counters { trimmed: from.number()?, last_session: from.number()? }),
-            tag @ (VERSION | VERSION_WITH_LEASE | VERSION_WITH_DEADLINE) => {
-                let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
-                let is_indexed = from.flag()?;
-                let end = match tag {
-                    VERSION => None,
-                    VERSION_WITH_LEASE => Some(KeyExpiry::Lease(LeaseId(from.number().filter(|id| *id != 0)?))),
-                    _ => Some(KeyExpiry::DeadlineMs(from.number()?)),
-                };
-                let replacement = Replacement::new(revision, time_s, is_indexed, end);
-                let (key, value) = (from.sized()?, from.sized()?);
-                let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
-                let version = from.number()?;
-                AuxiliaryItem::Version(replacement, RecordParts { key, value, create_revision, mod_revision, version })
+            VERSION | VERSION_WITH_LEASE | VERSION_WITH_DEADLINE => {
+                return unpack_version(item).map(|(replacement, parts)| AuxiliaryItem::Version(replacement, parts));
             }
+            HISTORY_EXTENT => AuxiliaryItem::Extent(HistoryExtent {
+                oldest: from.revision()?,
+                total_before: Digest::from_bytes(from.array()?),
+                total: Digest::from_bytes(from.array()?),
+            }),
+            INDEX_ENTRY => AuxiliaryItem::IndexEntry(from.revision()?, from.sized()?),
+            HISTORY_BLOCK => return HistoryBlock::unpack(item).map(AuxiliaryItem::Block),
             LABEL => AuxiliaryItem::Label(Label {
                 from: from.revision()?,
                 date_ms: from.number()?,
@@ -390,7 +473,8 @@ impl Digest {
         *self = self.plus(match AuxiliaryItem::unpack(item).ok_or(BadRecord::Auxiliary)? {
             AuxiliaryItem::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
             AuxiliaryItem::Lease(head) => lease_digest(head).plus(extension_digest(head)),
-            AuxiliaryItem::OldestKeys(_) => Digest::default(),
+            AuxiliaryItem::Extent(extent) => extent.total,
+            AuxiliaryItem::OldestKeys(_) | AuxiliaryItem::IndexEntry(..) | AuxiliaryItem::Block(_) => Digest::default(),
             _ => item_digest(item),
         });
         Ok(())

@@ -5,12 +5,13 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::{Record, RecordMaker, RecordParts};
 use raftkv_base::Revision;
-use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
+use raftkv_base::limits::{KEY_BYTES_MAX, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
 
 use super::auxiliary::{AuxiliaryItem, Counters};
 use super::digest::{self, Digest};
 use super::expiry::tables::KeyExpiry;
 use super::history::History;
+use super::history::loader::HistoryLoader;
 use super::size::record_bytes;
 use super::store::Store;
 use super::tree::TreeBuilder;
@@ -22,6 +23,8 @@ pub struct StoreBuilder {
     records: TreeBuilder<Record>,
     /// The store without its records.
     store: Box<Store>,
+    /// `None`: the state needs no blocks.
+    history_loader: Option<Box<HistoryLoader>>,
 }
 
 /// Consecutive records of a state, checked and ready for [`StoreBuilder::append`]. Several threads can each make one.
@@ -101,7 +104,7 @@ impl StoreBuilder {
     pub fn new(revision: Revision) -> StoreBuilder {
         let mut store = Box::<Store>::default();
         store.revision = revision;
-        StoreBuilder { records: TreeBuilder::default(), store }
+        StoreBuilder { records: TreeBuilder::default(), store, history_loader: None }
     }
 
     /// See [`View::readable_from`](super::View::readable_from).
@@ -113,7 +116,7 @@ impl StoreBuilder {
     /// Sets the feature level and the cluster time of the state. Call it after [`StoreBuilder::readable_from`].
     pub fn level_and_time(mut self, level: u32, cluster_time_ms: u64) -> StoreBuilder {
         self.store.history = (level >= TRANSACTIONS_LEVEL).then(|| History::from_start(self.store.readable_from));
-        self.store.level = level;
+        self.store.on_level(level);
         self.store.on_time(cluster_time_ms);
         self
     }
@@ -143,7 +146,8 @@ impl StoreBuilder {
 
     /// Adds the next item of the auxiliary state.
     pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
-        let Store { history, sessions, expiries, maker, revision, readable_from, retention, .. } = &mut *self.store;
+        let Store { history, sessions, expiries, maker, revision, readable_from, retention, level, .. } =
+            &mut *self.store;
         let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Auxiliary) };
         let history = history.as_mut().ok_or(BadRecord::Auxiliary)?;
         match AuxiliaryItem::unpack(item).ok_or(BadRecord::Auxiliary)? {
@@ -157,6 +161,18 @@ impl StoreBuilder {
                 require(replacement.revision <= *revision && history.may_follow(replacement.revision, parts.key))?;
                 BadRecord::check(parts, Revision(replacement.revision.0 - 1), None)?;
                 history.push(parts, digest::hash(parts), replacement, || maker.restore(parts));
+            }
+            AuxiliaryItem::Extent(extent) => {
+                require(*level >= LEAN_STORAGE_LEVEL && extent.oldest <= *revision && self.history_loader.is_none())?;
+                self.history_loader = Some(Box::new(HistoryLoader::begin(history, extent, *revision)));
+            }
+            AuxiliaryItem::IndexEntry(replaced, key) => {
+                self.history_loader.as_mut().ok_or(BadRecord::Auxiliary)?.add_index_entry((key.into(), replaced));
+            }
+            AuxiliaryItem::Block(block) => {
+                if let Some(loader) = &self.history_loader {
+                    loader.add_block(history, block, maker);
+                }
             }
             AuxiliaryItem::Label(label) => require(label.from <= *revision && history.restore_label(label))?,
             AuxiliaryItem::Session(head) => require(sessions.restore(head))?,
@@ -188,6 +204,9 @@ impl StoreBuilder {
     pub fn finish(mut self) -> Store {
         self.store.records = self.records.finish();
         if let Some(history) = &mut self.store.history {
+            if let Some(loader) = self.history_loader {
+                loader.finish(history);
+            }
             history.find_creations(self.store.records.iter_from(Bound::Unbounded), self.store.time_ms);
         }
         for prefix in Vec::from_iter(self.store.access.quotas().prefixes().cloned()) {

@@ -33,6 +33,14 @@ impl Digest {
         Digest(xxh3_64_with_seed(bytes, seed))
     }
 
+    pub(super) fn from_bytes(bytes: [u8; 8]) -> Digest {
+        Digest(u64::from_be_bytes(bytes))
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 8] {
+        self.0.to_be_bytes()
+    }
+
     pub(super) fn of_access(access: &raftkv_auth::Access) -> Digest {
         Digest(access.digest())
     }

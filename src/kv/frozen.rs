@@ -15,6 +15,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
 
 use super::auxiliary::{AuxiliaryCursor, AuxiliaryState};
+use super::history::block::FrozenHistory;
 use super::keys::KEYS_MAX;
 use super::store::Store;
 use super::tree::{Tree, TreeDrain};
@@ -98,12 +99,18 @@ impl Frozen {
         self.auxiliary.offer(cursor, take);
     }
 
+    /// Takes the history's blocks out of the auxiliary items. The digest stays. `None`: the state's level has no blocks.
+    pub fn take_history(&mut self) -> Option<FrozenHistory> {
+        self.auxiliary.blocks.take()
+    }
+
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.
     /// The first call takes all records away from the copy: it is empty from then on.
     pub fn free_some(&mut self, nodes: usize) -> bool {
         if !self.records.is_empty() {
             self.untaken = mem::take(&mut self.records).into();
         }
+        self.auxiliary.blocks = None;
         self.auxiliary.versions.drop_front(nodes.saturating_mul(KEYS_MAX));
         self.skipped.free_some(nodes) && self.untaken.free_some(nodes) && self.auxiliary.versions.is_empty()
     }

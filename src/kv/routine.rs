@@ -14,9 +14,9 @@ use raftkv_api::{
 use raftkv_auth::LeaseFacts;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    ETCD_LEVEL, FOUND_OVERHEAD_BYTES, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX,
-    ROUTINE_TRIMMED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    ETCD_LEVEL, FOUND_OVERHEAD_BYTES, LEAN_STORAGE_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
+    ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX,
+    TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use raftkv_base::{LeaseId, NodeId, Revision, whole_ms};
 
@@ -56,6 +56,10 @@ impl From<TransactionError> for RoutineError {
     }
 }
 
+fn refusal_of_past() -> RoutineError {
+    RoutineError::Refused("a write can't read past versions; read them with a request of their own".into())
+}
+
 impl View<'_> {
     /// Runs a routine that only reads, at the cluster time `now_ms`. A list of leases has only those of `listed_owner`, if there
     /// is one.
@@ -89,15 +93,16 @@ impl Store {
         let (began, now_ms) = (self.revision, self.time_ms);
         if let Instruction::ChangeAccess(change) = routine.root() {
             let returned = self.change_access(change);
-            return Ok(self.view().routine_result(began, returned));
+            return Ok(self.logged_result(began, returned));
         }
         if let Instruction::DeleteList(part) = routine.root() {
             let returned = self.delete_list(part);
-            return Ok(self.view().routine_result(began, returned));
+            return Ok(self.logged_result(began, returned));
         }
         let listed_owner = self.current_caller.listed_owner;
         let (returned, grants, trim, deferred) = self.drafted(|draft| {
-            let mut runner = RoutineRunner::new(draft, now_ms, listed_owner);
+            let may_read_past = draft.stored.store.level < LEAN_STORAGE_LEVEL;
+            let mut runner = RoutineRunner { may_read_past, ..RoutineRunner::new(draft, now_ms, listed_owner) };
             let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.deferred);
             draft.check_quotas()?;
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
@@ -110,10 +115,21 @@ impl Store {
         deferred.into_iter().for_each(|effect| self.apply_deferred(effect, began));
         if let Some(oldest) = trim {
             self.settle();
-            let bound = self.history.as_ref().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX));
-            self.trim(oldest.min(bound.unwrap_or(began)));
+            self.trim(oldest.min(self.trim_bound(began)));
         }
-        Ok(self.view().routine_result(began, returned))
+        Ok(self.logged_result(began, returned))
+    }
+
+    fn logged_result(&self, began: Revision, returned: InstructionResult) -> RoutineResult {
+        RoutineResult { began, revision: self.revision, oldest: self.view().trimmed_revision(), returned }
+    }
+
+    /// A node that has lost versions can't count them, so the newer bound counts revisions.
+    fn trim_bound(&self, began: Revision) -> Revision {
+        if self.level >= LEAN_STORAGE_LEVEL {
+            return began.min(Revision(self.view().trimmed_revision().0.saturating_add(ROUTINE_TRIMMED_MAX as u64)));
+        }
+        self.history.as_ref().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX)).unwrap_or(began)
     }
 
     fn apply_deferred(&mut self, effect: DeferredEffect, began: Revision) {
@@ -148,11 +164,21 @@ pub(super) struct RoutineRunner<'d, 'a> {
     grants: BTreeMap<LeaseId, u64>,
     trim: Option<Revision>,
     deferred: Vec<DeferredEffect>,
+    /// False for a logged routine if the nodes may hold different parts of the history.
+    may_read_past: bool,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
     pub fn new(draft: &'d mut Draft<'a>, now_ms: u64, listed_owner: Option<UserId>) -> Self {
-        RoutineRunner { draft, now_ms, listed_owner, grants: BTreeMap::new(), trim: None, deferred: Vec::new() }
+        RoutineRunner {
+            draft,
+            now_ms,
+            listed_owner,
+            grants: BTreeMap::new(),
+            trim: None,
+            deferred: Vec::new(),
+            may_read_past: true,
+        }
     }
 
     pub fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -223,7 +249,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             }
             Clear(range) => number(self.clear(range)?),
             RequireRevision(revision) => {
-                draft.stored.check_uncompacted(*revision).map_err(RoutineError::Revision)?;
+                let oldest = self.oldest_revision().max(draft.stored.compacted().unwrap_or_default());
+                draft.stored.check_revision_from(oldest, *revision).map_err(RoutineError::Revision)?;
                 InstructionResult::Done
             }
             Compact(revision) => self.compact(*revision).map_err(RoutineError::Revision)?,
@@ -236,6 +263,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Publish { channel, message } => self.defer(DeferredEffect::Publish(channel.clone(), message.clone())),
             ScanOn { scan, from } => draft.scan_on(scan, from)?,
             DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
+            QueryPast(_) | Survey(_) if !self.may_read_past => return Err(refusal_of_past()),
             QueryPast(query) => InstructionResult::Past(Box::new(
                 draft.stored.query_past(query, self.now_ms).map_err(RoutineError::Revision)?,
             )),
@@ -243,6 +271,10 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             DeleteList(_) => return Err(RoutineError::Refused("a part of a list must be the whole routine".into())),
             ChangeAccess(_) => return Err(RoutineError::Refused("a change of users must be the whole routine".into())),
         })
+    }
+
+    fn oldest_revision(&self) -> Revision {
+        if self.may_read_past { self.draft.stored.oldest_revision() } else { self.draft.stored.trimmed_revision() }
     }
 
     fn defer(&mut self, effect: DeferredEffect) -> InstructionResult {
@@ -338,8 +370,16 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         }
     }
 
-    fn page(&self, scan: &Scan, at: Revision, bytes_max: usize) -> Result<InstructionResult, RoutineError> {
+    fn page(&self, scan: &Scan, mut at: Revision, bytes_max: usize) -> Result<InstructionResult, RoutineError> {
         let (stored, mut visits) = (self.draft.stored, 0);
+        if !self.may_read_past && at < stored.revision() {
+            stored.check_revision_from(self.oldest_revision(), at).map_err(RoutineError::Revision)?;
+            // A node at an older level checks a revision with an empty range.
+            if scan.range.contains(&scan.range.start) {
+                return Err(refusal_of_past());
+            }
+            at = stored.revision();
+        }
         let page = stored.scan_within(scan, at, bytes_max, &mut visits).map_err(RoutineError::Revision)?;
         self.draft.visit(visits.min(SCAN_VISITS_MAX))?;
         let leases = page.pairs.iter().map(|(key, found)| stored.lease_of(key, found.mod_revision)).collect();

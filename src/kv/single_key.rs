@@ -75,7 +75,7 @@ impl Store {
             SimpleResult::PutExpiring => InstructionResult::Done,
             SimpleResult::Sum(sum) => sum.map_or_else(InstructionResult::Fault, InstructionResult::Number),
         };
-        let oldest = self.view().oldest_revision();
+        let oldest = self.view().trimmed_revision();
         CommandResult::Routine(Ok(Box::new(RoutineResult { began, revision, oldest, returned })))
     }
 

@@ -73,6 +73,11 @@ impl<'a> View<'a> {
         self.history().map_or(self.revision(), History::oldest)
     }
 
+    /// The revision up to which the cluster has trimmed its history. Unlike [`View::oldest_revision`], it is equal on all nodes.
+    pub fn trimmed_revision(self) -> Revision {
+        self.history().map_or(self.revision(), History::trimmed)
+    }
+
     /// `None`: the cluster's feature level has no history yet.
     pub fn history(self) -> Option<&'a History> {
         self.store.history.as_ref()
@@ -119,7 +124,11 @@ impl<'a> View<'a> {
 
     /// Refuses a revision whose whole state can't be read.
     pub fn check_revision(self, asked: Revision) -> Result<(), RevisionError> {
-        match self.oldest_revision() {
+        self.check_revision_from(self.oldest_revision(), asked)
+    }
+
+    pub(super) fn check_revision_from(self, oldest: Revision, asked: Revision) -> Result<(), RevisionError> {
+        match oldest {
             _ if asked > self.revision() => Err(RevisionError::Future { asked, current: self.revision() }),
             oldest if asked < oldest => Err(RevisionError::Compacted { asked, oldest }),
             _ => Ok(()),

@@ -21,19 +21,26 @@
 //!
 //! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
 //! current revision, however old it is. The digest does not cover these names, so `apply` must not depend on them.
+//!
+//! From `LEAN_STORAGE_LEVEL` on, a node may lose the oldest versions to damage on its disk (`loader`). So `apply` must not depend on
+//! any past version, nor on [`History::oldest`]. The digest keeps the trimmed versions, and snapshots keep the index.
 
+pub(super) mod block;
 mod blocks;
 pub(super) mod labels;
+pub(super) mod loader;
 mod moving;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use raftkv_api::{KeyRange, Record, RecordParts};
 use raftkv_base::limits::TRANSACTION_KEYS_MAX;
 use raftkv_base::{ChunkedQueue, Revision};
 
 use self::labels::{Label, Labels};
+use self::loader::IndexEntry;
 use self::versions::PastVersion;
 pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
@@ -50,12 +57,34 @@ const OLDEST_KEYS_BYTES_MAX: usize = 1024 * 1024;
 pub struct History {
     /// The first readable revision. All versions in the queue were replaced after it.
     oldest: Revision,
+    /// The revision of the cluster's last trim. It is before `oldest` only if this node has lost versions.
+    trimmed: Revision,
+    /// The index of those versions, ascending.
+    lost_index: Arc<Vec<IndexEntry>>,
     /// All keys that the revision `oldest` has changed, ascending, if they are known.
     oldest_keys: Option<Vec<Box<[u8]>>>,
     versions: PastVersions,
     creations: ChunkedQueue<Creation>,
     index: Index,
     labels: Labels,
+}
+
+/// Limits on [`History::bytes`] and on [`History::stored_bytes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    pub plain_bytes: u64,
+    pub stored_bytes: u64,
+}
+
+impl HistoryLimits {
+    pub fn plain(plain_bytes: u64) -> HistoryLimits {
+        HistoryLimits { plain_bytes, stored_bytes: u64::MAX }
+    }
+
+    fn with_margin(self) -> HistoryLimits {
+        let lower = |bytes: u64| bytes - bytes / 128;
+        HistoryLimits { plain_bytes: lower(self.plain_bytes), stored_bytes: lower(self.stored_bytes) }
+    }
 }
 
 /// For each key, the revisions that replaced its indexed versions, ascending.
@@ -113,7 +142,16 @@ fn whole_seconds(time_ms: u64) -> u32 {
 impl History {
     pub(super) fn new(oldest: Revision) -> History {
         let (versions, creations, index, labels) = Default::default();
-        History { oldest, oldest_keys: None, versions, creations, index, labels }
+        History {
+            oldest,
+            trimmed: oldest,
+            lost_index: Arc::default(),
+            oldest_keys: None,
+            versions,
+            creations,
+            index,
+            labels,
+        }
     }
 
     /// The history of a new or restored store. Its first revision has changed no key.
@@ -126,7 +164,29 @@ impl History {
         self.oldest
     }
 
-    /// An estimate of the memory that the history takes, in bytes.
+    pub(super) fn trimmed(&self) -> Revision {
+        self.trimmed
+    }
+
+    pub(super) fn lost_index(&self) -> Arc<Vec<IndexEntry>> {
+        Arc::clone(&self.lost_index)
+    }
+
+    pub(super) fn fix_digest_origin(&mut self) {
+        self.versions.fix_digest_origin();
+    }
+
+    /// An estimate of the memory that the history takes on this node.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored_bytes_after(self.oldest)
+    }
+
+    /// The same after a trim up to `revision`.
+    pub fn stored_bytes_after(&self, revision: Revision) -> u64 {
+        self.bytes_after(revision, self.count_until(revision))
+    }
+
+    /// An estimate of the memory that the history would take without compression, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes_after(self.oldest, self.count_until(self.oldest))
     }
@@ -279,8 +339,14 @@ impl History {
     pub(super) fn begin_trim(&mut self, oldest: Revision) {
         if oldest > self.oldest {
             self.oldest_keys = self.keys_of_last(oldest);
-            self.labels.trim(oldest);
             self.oldest = oldest;
+        }
+        if oldest > self.trimmed {
+            self.labels.trim(oldest);
+            self.trimmed = oldest;
+        }
+        if self.trimmed == self.oldest && !self.lost_index.is_empty() {
+            self.lost_index = Arc::default();
         }
     }
 
@@ -313,6 +379,7 @@ impl History {
     pub(super) fn restore_oldest(&mut self, oldest: Revision) {
         if oldest > self.oldest {
             self.oldest = oldest;
+            self.trimmed = oldest;
             self.oldest_keys = None;
         }
     }
@@ -323,20 +390,25 @@ impl History {
         (versions, self.creations.partition_point(|creation| creation.revision <= revision))
     }
 
-    /// The next trim towards a history of at most `bytes_max`, without versions that were replaced before the cluster time
+    /// The next trim towards a history within `limits`, without versions that were replaced before the cluster time
     /// `expired_ms`. Earlier proposals trim up to `proposed`. `None`: these suffice.
-    pub fn trim_for(&self, bytes_max: u64, expired_ms: u64, proposed: Revision) -> Option<Revision> {
-        let exceeds = |revision: Revision, counts @ (versions, creations), bytes_max: u64| {
+    pub fn trim_for(&self, limits: HistoryLimits, expired_ms: u64, proposed: Revision) -> Option<Revision> {
+        // This node can't tell the size or the age of the versions that it has lost.
+        if self.oldest > self.trimmed.max(proposed) {
+            return Some(self.oldest.min(Revision(self.trimmed.max(proposed).0 + TRIM_VERSIONS_MAX as u64)));
+        }
+        let exceeds = |revision: Revision, counts @ (versions, creations), limits: HistoryLimits| {
             let replaced_s = self.versions.get(versions).map(|version| version.replacement().time_s);
             let created_s = self.creations.get(creations).map(|creation| creation.time_s);
-            self.bytes_after(revision, counts) > bytes_max
+            self.bytes_after(revision, counts) > limits.plain_bytes
+                || (limits.stored_bytes < u64::MAX && self.stored_bytes_after(revision) > limits.stored_bytes)
                 || replaced_s.into_iter().chain(created_s).any(|time_s| time_s < whole_seconds(expired_ms))
         };
-        let first = Some(self.count_until(proposed)).filter(|first| exceeds(proposed, *first, bytes_max))?;
+        let first = Some(self.count_until(proposed)).filter(|first| exceeds(proposed, *first, limits))?;
         let is_too_early = |revision: Revision| {
             let counts = self.count_until(revision);
             // Without the margin, each tick would propose a trim.
-            exceeds(revision, counts, bytes_max - bytes_max / 128)
+            exceeds(revision, counts, limits.with_margin())
                 && counts.0 + counts.1 < first.0 + first.1 + TRIM_VERSIONS_MAX
         };
         let version =
@@ -364,8 +436,8 @@ impl History {
 
     /// Whether `key`, which is absent now, was certainly absent from `revision` on.
     pub(super) fn was_absent_since(&self, key: &[u8], revision: Revision) -> bool {
-        self.oldest <= revision
-            && self.index.get(key).and_then(VecDeque::back).is_none_or(|deleted| *deleted <= revision)
+        let deleted = self.index.get(key).and_then(VecDeque::back).copied().or_else(|| self.last_lost(key));
+        self.trimmed <= revision && deleted.is_none_or(|deleted| deleted <= revision)
     }
 
     /// The revision that has deleted `key`, which is absent at the readable revision `at`. `None`: it is not in the history.

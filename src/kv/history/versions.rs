@@ -64,6 +64,8 @@ pub(crate) struct PastVersions {
     blocks: Blocks,
     /// The sums over all versions so far, dropped or not.
     sums: RunningTotals,
+    /// The digest counts from this sum on, whatever is dropped. `None`: it covers only the versions in the queue.
+    digest_origin: Option<Digest>,
 }
 
 /// Running totals over the versions. Subtract two totals to get the size and the digest of the versions between them.
@@ -124,6 +126,25 @@ impl<'a> PastVersion<'a> {
 }
 
 impl PastVersions {
+    /// An empty queue whose dropped versions have this running `total`.
+    pub fn following(total: Digest) -> PastVersions {
+        PastVersions { digest_origin: Some(Digest::default().minus(total)), ..PastVersions::default() }
+    }
+
+    /// From now on, dropped versions stay in the digest.
+    pub fn fix_digest_origin(&mut self) {
+        self.digest_origin = Some(self.digest_origin());
+    }
+
+    fn digest_origin(&self) -> Digest {
+        self.digest_origin.unwrap_or_else(|| self.slots.front().map_or(self.sums.digest, |first| first.before.digest))
+    }
+
+    /// The part of the digest for the versions before position `at`.
+    pub fn total_before(&self, at: usize) -> Digest {
+        self.slots.get(at).map_or(self.sums.digest, |slot| slot.before.digest).minus(self.digest_origin())
+    }
+
     /// Appends the version with these `parts` and this `hash`. `share` gives its record, if the queue does not copy it.
     #[inline]
     pub fn push(
@@ -171,7 +192,7 @@ impl PastVersions {
     }
 
     pub fn digest(&self) -> Digest {
-        self.slots.front().map_or(Digest::default(), |first| self.sums.digest.minus(first.before.digest))
+        self.sums.digest.minus(self.digest_origin())
     }
 
     pub fn get(&self, at: usize) -> Option<PastVersion<'_>> {

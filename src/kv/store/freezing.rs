@@ -5,17 +5,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_auth::Access;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::limits::{ETCD_LEVEL, LEAN_STORAGE_LEVEL};
 
 use super::Store;
 use crate::auxiliary::{self, AuxiliaryState, Counters};
 use crate::digest::Digest;
 use crate::frozen::Frozen;
 use crate::history::History;
+use crate::history::block::FrozenHistory;
+use crate::history::loader::HistoryExtent;
 
 impl Store {
     fn counters(&self) -> Counters {
-        let oldest = self.history.as_ref().map_or(self.readable_from, History::oldest);
+        let oldest = self.history.as_ref().map_or(self.readable_from, History::trimmed);
         Counters { trimmed: oldest.0 - self.readable_from.0, last_session: self.sessions.last_id }
     }
 
@@ -66,7 +68,27 @@ impl Store {
         let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.auxiliary_digest());
         let expiries = self.expiries.freeze();
         let others = self.other_items();
-        AuxiliaryState { counters, versions, labels, sessions, expiries, with_extensions: true, others, digest }
+        let in_blocks = self.history.as_ref().filter(|_| self.level >= LEAN_STORAGE_LEVEL);
+        let extent = in_blocks.map(|history| HistoryExtent {
+            oldest: history.oldest(),
+            total_before: versions.total_before(0),
+            total: versions.digest(),
+        });
+        let blocks = in_blocks.map(|history| FrozenHistory::new(history.freeze(), history.oldest(), self.revision));
+        let lost_index = in_blocks.map(History::lost_index).unwrap_or_default();
+        AuxiliaryState {
+            counters,
+            extent,
+            lost_index,
+            blocks,
+            versions,
+            labels,
+            sessions,
+            expiries,
+            with_extensions: true,
+            others,
+            digest,
+        }
     }
 
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.

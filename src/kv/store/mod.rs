@@ -15,7 +15,7 @@ use raftkv_api::protobuf::{LoggedCommand, NumberedOperation};
 use raftkv_api::views::OperationView;
 use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, WriteId, Written, prefetch};
 use raftkv_auth::{Access, QuotaDelta};
-use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{NodeId, Revision, SessionId};
 
 use super::access::CurrentCaller;
@@ -92,6 +92,10 @@ impl Store {
         if level >= TRANSACTIONS_LEVEL && self.history.is_none() {
             let is_new = self.revision == self.readable_from;
             self.history = Some(if is_new { History::from_start(self.revision) } else { History::new(self.revision) });
+        }
+        if level >= LEAN_STORAGE_LEVEL {
+            self.settle();
+            self.history.iter_mut().for_each(History::fix_digest_origin);
         }
     }
 

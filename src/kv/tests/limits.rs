@@ -87,7 +87,9 @@ fn trims_reach_the_budget_of_bytes_and_of_time_in_bounded_steps() {
         store.apply(&put("k", "v"));
     }
     let mut trim = |bytes_max, expired_ms| {
-        while let Some(oldest) = store.view().history().unwrap().trim_for(bytes_max, expired_ms, Revision::ZERO) {
+        while let Some(oldest) =
+            store.view().history().unwrap().trim_for(crate::HistoryLimits::plain(bytes_max), expired_ms, Revision::ZERO)
+        {
             assert!(oldest.0 - store.view().oldest_revision().0 <= TRIM_VERSIONS_MAX as u64 + 1);
             store.apply(&CommandKind::Trim { oldest }.into());
         }

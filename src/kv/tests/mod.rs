@@ -7,6 +7,7 @@ mod etcd;
 mod expiry;
 mod key_lists;
 mod limits;
+mod lost_history;
 mod model;
 mod past_queries;
 mod quotas;

@@ -129,14 +129,15 @@ impl HistoryTrimmer {
         let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
         let store = state.store();
         let (view, history) = (store.view(), store.view().history()?);
-        let usual = history.trim_for(self.history_bytes_max(budget), expired_ms, proposed)?;
+        let usual =
+            history.trim_for(raftkv_kv::HistoryLimits::plain(self.history_bytes_max(budget)), expired_ms, proposed)?;
         let held = view.held_from(time.now_ms());
         let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
-        let if_new = |oldest: Revision| (oldest > proposed.max(history.oldest())).then_some(oldest);
+        let if_new = |oldest: Revision| (oldest > proposed.max(view.trimmed_revision())).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
         }
-        let forced = history.trim_for(self.retained_bytes_max(budget), 0, proposed)?;
+        let forced = history.trim_for(raftkv_kv::HistoryLimits::plain(self.retained_bytes_max(budget)), 0, proposed)?;
         // One delete can exceed any budget, and its trim would end all watches of its keys. Its memory was data a moment ago.
         let is_spared = budget.has_memory()
             && held.is_some_and(|held| held < forced)

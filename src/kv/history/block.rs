@@ -1,0 +1,143 @@
+//! *History blocks*: the form in which past versions leave a node's memory, from `LEAN_STORAGE_LEVEL` on. Pure.
+//!
+//! ```text
+//! | 24 | after | total before u64 | length | version | length | version | ... | total after u64 |
+//! ```
+//!
+//! Each version has the form of its item in `auxiliary`. The totals are the running digest over all past versions of the cluster. So a
+//! block checks itself, and shows which block it follows. All versions before the block were replaced at the revision `after` or earlier.
+//! A block adds nothing to the digest of a state.
+
+use raftkv_api::RecordParts;
+use raftkv_api::packing::{Pack, Unpacker};
+use raftkv_base::Revision;
+
+use super::{PastVersions, Replacement};
+use crate::auxiliary::{self, HISTORY_BLOCK};
+use crate::builder::BadRecord;
+use crate::digest::{self, Digest};
+
+/// Only a block with a single version is larger. Four blocks fit one chunk of a snapshot.
+const BLOCK_BYTES: usize = 63 * 1024;
+
+/// The versions of a sound block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistorySpan {
+    /// The block holds no version that was replaced earlier. A large revision can span several blocks.
+    pub after: Revision,
+    /// The revision that has replaced the last version.
+    pub until: Revision,
+    pub versions: usize,
+}
+
+/// A decoded and checked block.
+pub struct HistoryBlock<'a> {
+    pub(super) after: Revision,
+    pub(super) versions: Vec<BlockVersion<'a>>,
+}
+
+pub(super) struct BlockVersion<'a> {
+    pub replacement: Replacement,
+    pub parts: RecordParts<'a>,
+    pub hash: u64,
+    pub total_before: Digest,
+}
+
+impl<'a> HistoryBlock<'a> {
+    pub fn has_tag_of(item: &[u8]) -> bool {
+        item.first() == Some(&HISTORY_BLOCK)
+    }
+
+    pub fn check(item: &[u8]) -> Result<HistorySpan, BadRecord> {
+        let HistoryBlock { after, versions } = HistoryBlock::unpack(item).ok_or(BadRecord::Auxiliary)?;
+        let until = versions.last().ok_or(BadRecord::Auxiliary)?.replacement.revision;
+        Ok(HistorySpan { after, until, versions: versions.len() })
+    }
+
+    pub(crate) fn unpack(item: &'a [u8]) -> Option<HistoryBlock<'a>> {
+        let (content, total_after) = item.strip_prefix(&[HISTORY_BLOCK])?.split_last_chunk()?;
+        let mut from = Unpacker(content);
+        let after = from.revision()?;
+        let mut total = Digest::from_bytes(from.array()?);
+        let mut versions = Vec::new();
+        let mut last_place: (Revision, &[u8]) = (after, &[]);
+        while !from.0.is_empty() {
+            let (replacement, parts) = auxiliary::unpack_version(from.sized()?)?;
+            BadRecord::check(parts, Revision(replacement.revision.0.checked_sub(1)?), None).ok()?;
+            last_place = Some((replacement.revision, parts.key)).filter(|place| *place > last_place)?;
+            let hash = digest::hash(parts);
+            versions.push(BlockVersion { replacement, parts, hash, total_before: total });
+            total = total.plus(auxiliary::version_digest(replacement, hash));
+        }
+        (total == Digest::from_bytes(*total_after)).then_some(HistoryBlock { after, versions })
+    }
+}
+
+/// A copy of the past versions that never changes. [`Frozen::take_history`](crate::Frozen::take_history) makes it.
+#[derive(Debug)]
+pub struct FrozenHistory {
+    versions: PastVersions,
+    oldest: Revision,
+    revision: Revision,
+    /// The next block begins at this position, and has this `after`.
+    position: usize,
+    after: Revision,
+}
+
+impl FrozenHistory {
+    pub(crate) fn new(versions: PastVersions, oldest: Revision, revision: Revision) -> FrozenHistory {
+        FrozenHistory { versions, oldest, revision, position: 0, after: oldest }
+    }
+
+    /// All versions were replaced after this revision.
+    pub fn oldest(&self) -> Revision {
+        self.oldest
+    }
+
+    /// The revision of the state.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Leaves out the versions that were replaced up to `revision`.
+    pub fn skip_until(&mut self, revision: Revision) {
+        let skipped = self.versions.partition_point(|version| version.replacement().revision <= revision);
+        self.position = self.position.max(skipped);
+        self.after = self.after.max(revision);
+    }
+
+    /// Also frees as many versions as the block has. [`FrozenHistory::free_some`] frees the rest.
+    pub fn next_block(&mut self) -> Option<Vec<u8>> {
+        let (block, span) = self.block_at(self.position)?;
+        self.after = span.until;
+        self.versions.drop_front(span.versions);
+        Some(block)
+    }
+
+    /// Frees at most `count` versions. Returns true if none is left. Take no further blocks after it.
+    pub fn free_some(&mut self, count: usize) -> bool {
+        self.versions.drop_front(count);
+        self.versions.is_empty()
+    }
+
+    pub(crate) fn block_at(&self, position: usize) -> Option<(Vec<u8>, HistorySpan)> {
+        self.versions.get(position)?;
+        let previous = position.checked_sub(1).and_then(|previous| self.versions.get(previous));
+        let after = previous.map_or(self.after, |version| self.after.max(version.replacement().revision));
+        let mut span = HistorySpan { after, until: after, versions: 0 };
+        let mut block = Vec::with_capacity(BLOCK_BYTES + 32);
+        block.tag(HISTORY_BLOCK).number(after.0).raw(&self.versions.total_before(position).to_bytes());
+        let mut item = Vec::new();
+        for version in self.versions.iter_from(position) {
+            auxiliary::pack_version(version.replacement(), version.record().parts(), &mut item);
+            if span.versions > 0 && block.len() + item.len() > BLOCK_BYTES {
+                break;
+            }
+            block.sized(&item);
+            span.until = version.replacement().revision;
+            span.versions += 1;
+        }
+        block.raw(&self.versions.total_before(position + span.versions).to_bytes());
+        Some((block, span))
+    }
+}

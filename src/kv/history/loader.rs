@@ -1,0 +1,89 @@
+//! Fills the history of a loaded state from those blocks that a node can still read. Pure.
+//!
+//! A read walks back from the current records, so only a suffix of the versions is of use. After a gap in the running totals, the
+//! loader drops all earlier versions. The node's oldest revision is then later than the cluster's last trim.
+
+use std::sync::Arc;
+
+use raftkv_api::RecordMaker;
+use raftkv_base::Revision;
+
+use super::block::{BlockVersion, HistoryBlock};
+use super::{History, PastVersions};
+use crate::digest::Digest;
+
+/// The versions that a node had when it froze its state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HistoryExtent {
+    pub oldest: Revision,
+    /// The running totals before the first version, and after the last one.
+    pub total_before: Digest,
+    pub total: Digest,
+}
+
+/// A key, and the revision that has replaced an indexed version of it.
+pub(crate) type IndexEntry = (Box<[u8]>, Revision);
+
+#[derive(Debug)]
+pub(crate) struct HistoryLoader {
+    /// Both belong to the whole state.
+    revision: Revision,
+    total: Digest,
+    index_entries: Vec<IndexEntry>,
+}
+
+impl HistoryLoader {
+    pub fn begin(history: &mut History, extent: HistoryExtent, revision: Revision) -> HistoryLoader {
+        history.restart_after(extent.oldest, extent.total_before);
+        HistoryLoader { revision, total: extent.total, index_entries: Vec::new() }
+    }
+
+    pub fn add_index_entry(&mut self, entry: IndexEntry) {
+        self.index_entries.push(entry);
+    }
+
+    pub fn add_block(&self, history: &mut History, block: HistoryBlock<'_>, maker: &mut RecordMaker) {
+        let mut previous = block.after;
+        for BlockVersion { replacement, parts, hash, total_before } in block.versions {
+            if replacement.revision > self.revision || history.versions.digest() == self.total {
+                return;
+            }
+            if total_before != history.versions.digest() && history.may_follow(replacement.revision, parts.key) {
+                history.restart_after(previous, total_before);
+            }
+            if history.may_follow(replacement.revision, parts.key) {
+                history.push(parts, hash, replacement, || maker.restore(parts));
+            }
+            previous = replacement.revision;
+        }
+    }
+
+    pub fn finish(self, history: &mut History) {
+        if history.versions.digest() != self.total {
+            history.restart_after(self.revision, self.total);
+        }
+        let mut lost = self.index_entries;
+        lost.retain(|(_, revision)| history.trimmed < *revision && *revision <= history.oldest);
+        lost.sort_unstable();
+        lost.shrink_to_fit();
+        history.lost_index = Arc::new(lost);
+    }
+}
+
+impl History {
+    /// Drops all versions. The next one follows the running `total`.
+    fn restart_after(&mut self, oldest: Revision, total: Digest) {
+        self.versions = PastVersions::following(total);
+        self.index.clear();
+        if oldest > self.oldest {
+            self.oldest = oldest;
+            self.oldest_keys = None;
+        }
+    }
+
+    /// The last revision that has replaced an indexed version of `key` which this node has lost.
+    pub(super) fn last_lost(&self, key: &[u8]) -> Option<Revision> {
+        let end = self.lost_index.partition_point(|(lost, _)| **lost <= *key);
+        self.lost_index[..end].last().filter(|(lost, _)| **lost == *key).map(|(_, revision)| *revision)
+    }
+}

@@ -1,0 +1,123 @@
+//! A store that has loaded only some blocks of its history.
+
+use raftkv_api::{Instruction, Routine, RoutineCondition};
+use raftkv_base::Random;
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+
+use super::*;
+use crate::{HistoryBlock, HistoryLimits, RevisionError};
+
+const KEYS: u64 = 12;
+
+/// Each revision changes up to three keys, so blocks end within revisions too.
+fn write(store: &mut Store, random: &mut Random, revisions: usize) {
+    for _ in 0..revisions {
+        let actions = [(); 3].map(|()| {
+            let key = random.below(KEYS).to_string();
+            let value = vec![random.below(256) as u8; [10, 5000][random.below(2) as usize]];
+            if random.below(3) == 0 { Action::delete(key) } else { Action::put(key, value) }
+        });
+        store.apply(&doing(actions));
+    }
+}
+
+/// Its history has begun at an older level. The key `gone` was deleted at revision 4.
+fn written(seed: u64) -> Store {
+    let mut store = store();
+    for command in [put("gone", "1"), put("gone", "2"), put("gone", "3"), doing([Action::delete("gone")])] {
+        store.apply(&command);
+    }
+    store.apply(&CommandKind::Trim { oldest: Revision(2) }.into());
+    let mut restarted = reloaded(&store);
+    for store in [&mut store, &mut restarted] {
+        store.on_level(LEAN_STORAGE_LEVEL);
+        write(store, &mut Random::new(seed), 60);
+    }
+    assert_eq!(blocks(&store), blocks(&restarted));
+    store
+}
+
+fn blocks(store: &Store) -> Vec<Vec<u8>> {
+    let mut history = store.freeze().take_history().unwrap();
+    std::iter::from_fn(|| history.next_block()).collect()
+}
+
+fn loaded_with<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
+    let mut builder = StoreBuilder::new(store.view().revision()).level_and_time(store.level, store.time_ms);
+    let mut frozen = store.freeze();
+    frozen.take_history();
+    frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());
+    frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| builder.push_item(item).is_ok());
+    blocks.into_iter().for_each(|block| builder.push_item(block).unwrap());
+    let loaded = reloaded(&builder.finish());
+    assert_eq!(loaded.view().digest(), store.view().digest());
+    let oldest = loaded.view().oldest_revision();
+    for at in (oldest.0..=store.view().revision().0).map(Revision) {
+        assert_eq!(pages(&loaded, &Scan::default(), at), pages(store, &Scan::default(), at), "at {at}");
+    }
+    assert!(matches!(loaded.view().scan(&Scan::default(), oldest.prev()), Err(RevisionError::Compacted { .. })));
+    loaded
+}
+
+#[test]
+fn each_subset_of_the_blocks_gives_the_history_after_its_last_gap() {
+    let store = written(1);
+    let blocks = blocks(&store);
+    assert!(blocks.len() >= 4);
+    for lost in 0..1_u32 << blocks.len() {
+        let kept = (0..blocks.len()).filter(|at| lost >> at & 1 == 0).map(|at| &blocks[at]);
+        let expected = match lost.checked_ilog2().map(|last| blocks.get(last as usize + 1)) {
+            None => Revision(2),
+            Some(Some(next)) => HistoryBlock::check(next).unwrap().after,
+            Some(None) => store.view().revision(),
+        };
+        assert_eq!(loaded_with(&store, kept).view().oldest_revision(), expected, "{lost:b}");
+    }
+}
+
+#[test]
+fn trimmed_repeated_later_and_foreign_versions_are_not_loaded() {
+    let mut store = written(1);
+    let mut later = written(1);
+    write(&mut later, &mut Random::new(9), 30);
+    store.apply(&CommandKind::Trim { oldest: Revision(25) }.into());
+    let twice = loaded_with(&store, blocks(&later).iter().flat_map(|block| [block, block]));
+    assert_eq!(twice.view().oldest_revision(), Revision(25));
+    assert_eq!(loaded_with(&store, &blocks(&written(2))).view().oldest_revision(), store.view().revision());
+}
+
+#[test]
+fn the_blocks_of_two_copies_join() {
+    let mut store = written(1);
+    let (mut all, until) = (blocks(&store), store.view().revision());
+    write(&mut store, &mut Random::new(9), 40);
+    let mut history = store.freeze().take_history().unwrap();
+    history.skip_until(until);
+    let rest = Vec::from_iter(std::iter::from_fn(|| history.next_block()));
+    assert_eq!(loaded_with(&store, &rest).view().oldest_revision(), until);
+    all.extend(rest);
+    assert_eq!(loaded_with(&store, &all).view().oldest_revision(), Revision(2));
+}
+
+#[test]
+fn a_store_without_its_history_applies_like_the_others() {
+    let mut whole = written(1);
+    let mut damaged = loaded_with(&whole, []);
+    let unlimited = HistoryLimits::plain(u64::MAX);
+    assert_eq!(damaged.view().history().unwrap().trim_for(unlimited, 0, Revision::ZERO), Some(whole.view().revision()));
+    for revision in (1..70).map(Revision) {
+        let unchanged = RoutineCondition::Unchanged { key: "gone".into(), since: revision };
+        let instructions = [
+            Instruction::when(vec![unchanged], Vec::new()),
+            Instruction::RequireRevision(revision),
+            Instruction::Scan { scan: Box::default(), at: Some(revision) },
+            Instruction::Page { scan: Box::default(), at: Some(revision) },
+            Instruction::Survey("".into()),
+            Instruction::Trim(revision.prev()),
+        ];
+        for routine in instructions.map(Routine::new) {
+            assert_eq!(damaged.run_routine(&routine), whole.run_routine(&routine), "{routine:?}");
+            assert_eq!(damaged.view().digest(), whole.view().digest());
+        }
+    }
+}
