@@ -1,5 +1,6 @@
 //! Describes the machine and the date, for the lines above the tables, and reads what processes use.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
@@ -52,6 +53,22 @@ pub fn reset_resident_peak(process: u32) -> io::Result<()> {
 fn status_bytes(process: u32, name: &str) -> Option<f64> {
     let kibibytes = field(Path::new(&format!("/proc/{process}/status")), name)?;
     Some(kibibytes.trim_end_matches(" kB").parse::<f64>().ok()? * 1024.0)
+}
+
+/// The bytes that a process has sent to the disk, or has changed in the page cache.
+pub fn written_bytes(process: u32) -> Option<f64> {
+    field(Path::new(&format!("/proc/{process}/io")), "write_bytes")?.parse().ok()
+}
+
+/// The bytes that all files in a folder take on the disk.
+pub fn disk_bytes(folder: &Path) -> f64 {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    // A file may be removed at any time.
+    let sizes = files.filter_map(|file| {
+        let about = file.metadata().ok()?;
+        Some(if about.is_dir() { disk_bytes(&file.path()) } else { about.blocks() as f64 * 512.0 })
+    });
+    sizes.sum()
 }
 
 /// The processor time of a process in user mode and in the kernel, including its ended threads.

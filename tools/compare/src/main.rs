@@ -3,7 +3,7 @@
 //! ranges and ratios within one run. Figures of two runs are not comparable.
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `size` measures large data.
-//! `soak` compares the minutes of
+//! `storage` measures the memory, the disk and the written bytes for a history. `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
@@ -37,6 +37,7 @@ mod proxy;
 mod scripts;
 mod size;
 mod soak;
+mod storage;
 mod systems;
 mod table;
 mod threads;
@@ -62,6 +63,7 @@ Examples:
   compare --only write --without redis     only loads with write in their names, without Redis
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
   compare size --nodes 3 --data-mib 3072   memory, snapshots, restarts, backups and replacements with large data
+  compare storage --pods pods.bin          memory, disk, written bytes and a restart for pods with their history
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
@@ -90,6 +92,8 @@ enum Command {
     Grow(grow::Arguments),
     /// Large data: memory beside Redis, memory after deletes, and long operations beside writers
     Size(size::Arguments),
+    /// One node with pods and their history: memory, disk, written bytes, and the time of a restart
+    Storage(storage::Arguments),
     /// A long run at full rate with kills: rate, latency, memory and disk of each minute, and whether all writes are there
     Soak(soak::Arguments),
     /// What clients notice when the leader is killed or hands over
@@ -210,6 +214,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         None => run(arguments),
         Some(Command::Grow(grow)) => grow::run(grow),
         Some(Command::Size(size)) => size::run(size),
+        Some(Command::Storage(storage)) => storage::run(storage),
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),

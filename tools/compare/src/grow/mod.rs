@@ -22,6 +22,7 @@ mod stages;
 
 pub use idle::hold;
 use restart::Restart;
+pub use restart::first_answer;
 pub use restart::{FIRST_ANSWER, RESIDENT};
 use results::Results;
 use stages::Stage;

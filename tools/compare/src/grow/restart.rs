@@ -108,7 +108,7 @@ impl Restart {
 }
 
 /// Kills all processes and starts them again. Returns the milliseconds from the start to the first answered read.
-fn first_answer(running: &mut Running, protocol: Protocol, keys: u64) -> io::Result<f64> {
+pub fn first_answer(running: &mut Running, protocol: Protocol, keys: u64) -> io::Result<f64> {
     (0..running.processes()).for_each(|at| running.kill(at));
     let begun = Instant::now();
     (0..running.processes()).try_for_each(|at| running.start_again(at))?;

@@ -8,7 +8,7 @@ use limit::leftovers::directory_in;
 use raftkv_api::Operation;
 use raftkv_base::Random;
 
-use super::{Arguments, LOOK, VALUE_BYTES, fill};
+use super::{Arguments, LOOK, SETTLING, VALUE_BYTES, fill};
 use crate::programs::Programs;
 use crate::systems::{Running, System};
 use crate::table::number;
@@ -16,8 +16,6 @@ use crate::table::number;
 /// Sizes at, below and between the size classes of both allocators.
 const VALUE_SIZES: [usize; 8] = [100, 250, 1000, 1024, 3000, 4096, 10_000, 102_400];
 const KEYS_MAX: u64 = 4_000_000;
-/// Both allocators return free memory after a delay, and report no event for it.
-const SETTLING: Duration = Duration::from_secs(3);
 const DELETES_WATCHED: Duration = Duration::from_secs(60);
 const DELETES_IN_LIST: usize = 1000;
 

@@ -19,6 +19,8 @@ const VALUE_BYTES: usize = 1024;
 const PATIENCE: Duration = Duration::from_secs(900);
 /// The pause between two looks at a node, which reports no event to this program.
 const LOOK: Duration = Duration::from_millis(20);
+/// Allocators return free memory after a delay, and report no event for it.
+pub const SETTLING: Duration = Duration::from_secs(3);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -79,7 +81,7 @@ fn fill(running: &Running, keys: u64, value_bytes: usize) -> io::Result<()> {
     await_quiet(running)
 }
 
-fn await_quiet(cluster: &Running) -> io::Result<()> {
+pub fn await_quiet(cluster: &Running) -> io::Result<()> {
     let client = cluster.client();
     let is_quiet = |node: &String| client.storage(node).is_ok_and(|stored| stored.progress.snapshot.is_none());
     wait_until("the end of all snapshots", || cluster.addresses.iter().all(is_quiet))

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use loadgen::ledger::Ledger;
 
+use crate::machine::disk_bytes;
 use crate::programs::Programs;
 use crate::systems::{Running, free_ports};
 use crate::{Place, facts};
@@ -159,18 +160,6 @@ fn save_logs(directory: &Path, out: Option<&Path>) -> io::Result<()> {
         std::fs::copy(directory.join(format!("{node}.log")), out.join(format!("node{node}.log")))?;
     }
     Ok(())
-}
-
-/// The bytes that all files in a folder take on the disk.
-fn disk_bytes(folder: &Path) -> f64 {
-    use std::os::unix::fs::MetadataExt;
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    // A file may be removed at any time.
-    let sizes = files.filter_map(|file| {
-        let about = file.metadata().ok()?;
-        Some(if about.is_dir() { disk_bytes(&file.path()) } else { about.blocks() as f64 * 512.0 })
-    });
-    sizes.sum()
 }
 
 impl Minute {
