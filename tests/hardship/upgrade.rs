@@ -1,4 +1,5 @@
 //! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/upgrade` runs this test.
+//! `RAFTKV_NEW` may name another build of this version.
 
 use std::fs;
 
@@ -13,6 +14,11 @@ use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 fn use_old_program(cluster: &mut Processes, node: usize) {
     let old = std::env::var("RAFTKV_OLD").expect("RAFTKV_OLD names the old program: use tools/upgrade");
     cluster.run_old_program(node, Some(old));
+}
+
+/// The node runs the new program from its next start on.
+fn use_new_program(cluster: &mut Processes, node: usize) {
+    cluster.run_old_program(node, std::env::var("RAFTKV_NEW").ok());
 }
 
 /// Stops the node, and starts it again once `change` has chosen its program. Waits until it has the whole log.
@@ -71,7 +77,9 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     let level = format!("feature level {PEER_PROTOCOL_LEVEL}");
     let last = cluster.leader();
     let [first, second] = [last % 3 + 1, (last + 1) % 3 + 1];
-    let new = |node| move |cluster: &mut Processes| cluster.run_old_program(node, None);
+    let new = |node| move |cluster: &mut Processes| use_new_program(cluster, node);
+    progress.await_acknowledged(200);
+    let old_formats = formats(cluster);
     restart(cluster, first, new(first));
     assert_links_stay(cluster, progress);
     restart(cluster, first, |cluster| use_old_program(cluster, first));
@@ -85,10 +93,13 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
         restarts += 1;
     }
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["2", "2", "2"], "node {last} still runs the old version");
+    assert_eq!(formats(cluster), old_formats, "node {last} still runs the old version");
     assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
-    assert_eq!(transact(cluster), Err("upgrade_needed"));
-    assert!(delete_by_resp(cluster, first).starts_with("-ERR upgrade_needed"));
+    // Later releases have transactions and routines already.
+    if old_formats == ["2"; 3] {
+        assert_eq!(transact(cluster), Err("upgrade_needed"));
+        assert!(delete_by_resp(cluster, first).starts_with("-ERR upgrade_needed"));
+    }
 
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, &level, 1));
@@ -105,7 +116,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     let format = DATA_FORMAT_VERSION;
     let sentence = format!("format version {format} (use a raftkv whose --version shows data format {format})");
     assert!(cluster.log(first).contains(&sentence), "{}", cluster.log(first));
-    cluster.run_old_program(first, None);
+    use_new_program(cluster, first);
     cluster.spawn(first);
     restarts
 }
