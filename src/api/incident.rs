@@ -1,10 +1,10 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
-//! Other notes let the nodes take turns with their snapshots, and compare their fitness to lead.
+//! Other notes let the nodes take turns with their snapshots, compare their fitness to lead, and report their room for the history.
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Moment, NodeId};
+use raftkv_base::{LogIndex, Moment, NodeId, Revision};
 
 use crate::Timeline;
 use crate::fitness::FitnessReport;
@@ -89,6 +89,27 @@ pub enum SnapshotPhase {
     Writing,
 }
 
+/// How much data and stored history a node can hold together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StorageCapacity {
+    pub bytes: u64,
+    /// Otherwise, the memory sets the limit.
+    pub is_limited_by_disk: bool,
+}
+
+/// The history that the sender holds, and its room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryReport {
+    pub sent: Moment,
+    pub capacity: StorageCapacity,
+    /// The first revision that the sender can read.
+    pub oldest: Revision,
+    pub plain_bytes: u64,
+    pub stored_bytes: u64,
+    /// The sender needs a trim up to this revision. Zero: it has room.
+    pub wanted_oldest: Revision,
+}
+
 /// A message between nodes that never changes the state. A lost note costs an explanation, or lets two snapshots overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerNote {
@@ -105,4 +126,6 @@ pub enum PeerNote {
     SpaceAlarm { sent: Moment, wanted_bytes: u64 },
     /// The sender's fitness to lead. An older version reads this note as `Incidents` without incidents.
     FitnessReport(Box<FitnessReport>),
+    /// The sender repeats this note, so a lost one only delays a trim.
+    HistoryReport(Box<HistoryReport>),
 }

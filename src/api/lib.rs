@@ -110,7 +110,8 @@ pub use paged_scan::{ListingRestarts, PagedScan};
 #[doc(inline)]
 pub use record::Value;
 pub use reports::{
-    ContinuousBackup, HandOver, OperationProgress, PlacementStatus, Report, StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, HistorySize, OperationProgress, PlacementStatus, Report, StoredData, StoredSnapshot,
+    TakenBackup,
 };
 #[doc(hidden)]
 pub use request::{Answer, MemberQuestion};

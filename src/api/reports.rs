@@ -29,6 +29,26 @@ pub struct StoredData {
     pub continuous_backup: Option<ContinuousBackup>,
     /// `None` from an older version.
     pub leadership: Option<PlacementStatus>,
+    /// `None` from an older version, or if the cluster keeps no history.
+    pub history: Option<HistorySize>,
+}
+
+/// The size of the past versions on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistorySize {
+    /// The size without compression. `--history-mib` limits it.
+    pub plain_bytes: u64,
+    /// The memory that the history takes.
+    pub stored_bytes: u64,
+    /// The memory that it may take beside the present data.
+    pub stored_bytes_max: u64,
+}
+
+impl HistorySize {
+    pub fn new(plain_bytes: u64, stored_bytes: u64, stored_bytes_max: u64) -> HistorySize {
+        HistorySize { plain_bytes, stored_bytes, stored_bytes_max }
+    }
 }
 
 /// A node's part in the choice of the leader.

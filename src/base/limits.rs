@@ -229,7 +229,8 @@ pub const TURN_SCANS_MAX: usize = 16;
 pub const HISTORY_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a replaced version stays readable, in cluster time. The default of a setting.
 pub const HISTORY_AGE: Duration = Duration::from_secs(60 * 60);
-/// The most memory for the history, in percent of the budget for the data. The history comes on top of that budget.
+/// The fixed share of the history, in percent of the budget for the data, and on top of it. From [`LEAN_STORAGE_LEVEL`] on, the
+/// history may also use the room that the data leave.
 pub const HISTORY_DATA_PERCENT: u64 = 15;
 
 // ---- expiry and watches ------------------------------------------------------------------------------------

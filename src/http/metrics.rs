@@ -190,6 +190,18 @@ impl Exposition {
             "Memory that the keys and values may take.",
             Some(stored.data_bytes_max).filter(|bytes| *bytes > 0),
         );
+        let history = stored.history;
+        self.one("history_bytes", "Memory of the past versions.", history.map(|size| size.stored_bytes));
+        self.one(
+            "history_limit_bytes",
+            "Memory that the past versions may take.",
+            history.map(|size| size.stored_bytes_max),
+        );
+        self.one(
+            "history_plain_bytes",
+            "Size of the past versions without compression.",
+            history.map(|size| size.plain_bytes),
+        );
         self.one("log_bytes", "Size of the log.", stored.log_bytes);
         self.one("disk_free_bytes", "Free space on the disk of the data.", stored.disk_free);
         self.one("disk_size_bytes", "Size of that disk.", stored.disk_total);

@@ -33,7 +33,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 const HURRIED_STEP_INTERVAL: Duration = Duration::from_micros(200);
 
 /// The allocator (mimalloc) returns a page after it has been empty for 1 s.
-const RETURN_DELAY: Duration = Duration::from_secs(2);
+pub const RETURN_DELAY: Duration = Duration::from_secs(2);
 
 /// In tight memory, holes are large from this share of the limit on, in percent.
 const TIGHT_HOLES_PERCENT: u64 = 3;
@@ -89,8 +89,8 @@ impl Defragmenter {
         if cluster.raft().lacks_state() {
             return;
         }
+        let estimated = state.data_and_history_bytes();
         let store = state.store();
-        let estimated = store.view().bytes() + store.view().history().map_or(0, |history| history.bytes());
         let is_excess_large = self.update_stage(now, memory, estimated, store.has_copies());
         effects.are_copies_costly = is_excess_large && store.has_copies();
     }

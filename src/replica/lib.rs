@@ -16,7 +16,7 @@
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
 //! | `state_machine` | the key-value state, and the applied index |
-//! | `writes` | a write's way into the log, and its answer; the budget for data |
+//! | `writes` | a write's way into the log, and its answer; the budget for the data and the history |
 //! | `reads` | a read's confirmation, and its answer |
 //! | `forwarding` | requests for the leader, also across a change of the leader |
 //! | `node_requests`, `backups` | requests about one node; images and pages of the log |
@@ -76,3 +76,4 @@ pub use replica::{Replica, ReplicaConfig, RequestLocation};
 pub use snapshots::catching_up::LogGrowth;
 pub use time::trimming::HistoryBudget;
 pub use writes::budget::MemoryUse;
+pub use writes::budget::history::capacity::shared_budget_bytes;

@@ -963,6 +963,18 @@ pub struct Storage {
     pub continuous_backup: ::core::option::Option<ContinuousBackup>,
     #[prost(message, optional, tag = "11")]
     pub leadership: ::core::option::Option<PlacementStatus>,
+    #[prost(message, optional, tag = "12")]
+    pub history: ::core::option::Option<HistorySize>,
+}
+/// The past versions on one node: their size without compression, their memory, and the room for them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistorySize {
+    #[prost(uint64, tag = "1")]
+    pub plain_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub stored_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub stored_bytes_max: u64,
 }
 /// A node's part in the choice of the leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1545,6 +1557,25 @@ pub struct Incidents {
     /// In place of incidents.
     #[prost(message, optional, tag = "5")]
     pub fitness_report: ::core::option::Option<FitnessReport>,
+    /// In place of incidents.
+    #[prost(message, optional, tag = "6")]
+    pub history_report: ::core::option::Option<HistoryReport>,
+}
+/// The history that the sender holds, and its room. src/api/incident.rs describes the fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryReport {
+    #[prost(uint64, tag = "1")]
+    pub capacity_bytes: u64,
+    #[prost(bool, tag = "2")]
+    pub is_limited_by_disk: bool,
+    #[prost(uint64, tag = "3")]
+    pub oldest: u64,
+    #[prost(uint64, tag = "4")]
+    pub plain_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub stored_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub wanted_oldest: u64,
 }
 /// How well the sender could lead. src/api/fitness.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,8 +8,8 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
-    ContinuousBackup, HandOver, Latency, Leader, OperationProgress, PeerStatus, Percentiles, PlacementStatus, Report,
-    ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, HistorySize, Latency, Leader, OperationProgress, PeerStatus, Percentiles,
+    PlacementStatus, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
 };
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
@@ -179,6 +179,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         progress: OperationProgress { snapshot: writing, backup: reading, install, defragmentation },
         continuous_backup,
         ref leadership,
+        history,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -208,6 +209,11 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
             lag_ms: whole_ms(lag),
         }),
         leadership: leadership.as_ref().map(leadership_to_proto),
+        history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
+            plain_bytes,
+            stored_bytes,
+            stored_bytes_max,
+        }),
     }
 }
 
@@ -224,6 +230,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         progress,
         continuous_backup,
         ref leadership,
+        history,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -260,6 +267,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
             ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
         }),
         leadership: leadership.as_ref().map(leadership_from_proto),
+        history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),
     }
 }
 

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Moment, NodeId};
+use raftkv_base::{LogIndex, Moment, NodeId, Revision};
 
 use super::convert::node_id;
 use super::fitness::{fitness_report_from_proto, fitness_report_to_proto};
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
-use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
+use crate::incident::{HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 pub(super) fn nanos(time: Duration) -> u64 {
@@ -112,6 +112,28 @@ pub fn list_from_proto(list: proto::SlowList) -> Result<SlowList, BadFrame> {
     })
 }
 
+fn history_report_to_proto(report: &HistoryReport) -> proto::HistoryReport {
+    proto::HistoryReport {
+        capacity_bytes: report.capacity.bytes,
+        is_limited_by_disk: report.capacity.is_limited_by_disk,
+        oldest: report.oldest.0,
+        plain_bytes: report.plain_bytes,
+        stored_bytes: report.stored_bytes,
+        wanted_oldest: report.wanted_oldest.0,
+    }
+}
+
+fn history_report_from_proto(sent: Moment, report: proto::HistoryReport) -> HistoryReport {
+    HistoryReport {
+        sent,
+        capacity: StorageCapacity { bytes: report.capacity_bytes, is_limited_by_disk: report.is_limited_by_disk },
+        oldest: Revision(report.oldest),
+        plain_bytes: report.plain_bytes,
+        stored_bytes: report.stored_bytes,
+        wanted_oldest: Revision(report.wanted_oldest),
+    }
+}
+
 pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
     let incident = |&Incident { kind, from, to, figure }: &Incident| proto::Incident {
         kind: kind as u32,
@@ -131,6 +153,11 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
         PeerNote::FitnessReport(report) => Note::Incidents(proto::Incidents {
             sent_ns: report.sent.0,
             fitness_report: Some(fitness_report_to_proto(report)),
+            ..Default::default()
+        }),
+        PeerNote::HistoryReport(report) => Note::Incidents(proto::Incidents {
+            sent_ns: report.sent.0,
+            history_report: Some(history_report_to_proto(report)),
             ..Default::default()
         }),
         PeerNote::Trace { id } => Note::Trace(*id),
@@ -156,6 +183,9 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
     Ok(match note.note.ok_or_else(|| BadFrame::new("a note of a kind that this version does not know"))? {
         Note::Incidents(proto::Incidents { sent_ns, fitness_report: Some(report), .. }) => {
             PeerNote::FitnessReport(Box::new(fitness_report_from_proto(Moment(sent_ns), report)))
+        }
+        Note::Incidents(proto::Incidents { sent_ns, history_report: Some(report), .. }) => {
+            PeerNote::HistoryReport(Box::new(history_report_from_proto(Moment(sent_ns), report)))
         }
         Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
             PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }

@@ -321,6 +321,7 @@ fn storage(random: &mut Random) -> StoredData {
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
+    made.history = maybe(random, |random| crate::HistorySize::new(number(random), number(random), number(random)));
     made.leadership = maybe(random, |random| crate::PlacementStatus {
         priority: random.next() as u32,
         are_priorities_suspended: flag(random),

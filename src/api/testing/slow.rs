@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Moment, Random, Term};
+use raftkv_base::{LogIndex, Moment, Random, Revision, Term};
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
 use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
-use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
+use crate::incident::{HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
@@ -93,7 +93,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         to: Moment(number(random)),
         figure: number(random),
     };
-    match random.below(8) {
+    match random.below(9) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -104,6 +104,14 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
         5 => PeerNote::SpaceAlarm { sent: Moment(number(random)), wanted_bytes: number(random) },
         6 => PeerNote::FitnessReport(Box::new(fitness_report(random))),
+        7 => PeerNote::HistoryReport(Box::new(HistoryReport {
+            sent: Moment(number(random)),
+            capacity: StorageCapacity { bytes: number(random), is_limited_by_disk: flag(random) },
+            oldest: Revision(number(random)),
+            plain_bytes: number(random),
+            stored_bytes: number(random),
+            wanted_oldest: Revision(number(random)),
+        })),
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

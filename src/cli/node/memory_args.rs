@@ -1,6 +1,5 @@
 //! Compares the options about memory with the memory that there is.
 
-use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::mebibytes;
 use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
 use raftkv_workers::host::memory;
@@ -16,17 +15,17 @@ pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
     compare(settings, memory::limit())
 }
 
-/// Warns if `--history-mib` exceeds the history's share. The default size gets no warning.
+/// Warns if `--history-mib` exceeds the whole budget. The default size gets no warning.
 fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String> {
     let data = settings.data_bytes_max.or(memory.map(memory::data_share))?;
-    let (wanted, share) = (settings.history.bytes_max, data / 100 * HISTORY_DATA_PERCENT);
-    (wanted > share.max(HistoryBudget::default().bytes_max)).then(|| {
+    let (wanted, budget) = (settings.history.bytes_max, memory::shared_budget_bytes(data));
+    (wanted > budget.max(HistoryBudget::default().bytes_max)).then(|| {
         let way_out = if settings.data_bytes_max.is_some() { "a larger --data-mib" } else { "more memory" };
         format!(
-            "despite --history-mib {}, the history gets only {}: {HISTORY_DATA_PERCENT} % of the limit on the data; give each \
-             node {way_out}",
+            "--history-mib {} fits only if the past versions compress well, because the data and the history share {}; \
+             otherwise give each node {way_out}",
             wanted / MIB,
-            mebibytes(share)
+            mebibytes(budget)
         )
     })
 }

@@ -85,6 +85,9 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "disk_total": storage.disk_total,
         "data_bytes": storage.data_bytes,
         "data_bytes_max": Some(storage.data_bytes_max).filter(|bytes| *bytes > 0),
+        "history_plain_bytes": storage.history.map(|history| history.plain_bytes),
+        "history_bytes": storage.history.map(|history| history.stored_bytes),
+        "history_bytes_max": storage.history.map(|history| history.stored_bytes_max),
         "progress": Value::from_iter(storage.progress.by_name()),
     })
 }

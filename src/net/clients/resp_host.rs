@@ -142,7 +142,7 @@ impl RespHost for NetHost {
         let (store, state) = (shared.served.store(), self.state.lock());
         Some(NodeFigures {
             data_bytes: store.view().bytes(),
-            history_bytes: store.view().history().map_or(0, |history| history.bytes()),
+            history_bytes: store.view().history().map_or(0, |history| history.stored_bytes()),
             clients: state.clients,
             clients_total: state.last_client.cast_unsigned(),
             requests_total: counters.total(|of_loop| of_loop.reads.load(Relaxed) + of_loop.writes.load(Relaxed)),

@@ -419,6 +419,7 @@ impl Replica {
         let mut stored = StoredData::default();
         stored.data_bytes = self.state.data_bytes();
         stored.data_bytes_max = self.budget.data_bytes_max();
+        stored.history = self.trimmer.history_size(&self.state, &self.budget);
         stored.progress.install =
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);

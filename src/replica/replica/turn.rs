@@ -58,6 +58,9 @@ impl Replica {
                 }
                 self.placement.on_fitness_report(&self.cluster, now, from, &report)
             }
+            FromNet::Told { from, note: PeerNote::HistoryReport(report) } => {
+                self.budget.history_mut().on_report(&self.state, from, &report)
+            }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
@@ -92,6 +95,11 @@ impl Replica {
 
     pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
         self.cluster.on_shortage(shortage)
+    }
+
+    /// Takes a sample of the free space on the disk.
+    pub fn on_disk_free(&mut self, free_bytes: u64) {
+        self.budget.history_mut().on_disk_free(free_bytes)
     }
 
     pub fn on_scrubbed(&mut self, status: ScrubStatus, beyond_repair: Option<String>) {
@@ -145,6 +153,7 @@ impl Replica {
     /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
         self.budget.on_memory(memory.is_short().then_some(memory));
+        self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
         self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);
     }
 
@@ -194,6 +203,7 @@ impl Replica {
         self.membership.tick(&mut self.cluster, &self.state, &self.budget, now, effects);
         self.budget.update(&mut self.cluster, &self.state, &self.defragmenter, now);
         self.budget.update_alarms(&self.cluster, &self.state, now, effects);
+        self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&self.cluster, &self.state, now, effects);
         self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
@@ -291,7 +301,7 @@ impl Replica {
             return;
         }
         let within =
-            self.proposer.count_within_copies(&self.cluster, &self.state, self.trimmer.history_bytes_max(&self.budget));
+            self.proposer.count_within_copies(&self.cluster, &self.state, self.trimmer.assured_bytes(&self.budget));
         let postponed = self.proposer.split_off(if self.scripts.holds_writes(now) { 0 } else { within });
         if self.cluster.raft().room(now) > Space::Plenty {
             self.proposer.refuse_growing(&no_space_reply(&self.cluster, now), effects);

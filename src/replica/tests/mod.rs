@@ -4,6 +4,7 @@ mod access;
 mod catching_up;
 mod expiry;
 mod former_leader;
+mod history_room;
 mod images;
 mod installing;
 mod members;

@@ -1,17 +1,18 @@
 //! Keeps the history within its budget.
 //!
 //! Only the leader's settings count. The leader proposes the oldest revision to keep as an entry, so all members trim at the
-//! same place. The history gives way to the data: it is small where the budget for the data is small, and it is dropped
-//! while a member is short of memory.
+//! same place. The history gives way to the data: it gets the room that they leave (`writes::budget::history`), and it is
+//! dropped while a member is short of memory.
 //!
-//! etcd's clients can ask for more (`kv::retention`). The history that they need has a larger budget, and no limit on its age.
+//! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that room, at any age.
 
 use std::time::Duration;
 
-use raftkv_api::CommandKind;
+use raftkv_api::{CommandKind, HistorySize};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES, HISTORY_DATA_PERCENT};
+use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
 use raftkv_base::{Moment, Revision, Term, mebibytes};
+use raftkv_kv::HistoryLimits;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -27,7 +28,7 @@ const LOG_TARGET: &str = "raftkv_server::node::replica::time::trimming";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryBudget {
-    /// The memory for past versions of keys on each node. [`HISTORY_DATA_PERCENT`] limits it, too.
+    /// The size of the past versions of keys, without compression. The room that the data leave limits it, too.
     pub bytes_max: u64,
     /// The time for which a version stays after it was replaced or deleted.
     pub age_max: Duration,
@@ -105,22 +106,21 @@ impl HistoryTrimmer {
         }
     }
 
-    pub fn history_bytes_max(&self, budget: &DataBudget) -> u64 {
-        let bytes_max = self.limits.bytes_max;
-        match budget.data_bytes_max() {
-            _ if !budget.has_memory() => 0,
-            0 => bytes_max,
-            data_bytes_max => bytes_max.min(data_bytes_max / 100 * HISTORY_DATA_PERCENT),
-        }
+    /// The plain size that the options ask for, and that the fixed share allows.
+    pub fn assured_bytes(&self, budget: &DataBudget) -> u64 {
+        self.wanted_bytes(budget).min(self.share_bytes(budget))
     }
 
-    /// The budget for the history that etcd's clients need.
-    fn retained_bytes_max(&self, budget: &DataBudget) -> u64 {
-        match budget.data_bytes_max() {
-            _ if !budget.has_memory() => RETAINED_BYTES_MIN,
-            0 => self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT),
-            data_bytes_max => data_bytes_max / 100 * HISTORY_DATA_PERCENT,
+    fn wanted_bytes(&self, budget: &DataBudget) -> u64 {
+        if budget.has_memory() { self.limits.bytes_max } else { 0 }
+    }
+
+    /// The plain size up to which the history needs no room beside the data.
+    fn share_bytes(&self, budget: &DataBudget) -> u64 {
+        if !budget.has_memory() {
+            return RETAINED_BYTES_MIN;
         }
+        budget.history_share_bytes().unwrap_or(self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT))
     }
 
     fn next_trim(&self, state: &StateMachine, time: &ClusterTime, budget: &DataBudget, term: Term) -> Option<Revision> {
@@ -129,33 +129,38 @@ impl HistoryTrimmer {
         let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
         let store = state.store();
         let (view, history) = (store.view(), store.view().history()?);
-        let usual =
-            history.trim_for(raftkv_kv::HistoryLimits::plain(self.history_bytes_max(budget)), expired_ms, proposed)?;
+        let for_options = history.trim_for(HistoryLimits::plain(self.wanted_bytes(budget)), expired_ms, proposed);
+        let for_room = budget.history().next_trim(history, self.share_bytes(budget), proposed);
+        let usual = for_options.max(for_room)?;
         let held = view.held_from(time.now_ms());
         let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
         let if_new = |oldest: Revision| (oldest > proposed.max(view.trimmed_revision())).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
         }
-        let forced = history.trim_for(raftkv_kv::HistoryLimits::plain(self.retained_bytes_max(budget)), 0, proposed)?;
+        let forced = for_room?;
         // One delete can exceed any budget, and its trim would end all watches of its keys. Its memory was data a moment ago.
         let is_spared = budget.has_memory()
             && held.is_some_and(|held| held < forced)
-            && history.fits_after_large_delete(forced, self.retained_bytes_max(budget));
+            && history.fits_after_large_delete(forced, self.share_bytes(budget));
         if is_spared { if_new(forced.prev()) } else { Some(forced) }
+    }
+
+    pub fn history_size(&self, state: &StateMachine, budget: &DataBudget) -> Option<HistorySize> {
+        Some(budget.history().size_of(state.store().view().history()?, self.share_bytes(budget)))
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
     pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<String> {
-        let store = state.store();
-        let (compacted, bytes) = (store.view().compacted()?, store.view().history()?.bytes());
-        let bytes_max = self.retained_bytes_max(budget);
-        (state.has_applied_own_entry(cluster) && bytes >= bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
+        let compacted = state.store().view().compacted()?;
+        let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;
+        (state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
             format!(
                 "the history since the compaction at revision {compacted} takes {} of {}, and beyond that the oldest \
-                 revisions are dropped early: compact more often, or raise --data-mib",
-                mebibytes(bytes),
-                mebibytes(bytes_max)
+                 revisions are dropped early: compact more often, or {}",
+                mebibytes(stored_bytes),
+                mebibytes(stored_bytes_max),
+                budget.history().way_out()
             )
         })
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `proposal` | the commands of one request, and their encoding in an entry |
 //! | `proposer` | collects the proposals of a turn, and appends them to the log |
-//! | `budget` | how far the data may grow |
+//! | `budget` | how far the data and the history may grow |
 //! | `copies` | how much the routines in the log may copy |
 //! | `pending` | answers the writes in the log when their entries are applied |
 

@@ -221,6 +221,7 @@ impl Background {
                 self.prepare(now, exits);
                 // The wal wants a segment each time it has begun another one. That is often enough for this question.
                 self.snapshotter.on_growth(exits);
+                self.report_free_space(exits);
             }
             BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX, exits),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
@@ -363,6 +364,7 @@ impl Background {
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
             self.memory.step(now, exits);
+            self.report_free_space(exits);
             self.images.on_memory(self.memory.is_short(), exits);
             if self.memory.is_tight() {
                 self.snapshotter.limit_pause_factor(0);

@@ -84,6 +84,13 @@ impl Background {
         SpaceShortage { is_full, what }
     }
 
+    /// Lets a long history give way before the disk is full. After a failure, the last sample stays valid.
+    pub(super) fn report_free_space(&self, exits: &mut impl EventSink) {
+        if let Ok(bytes) = self.disk.free_bytes() {
+            exits.to_consensus(ConsensusEvent::DiskFree(bytes));
+        }
+    }
+
     pub(super) fn report_shortage(&mut self, exits: &mut impl EventSink) {
         let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
         let shortage = write.or(self.segment_shortage.as_ref()).cloned();

@@ -51,6 +51,8 @@ pub enum ConsensusEvent {
     SpaceShortage(Option<SpaceShortage>),
     /// A periodic sample of the memory of this process.
     Memory(MemoryUse),
+    /// A sample of the free space on the disk, in bytes.
+    DiskFree(u64),
     /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
     Scrubbed {
         status: ScrubStatus,
@@ -230,6 +232,7 @@ impl Consensus {
                 self.observe_commit(now, self.replica.id());
             }
             ConsensusEvent::SpaceShortage(shortage) => self.replica.on_shortage(shortage),
+            ConsensusEvent::DiskFree(bytes) => self.replica.on_disk_free(bytes),
             ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),

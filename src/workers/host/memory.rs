@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use raftkv_base::Moment;
 use raftkv_replica::MemoryUse;
+pub use raftkv_replica::shared_budget_bytes;
 
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;

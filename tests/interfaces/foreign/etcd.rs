@@ -53,10 +53,12 @@ fn a_range_and_a_compaction_cover_many_pages() {
 }
 
 #[test]
-fn the_history_reaches_back_to_a_compaction_within_its_share_of_the_memory() {
-    let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "100"]);
+fn the_history_reaches_back_to_a_compaction_within_the_room_that_the_data_leave() {
+    let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "13"]);
     let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
-    let mut write = |count: usize| (0..count).for_each(|_| _ = client.put("k", vec![0; 128 * 1024]).unwrap());
+    let mut random = raftkv::base::Random::new(1);
+    let mut incompressible = || Vec::from_iter((0..16 * 1024).flat_map(|_| random.next().to_le_bytes()));
+    let mut write = |count: usize| (0..count).for_each(|_| _ = client.put("k", incompressible()).unwrap());
     let mut has =
         |at: u64| gateway.ask(&format!(r#"kv/range {{"key":"aw==","keys_only":true,"revision":{at}}}"#)).0 == 200;
     write(16);
@@ -72,7 +74,7 @@ fn the_history_reaches_back_to_a_compaction_within_its_share_of_the_memory() {
     site.cluster.await_log(1, "compact more often", 1);
     assert_eq!([15, 16, 17].map(&mut has), [false, true, true]);
     write(40);
-    eventually("the leader trims beyond the share", || !has(16));
+    eventually("the leader trims beyond the room", || !has(16));
 }
 
 #[test]

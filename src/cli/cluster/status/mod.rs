@@ -56,6 +56,7 @@ Columns of the second table, which nodes of older versions lack:
   DATA        the memory that the keys and values take
   DATA MAX    the memory that they may take; the node with the least memory decides
   DISK FREE   the free space on its disk
+  HISTORY     the memory that the past versions take, and the room for them
 
 Stages that --latency shows:
   decode              the network thread receives a request, and passes it on

@@ -35,7 +35,7 @@ const SPIN_US: RangeInclusive<u64> = 0..=100_000;
 const SCRUB_HOURS: RangeInclusive<u64> = 0..=24 * 365;
 const SNAPSHOT_LOG_MIB: RangeInclusive<u64> = 0..=1024 * 1024;
 const DATA_MIB: RangeInclusive<u64> = 1..=64 * 1024 * 1024;
-const HISTORY_MIB: RangeInclusive<u64> = 0..=16 * 1024;
+const HISTORY_MIB: RangeInclusive<u64> = 0..=64 * 1024 * 1024;
 const HISTORY_SECONDS: RangeInclusive<u64> = 0..=10 * 365 * 24 * 3600;
 const MEMORY_MIB: RangeInclusive<u64> = 64..=64 * 1024 * 1024;
 const SEGMENT_MIB: RangeInclusive<u64> = limits::SEGMENT_BYTES_MIN / MIB..=1024;
@@ -182,7 +182,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(DATA_MIB))]
     pub data_mib: Option<u64>,
 
-    /// Most memory for past versions of keys, in MiB, and at most 15 % of --data-mib. The leader's setting counts
+    /// Most past versions of keys, in MiB before compression. They get only the room that the data leave. The leader's
+    /// setting counts
     #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = Unit::MIB.advising(HISTORY_MIB))]
     pub history_mib: u64,
 

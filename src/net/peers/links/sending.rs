@@ -120,6 +120,7 @@ impl Peers {
             PeerNote::Incidents { .. }
             | PeerNote::Snapshot { .. }
             | PeerNote::SpaceAlarm { .. }
+            | PeerNote::HistoryReport(_)
             | PeerNote::FitnessReport(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
         };

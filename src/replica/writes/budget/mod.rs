@@ -18,9 +18,12 @@
 //! stop with the next failure. Users learn about a refused put at once, and can delete keys.
 //!
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
+//!
+//! `history` gives the history the room that the data leave.
 
 mod alarm;
 pub(crate) mod growth;
+pub(crate) mod history;
 
 use std::collections::BTreeMap;
 
@@ -39,6 +42,7 @@ use crate::limits::{
 use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
+use crate::writes::budget::history::HistoryRoom;
 use crate::writes::proposer::Proposer;
 
 /// The memory of this process, in bytes.
@@ -55,6 +59,10 @@ impl MemoryUse {
 
     pub fn is_short(self) -> bool {
         self.has_reached(MEMORY_SHORT_PERCENT)
+    }
+
+    fn without(self, bytes: u64) -> MemoryUse {
+        MemoryUse { resident: self.resident.saturating_sub(bytes), ..self }
     }
 
     fn has_reached(self, percent: u64) -> bool {
@@ -82,6 +90,7 @@ pub struct DataBudget {
     is_exhausted: bool,
     reserved: Reserved,
     alarm: SpaceAlarm,
+    history: HistoryRoom,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +104,14 @@ struct SmallestLimit {
 impl DataBudget {
     pub fn set_own_limit(&mut self, data_bytes_max: Option<u64>) {
         self.own = data_bytes_max;
+    }
+
+    pub fn history(&self) -> &HistoryRoom {
+        &self.history
+    }
+
+    pub fn history_mut(&mut self) -> &mut HistoryRoom {
+        &mut self.history
     }
 
     fn find_smallest(&self, me: NodeId, members: &Members) -> Option<SmallestLimit> {
@@ -111,7 +128,7 @@ impl DataBudget {
 
     /// Whether the data could double without danger.
     pub fn has_room_for_a_copy(&self, state: &StateMachine) -> bool {
-        self.own.is_none_or(|bytes_max| state.store().view().bytes() <= bytes_max / 3)
+        self.own.is_none_or(|bytes_max| state.data_bytes() + self.history.surplus_bytes() / 2 <= bytes_max / 3)
     }
 
     /// A small node must keep its memory for the data.
@@ -130,11 +147,12 @@ impl DataBudget {
     }
 
     /// This node's free memory. Every put needs memory while a frozen copy keeps the old record. Holes limit nobody,
-    /// unless the process would be killed before it has closed them.
+    /// unless the process would be killed before it has closed them. The same holds for a history that is about to give way.
     fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
         match self.memory {
             Some(memory) if has_copies || memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
-            Some(_) if !defragmenter.expects_memory_back() => Space::Low,
+            Some(_) if defragmenter.expects_memory_back() => Space::Plenty,
+            Some(memory) if memory.without(self.history.surplus_bytes()).is_short() => Space::Low,
             _ => Space::Plenty,
         }
     }

@@ -1,0 +1,188 @@
+//! The budget that the data and the history share. The values are too short for compression.
+
+use raftkv_api::Instruction;
+use raftkv_api::incident::{HistoryReport, PeerNote, StorageCapacity};
+use raftkv_base::SpaceShortage;
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+
+use super::*;
+use crate::{HistoryBudget, MemoryUse};
+
+const DATA_LIMIT: u64 = 100_000;
+const SHARE: u64 = 15_000;
+const BUDGET: u64 = DATA_LIMIT + SHARE;
+
+fn flood(rig: &mut Rig) {
+    for _ in 0..3 {
+        rig.ask(Request::Writes(vec![Operation::Put { key: "k".into(), value: "v".into() }; 1000]));
+    }
+    commit(rig);
+}
+
+/// The history exceeds the budget, and the leader has had no tick since.
+fn flooded_leader(level: u32) -> Rig {
+    let mut rig = leader_at(level);
+    rig.replica = rig.replica.limited(Some(DATA_LIMIT));
+    flood(&mut rig);
+    rig
+}
+
+fn full_leader() -> Rig {
+    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    assert_trims_to(&mut rig, BUDGET);
+    rig
+}
+
+#[track_caller]
+fn assert_trims_to(rig: &mut Rig, bytes_max: u64) {
+    rig.tick();
+    commit(rig);
+    let bytes = rig.replica.store().view().history().unwrap().stored_bytes();
+    assert!((bytes_max * 97 / 100..=bytes_max).contains(&bytes), "{bytes} bytes instead of {bytes_max}");
+}
+
+/// Node 5 reports the leader's own figures, after `change`.
+fn report(rig: &mut Rig, change: impl FnOnce(&mut HistoryReport)) {
+    let store = rig.replica.store();
+    let history = store.view().history().unwrap();
+    let mut report = HistoryReport {
+        sent: rig.now,
+        capacity: StorageCapacity { bytes: BUDGET, is_limited_by_disk: false },
+        oldest: history.oldest(),
+        plain_bytes: history.bytes(),
+        stored_bytes: history.stored_bytes(),
+        wanted_oldest: Revision::ZERO,
+    };
+    drop(store);
+    change(&mut report);
+    rig.on_net(FromNet::Told { from: node(5), note: PeerNote::HistoryReport(Box::new(report)) });
+}
+
+fn sent_report(effects: Effects) -> Option<Box<HistoryReport>> {
+    effects.net.into_iter().find_map(|event| match event {
+        ToNet::Tell { to: None, note: PeerNote::HistoryReport(report) } => Some(report),
+        _ => None,
+    })
+}
+
+fn is_added(rig: &mut Rig, key: usize) -> bool {
+    let effects = rig.ask(Request::Write(Operation::Put { key: key.to_string().into(), value: vec![0; 5000].into() }));
+    commit(rig);
+    replies(&effects).is_empty()
+}
+
+#[test]
+fn the_fixed_share_holds_until_the_last_member_is_upgraded() {
+    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL - 1);
+    assert_eq!(sent_report(rig.tick()), None);
+    assert_trims_to(&mut rig, SHARE);
+    rig.on_net(link_up_with(5, LEAN_STORAGE_LEVEL, 0));
+    rig.tick();
+    flood(&mut rig);
+    assert_trims_to(&mut rig, BUDGET);
+}
+
+#[test]
+fn the_history_gives_way_until_the_data_have_their_whole_limit() {
+    let mut rig = full_leader();
+    for key in 0..19 {
+        assert!(is_added(&mut rig, key));
+        let data_bytes = rig.replica.store().view().bytes();
+        assert_trims_to(&mut rig, BUDGET - data_bytes);
+    }
+    assert!(!is_added(&mut rig, 19));
+}
+
+#[test]
+fn only_a_compaction_extends_the_history_beyond_the_options() {
+    let mut rig = full_leader();
+    rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 40_000, ..HistoryBudget::default() });
+    assert_trims_to(&mut rig, 40_000);
+    rig.ask(Instruction::Compact(Revision(3000)).into());
+    flood(&mut rig);
+    assert_trims_to(&mut rig, BUDGET);
+    report(&mut rig, |report| report.capacity = StorageCapacity { bytes: 60_000, is_limited_by_disk: true });
+    assert_trims_to(&mut rig, 60_000);
+    let status = format!("{:?}", replies(&rig.ask(Request::Status)));
+    assert!(status.contains("compact more often, or make room on the disk of node 5"), "{status}");
+}
+
+#[test]
+fn a_member_without_a_report_counts_with_its_announced_limit() {
+    let mut rig = full_leader();
+    rig.on_net(link_up_with(5, LEAN_STORAGE_LEVEL, DATA_LIMIT / 2));
+    assert_trims_to(&mut rig, BUDGET / 2);
+}
+
+#[test]
+fn a_member_that_compresses_worse_limits_the_history_also_while_it_is_down() {
+    let mut rig = full_leader();
+    report(&mut rig, |report| report.stored_bytes *= 2);
+    assert_trims_to(&mut rig, BUDGET / 2);
+    rig.on_net(FromNet::LinkDown { peer: node(5), why: "refused".to_string() });
+    flood(&mut rig);
+    assert_trims_to(&mut rig, BUDGET / 2);
+    report(&mut rig, |_| {});
+    flood(&mut rig);
+    assert_trims_to(&mut rig, BUDGET);
+}
+
+#[test]
+fn a_lagging_member_gets_the_trim_that_it_asks_for_and_no_more() {
+    let mut rig = full_leader();
+    let wanted = Revision(rig.replica.store().view().oldest_revision().0 + 10);
+    report(&mut rig, |report| {
+        report.oldest = Revision::ZERO;
+        report.stored_bytes *= 3;
+        report.wanted_oldest = wanted;
+    });
+    assert_trims_to(&mut rig, BUDGET);
+    assert_eq!(rig.replica.store().view().oldest_revision(), wanted);
+    assert!(rig.tick().raft.persists.is_empty());
+}
+
+#[test]
+fn no_report_takes_the_fixed_share_away() {
+    let mut rig = full_leader();
+    report(&mut rig, |report| {
+        report.capacity.bytes = 0;
+        report.stored_bytes = u64::MAX;
+        report.wanted_oldest = Revision(u64::MAX);
+    });
+    assert_trims_to(&mut rig, SHARE);
+}
+
+#[test]
+fn a_node_without_room_reports_early_and_asks_for_the_smallest_trim() {
+    let mut rig = full_leader();
+    rig.now = rig.now + Duration::from_millis(20);
+    assert_eq!(sent_report(rig.tick()), None);
+    flood(&mut rig);
+    let wanted = sent_report(rig.tick()).expect("it needs a trim").wanted_oldest;
+    let store = rig.replica.store();
+    let fits = |oldest| store.view().bytes() + store.view().history().unwrap().stored_bytes_after(oldest) <= BUDGET;
+    assert!(fits(wanted) && !fits(wanted.prev()));
+}
+
+#[test]
+fn the_history_gives_way_before_the_disk_is_full() {
+    let mut rig = full_leader();
+    rig.replica.on_disk_free((256 << 20) + 50_000);
+    assert_trims_to(&mut rig, 50_000);
+    rig.replica.on_shortage(Some(SpaceShortage { is_full: true, what: "the quota is used up".into() }));
+    assert_trims_to(&mut rig, SHARE);
+}
+
+#[test]
+fn short_memory_costs_a_part_of_a_long_history_and_no_put() {
+    let mut rig = full_leader();
+    let see = |rig: &mut Rig, resident| {
+        rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident, limit: 200_000 }, effects))
+    };
+    see(&mut rig, 184_000);
+    assert_trims_to(&mut rig, BUDGET - 14_000);
+    assert!(is_added(&mut rig, 0));
+    see(&mut rig, 190_000);
+    assert_trims_to(&mut rig, 0);
+    assert!(!is_added(&mut rig, 1));
+}
