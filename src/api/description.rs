@@ -33,6 +33,8 @@ pub struct Description<'a> {
     level: u32,
     /// The memory of the request without its subject.
     overhead_bytes: usize,
+    /// A get names a revision. It may decompress a chain of large values, so it counts as a scan.
+    gets_past_value: bool,
 }
 
 /// Which node handles a request, and how.
@@ -93,8 +95,13 @@ impl Request {
     #[inline(always)]
     pub fn describe(&self) -> Description<'_> {
         use Handling::*;
-        let row =
-            |handling, subject, level| Description { handling, subject, level, overhead_bytes: REQUEST_OVERHEAD_BYTES };
+        let row = |handling, subject, level| Description {
+            handling,
+            subject,
+            level,
+            overhead_bytes: REQUEST_OVERHEAD_BYTES,
+            gets_past_value: false,
+        };
         match self {
             Request::Write(operation) => row(Write, Subject::Operation(operation), 0),
             Request::Writes(operations) => row(Write, Subject::Operations(operations), 0),
@@ -113,8 +120,10 @@ impl Request {
             Request::Run(run) => row(UnnumberedWrite, Subject::Run(run), RUNS_LEVEL),
             Request::Script(call) => row(UnnumberedWrite, Subject::Script(call), REDIS_LEVEL),
 
-            Request::Get { key, .. } => row(Read, Subject::Value(key), 0),
-            Request::GetAt { key, .. } => row(Read, Subject::Key(key), 0),
+            Request::Get { key, revision } => {
+                Description { gets_past_value: revision.is_some(), ..row(Read, Subject::Value(key), 0) }
+            }
+            Request::GetAt { key, .. } => Description { gets_past_value: true, ..row(Read, Subject::Key(key), 0) },
             Request::List { prefix, after, limit, revision } => {
                 row(Read, Subject::List { prefix, after: after.as_ref(), limit: *limit, revision: *revision }, 0)
             }
@@ -253,9 +262,8 @@ impl<'a> Description<'a> {
             Subject::Routine(routine) => {
                 !routine.demands().writes && routine.demands().keys() > TRANSACTION_KEYS_MAX / TURN_SCANS_MAX
             }
+            Subject::Value(_) | Subject::Key(_) => self.gets_past_value,
             Subject::NoKey
-            | Subject::Value(_)
-            | Subject::Key(_)
             | Subject::Prefix(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
