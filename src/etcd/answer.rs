@@ -1,7 +1,7 @@
 //! Gathers the keys of an answer, and writes a large message in pieces.
 //!
 //! The length comes first, so an answer must be complete before its first byte. It therefore holds one reference for each key,
-//! and copies a value only when the client can take it.
+//! and copies or decompresses a value only when the client can take it.
 
 use std::collections::VecDeque;
 
@@ -10,6 +10,7 @@ use raftkv_api::access::Home;
 use raftkv_api::protobuf::fields::{Append, Fields, Measured, Message};
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::LeaseId;
+use raftkv_kv::{DeltaChain, RevisionError};
 
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::encoding::{Output, PairView, nested_bytes, put_nested, put_prefix};
@@ -64,6 +65,8 @@ pub(crate) struct Pairs {
     /// Each key begins with the home of the caller, which the answer leaves out.
     home_bytes: usize,
     pairs: VecDeque<LeasedRecord>,
+    /// The values that some of the `pairs` still lack, in their order, each with the record of its pair.
+    compressed: VecDeque<(Record, DeltaChain)>,
     encoded_bytes: usize,
 }
 
@@ -92,23 +95,50 @@ impl Pairs {
         self.pairs.push_back(pair);
     }
 
+    /// Appends a `pair` without a value. `chain` gives its `value_bytes` when the pair is written.
+    pub fn push_compressed(&mut self, pair: LeasedRecord, value_bytes: usize, chain: DeltaChain) {
+        self.encoded_bytes += self.view(&pair).field_bytes_with_value(value_bytes);
+        self.compressed.push_back((pair.record.clone(), chain));
+        self.pairs.push_back(pair);
+    }
+
+    /// Gives the first pair its value, if that is compressed.
+    #[cold]
+    fn decompress_front(&mut self) -> Result<(), RevisionError> {
+        if let (Some(pair), Some((record, chain))) = (self.pairs.front_mut(), self.compressed.front())
+            && pair.record.key() == record.key()
+        {
+            pair.record = chain.decompress()?;
+            self.compressed.pop_front();
+        }
+        Ok(())
+    }
+
     pub fn push_front(&mut self, pair: LeasedRecord) {
         self.encoded_bytes += self.view(&pair).field_bytes();
         self.pairs.push_front(pair);
     }
 
     pub fn pop_front(&mut self) -> Option<LeasedRecord> {
+        assert!(self.compressed.is_empty(), "only the pairs of a ranking are taken back");
         let pair = self.pairs.pop_front()?;
         self.encoded_bytes -= self.view(&pair).field_bytes();
         Some(pair)
     }
 
     /// Moves pairs to the output until it is full.
-    fn write_some(&mut self, field: u32, out: &mut BytesMut) {
-        while let Some(pair) = self.pairs.front() {
+    fn write_some(&mut self, field: u32, out: &mut BytesMut) -> Result<(), RevisionError> {
+        loop {
+            if !self.compressed.is_empty() {
+                if out.len() >= OUTPUT_BYTES_TARGET {
+                    return Ok(());
+                }
+                self.decompress_front()?;
+            }
+            let Some(pair) = self.pairs.front() else { return Ok(()) };
             let view = Measured::new(self.view(pair));
             if out.len() >= OUTPUT_BYTES_TARGET && out.len() + nested_bytes(field, view.length()) > STEP_BYTES_MAX {
-                return;
+                return Ok(());
             }
             Output(out).message(field, &view);
             self.pairs.pop_front();
@@ -176,22 +206,22 @@ impl ChunkedMessage {
     }
 
     /// Returns whether the message is complete.
-    fn write_some(&mut self, out: &mut BytesMut) -> bool {
+    fn write_some(&mut self, out: &mut BytesMut) -> Result<bool, RevisionError> {
         let left_bytes = self.bytes() - self.written_bytes;
         out.reserve(left_bytes.min(STEP_BYTES_MAX.saturating_sub(out.len())));
         while let Some(list) = self.lists.front_mut() {
             out.extend_from_slice(&self.encoded[self.written_bytes..list.offset]);
             self.written_bytes = list.offset;
             let before = out.len();
-            list.pairs.write_some(list.field, out);
+            list.pairs.write_some(list.field, out)?;
             self.pairs_bytes -= out.len() - before;
             if list.pairs.len() > 0 {
-                return false;
+                return Ok(false);
             }
             self.lists.pop_front();
         }
         out.extend_from_slice(&self.encoded[self.written_bytes..]);
-        true
+        Ok(true)
     }
 
     /// Sends the last message of a call.
@@ -222,6 +252,63 @@ impl ChunkedMessage {
         cx: &mut Context<'_>,
         then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
-        if self.write_some(&mut cx.call.out) { then(cx) } else { wait(WakeOn::Turn, |cx| self.send_rest(cx, then)) }
+        if self.write_some(&mut cx.call.out)? { then(cx) } else { wait(WakeOn::Turn, |cx| self.send_rest(cx, then)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::Operation;
+    use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+    use raftkv_kv::{CompressionPolicy, HistoryCompressor, Store};
+
+    use super::*;
+    use crate::call::Dialect;
+    use crate::messages::etcdserverpb::RangeRequest;
+    use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
+    use crate::range::read::RangeRead;
+    use crate::state::SlicedRead;
+
+    /// The message, and the memory that the call has gathered for it.
+    fn answer(store: &Store, asked: &RangeRequest) -> (BytesMut, usize) {
+        let mut read = RangeRead::new(asked, Dialect::Grpc, &Home::default()).unwrap();
+        while !read.read_some(store.view(), &mut 0).unwrap() {}
+        let gathered_bytes = read.gathered_bytes();
+        let mut message = read.into_answer(ResponseHeader::default());
+        let announced_bytes = message.bytes();
+        let (mut whole, mut out) = (BytesMut::new(), BytesMut::new());
+        while !message.write_some(&mut out).unwrap() {
+            whole.unsplit(out.split());
+        }
+        whole.unsplit(out);
+        assert_eq!(whole.len(), announced_bytes);
+        (whole, gathered_bytes)
+    }
+
+    #[test]
+    fn a_range_of_compressed_versions_has_the_same_answer_and_gathers_no_values() {
+        let mut store = Store::new();
+        store.on_level(LEAN_STORAGE_LEVEL);
+        for number in 0..150_u8 {
+            let value = vec![number.wrapping_mul(37); if number % 7 == 0 { 10 } else { 16_000 }];
+            store.apply(&Operation::Put { key: vec![b'k', number % 50].into(), value: value.into() }.into());
+        }
+        let all = RangeRequest { key: "k".into(), range_end: "l".into(), revision: 60, ..RangeRequest::default() };
+        let mut requests = vec![all.clone()];
+        for target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
+            for keys_only in [false, true] {
+                let (sort_target, sort_order) = (target as i32, SortOrder::Descend as i32);
+                requests.push(RangeRequest { sort_target, sort_order, keys_only, limit: 20, ..all.clone() });
+            }
+        }
+        let expected = Vec::from_iter(requests.iter().map(|asked| answer(&store, asked).0));
+        let mut compressor = HistoryCompressor::new(CompressionPolicy::default());
+        while let Some(batch) = compressor.step(store.view(), u64::MAX) {
+            store.take_compressed(batch);
+        }
+        for (asked, expected) in requests.iter().zip(&expected) {
+            assert!(answer(&store, asked).0 == expected, "{asked:?}");
+        }
+        assert!(answer(&store, &all).1 < expected[0].len() / 20);
     }
 }

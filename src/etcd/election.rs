@@ -127,9 +127,10 @@ fn follow(keys: KeyRange, leader: LeasedRecord, from: Revision) -> StepResult {
             }
             match view.version_at(key.key(), next, &mut 0) {
                 None => LeaderEvent::End(next),
-                Some(version) if version.record.parts().mod_revision < next => LeaderEvent::None(next.next()),
+                Some(version) if version.record.mod_revision() < next => LeaderEvent::None(next.next()),
                 Some(version) => {
-                    let record = version.record.to_record(&mut RecordMaker::default());
+                    let Ok(record) = view.plain(version, &mut 0) else { return LeaderEvent::End(view.revision()) };
+                    let record = record.into_record(&mut RecordMaker::default());
                     LeaderEvent::Value(LeasedRecord { record, lease: view.lease_of_version(version) }, next)
                 }
             }

@@ -70,6 +70,11 @@ impl PairView<'_> {
     pub fn field_bytes(&self) -> usize {
         nested_bytes(1, self.length())
     }
+
+    /// The same once its empty value is replaced by one of `value_bytes`, which is not 0.
+    pub fn field_bytes_with_value(&self, value_bytes: usize) -> usize {
+        nested_bytes(1, self.length() + nested_bytes(5, value_bytes))
+    }
 }
 
 impl Message for PairView<'_> {

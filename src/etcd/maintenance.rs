@@ -116,11 +116,12 @@ impl SlicedRead for Hashing {
         self.begun.get_or_insert((view.revision(), view.compacted()));
         view.check_uncompacted(at)?;
         let (hasher, mut bytes) = (&mut self.hasher, 0);
-        let add = |version: Version<'_>| {
-            let parts = version.record.parts();
+        let add = |version: Version<'_>, visits: &mut usize| -> Result<bool, CallError> {
             if bytes >= HASHED_BYTES_MAX {
-                return false;
+                return Ok(false);
             }
+            let record = view.plain(version, visits)?;
+            let parts = record.parts();
             bytes += parts.value.len();
             let [key_bytes, value_bytes] = [parts.key, parts.value].map(|bytes| bytes.len() as u64);
             for number in [key_bytes, value_bytes, parts.create_revision.0, parts.mod_revision.0, parts.version] {
@@ -128,10 +129,10 @@ impl SlicedRead for Hashing {
             }
             hasher.update(parts.key);
             hasher.update(parts.value);
-            true
+            Ok(true)
         };
         let walk = RangeWalk { range: &self.rest, order: Order::Ascending, earliest: at };
-        let Some(next) = view.walk(walk, |_| at, visits, add) else { return Ok(true) };
+        let Some(next) = view.walk(walk, |_| at, visits, add)? else { return Ok(true) };
         // A slice of a few large values takes as long as any other.
         *visits = SCAN_VISITS_MAX.max(*visits);
         self.rest.start = Bytes::copy_from_slice(next);

@@ -78,6 +78,8 @@ pub(super) const STAGED_PART: u8 = 21;
 const HISTORY_EXTENT: u8 = 22;
 const INDEX_ENTRY: u8 = 23;
 pub(super) const HISTORY_BLOCK: u8 = 24;
+/// Occurs only within a block.
+pub(super) const COMPRESSED_VERSION: u8 = 25;
 
 /// A frozen auxiliary state.
 #[derive(Debug, Default)]
@@ -170,7 +172,8 @@ impl AuxiliaryState {
     fn offer_versions(&self, cursor: &mut AuxiliaryCursor, offer: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
         let mut item = Vec::new();
         for version in self.versions.iter_from(cursor.versions) {
-            pack_version(version.replacement(), version.record().parts(), &mut item);
+            // No version is compressed at these levels.
+            pack_version(version.replacement(), version.record().stored_parts(), &mut item);
             offer(&item)?;
             cursor.versions += 1;
         }
@@ -200,7 +203,7 @@ impl AuxiliaryState {
         }
         for version in self.versions.iter_from(cursor.versions) {
             if version.replacement().is_indexed {
-                offer_entry(version.replacement().revision, version.record().parts().key)?;
+                offer_entry(version.replacement().revision, version.record().key())?;
             }
             cursor.versions += 1;
         }

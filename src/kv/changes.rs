@@ -7,6 +7,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 
 use super::history::KeyChange;
+use super::stored::Version;
 use super::view::{RevisionError, View};
 
 impl<'a> View<'a> {
@@ -42,6 +43,21 @@ impl<'a> View<'a> {
     /// Whether `change` has left its key present. Adds its work to `visits`.
     pub fn is_put(self, change: KeyChange<'_>, visits: &mut usize) -> bool {
         change.is_put || self.version_at(change.key, change.revision, visits).is_some()
+    }
+
+    /// The change of `key` at `revision` with its values. Adds its work to `visits`.
+    #[inline]
+    pub fn read_change(
+        self,
+        revision: Revision,
+        key: &[u8],
+        previous: Option<Version<'a>>,
+        visits: &mut usize,
+    ) -> Result<Change, RevisionError> {
+        let compacted = |_| RevisionError::ChangesCompacted { asked: revision, first: revision.next() };
+        let current = self.found(self.version_at(key, revision, visits), visits).map_err(compacted)?;
+        let previous = self.found(previous, visits).map_err(compacted)?;
+        Ok(Change::new(revision, Bytes::copy_from_slice(key), current, previous))
     }
 
     /// The next page of a watch. Adds its work to `visits`.
@@ -91,14 +107,12 @@ impl<'a> View<'a> {
             if poll.only_signals {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }
-            let key = Bytes::copy_from_slice(key);
             // Clients and peers of all versions refuse a page with more changes.
             if bytes >= CHANGE_PAGE_BYTES_MAX || changes.len() == CHANGE_PAGE_CHANGES_MAX {
-                return Ok(ChangePage::new(changes, revision, key));
+                return Ok(ChangePage::new(changes, revision, Bytes::copy_from_slice(key)));
             }
-            let current = self.version_at(&key, revision, visits).map(|version| version.record.found());
-            let previous = previous.filter(|_| watch.with_previous).map(|version| version.record.found());
-            let mut change = Change::new(revision, key, current, previous);
+            let previous = previous.filter(|_| watch.with_previous);
+            let mut change = self.read_change(revision, key, previous, visits)?;
             change.lease = poll.with_leases.then(|| self.lease_of(&change.key, revision)).flatten();
             bytes += change.cost_bytes();
             changes.push(change);

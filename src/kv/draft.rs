@@ -17,7 +17,7 @@ use super::expiry::tables::KeyExpiry;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
-use super::stored::StoredRecord;
+use super::stored::PlainRecord;
 use super::tree::Path;
 use super::view::View;
 
@@ -213,7 +213,7 @@ impl<'a> Draft<'a> {
         let mut page = PageFiller::new(scan, usize::MAX);
         for (key, stored, changed) in merged(&self.stored.store.records, &scan.range, scan.order, changed) {
             let stored = stored.filter(|_| !self.is_cleared(key));
-            if changed.unwrap_or(stored).is_some_and(|record| !page.add(StoredRecord::Shared(record))) {
+            if changed.unwrap_or(stored).is_some_and(|record| !page.add(&PlainRecord::Shared(record))) {
                 return Ok(page.end_before(key));
             }
             self.visit(1)?;

@@ -20,7 +20,7 @@
 //! | `backlog` | finishes a long command in slices |
 //! | `key_lists` | deletes a list of keys that comes in several entries |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
-//! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
+//! | `history`, `changes`, `retention` | the past versions of keys, and their compression; the pages of watches; compactions and holds |
 //! | `past_queries` | the versions of a key, the revision of a date, and the differences between two revisions |
 //! | `survey` | the largest and the busiest prefixes |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
@@ -81,6 +81,9 @@ pub use defragmentation::Defragmentation;
 pub use digest::Digest;
 pub use frozen::Frozen;
 pub use history::block::{FrozenHistory, HistoryBlock, HistorySpan};
+pub use history::compression::buffer::CompressedRecord;
+pub use history::compression::chain::DeltaChain;
+pub use history::compression::compressor::{CompressedBatch, CompressionPolicy, HistoryCompressor};
 pub use history::{History, HistoryLimits, KeyChange};
 pub use result::{CommandResult, SessionRefusal, TransactionError};
 pub use routine::RoutineError;
@@ -88,5 +91,5 @@ pub use script::{PendingEffects, ScriptDraft, ScriptEffects};
 pub use size::record_bytes;
 pub use snapshot::{LoadedState, SnapshotAbout};
 pub use store::Store;
-pub use stored::{StoredRecord, Version};
+pub use stored::{PlainRecord, StoredRecord, Version};
 pub use view::{KeyPage, RangeWalk, RevisionError, View};

@@ -44,7 +44,7 @@ impl<'a> View<'a> {
         // The oldest version of a key may be older than the history.
         let oldest = self.oldest_revision();
         if until < oldest
-            && self.version_at(key, oldest, &mut 0).is_some_and(|last| last.record.parts().mod_revision <= until)
+            && self.version_at(key, oldest, &mut 0).is_some_and(|last| last.record.mod_revision() <= until)
         {
             until = oldest;
         }
@@ -53,7 +53,7 @@ impl<'a> View<'a> {
         let (mut visits, mut bytes) = (0, 0);
         while visits < SCAN_VISITS_MAX && bytes < SCAN_PAGE_BYTES_MAX {
             visits += 1;
-            let found = self.version_at(key, until, &mut visits).map(|version| version.record.found());
+            let found = self.found(self.version_at(key, until, &mut visits), &mut visits)?;
             let deletion = || self.history()?.deletion_until(key, until);
             let Some(revision) = found.as_ref().map(|found| found.mod_revision).or_else(deletion) else {
                 return Ok(page);
@@ -131,12 +131,13 @@ impl<'a> View<'a> {
             visits += 1;
             let old = from.and_then(|from| self.version_from(key, current, from, &mut visits));
             let new = self.version_from(key, current, to, &mut visits);
-            let written = |version: Option<Version<'_>>| version.map(|version| version.record.parts().mod_revision);
+            let written = |version: Option<Version<'_>>| version.map(|version| version.record.mod_revision());
             if written(old) == written(new) {
                 continue;
             }
-            let [old, new] = [old, new].map(|version| version.map(|version| self.state_of(version)));
-            let difference = Difference { key: Bytes::copy_from_slice(key), old, new };
+            let [old, new] =
+                [old, new].map(|version| version.map(|version| self.state_of(version, &mut visits)).transpose());
+            let difference = Difference { key: Bytes::copy_from_slice(key), old: old?, new: new? };
             // The comparison of equal values takes time, too.
             bytes += difference.cost_bytes();
             if difference.old != difference.new {
@@ -146,13 +147,13 @@ impl<'a> View<'a> {
         Ok(page)
     }
 
-    fn state_of(self, version: Version<'_>) -> KeyState {
+    fn state_of(self, version: Version<'a>, visits: &mut usize) -> Result<KeyState, RevisionError> {
         let end = match self.end_of_version(version) {
             None => PastExpiry::Never,
             Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastExpiry::DeadlineMs(deadline_ms),
             Some(KeyExpiry::Lease(id)) => PastExpiry::Lease(id),
         };
-        KeyState { value: version.record.found().value, end }
+        Ok(KeyState { value: self.plain(version, visits)?.found().value, end })
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Order, Record, Scan, ScanContent, ScanPage};
 
-use super::stored::StoredRecord;
+use super::stored::PlainRecord;
 use super::tree::Tree;
 
 /// Turns an ascending iterator into one with this `order`.
@@ -56,14 +56,22 @@ impl PageFiller {
         PageFiller { page: ScanPage { content: scan.content, ..ScanPage::default() }, limit, room_bytes: bytes_max }
     }
 
+    /// Whether [`PageFiller::add`] reads the value of the next record.
+    pub fn needs_value(&self) -> bool {
+        self.page.content == ScanContent::Pairs && self.page.count < self.limit
+    }
+
     /// Returns false if the page has no room for `record`.
-    pub fn add(&mut self, record: StoredRecord<'_>) -> bool {
+    pub fn add(&mut self, record: &PlainRecord<'_>) -> bool {
         if self.page.count == self.limit {
             return false;
         }
         if self.page.content != ScanContent::Count {
-            let found =
-                if self.page.content == ScanContent::Pairs { record.found() } else { record.found_without_value() };
+            let found = if self.page.content == ScanContent::Pairs {
+                record.found()
+            } else {
+                record.parts().found_with("".into())
+            };
             let key = record.parts().key;
             let bytes = key.len() + found.cost_bytes();
             if bytes > self.room_bytes && self.page.count > 0 {

@@ -1,13 +1,25 @@
-//! A record as a read finds it: a current one, or a past version that may lie in the history's blocks. Pure.
+//! A record as a read finds it: a current one, or a past version that may be a copy or compressed. Pure.
 
-use raftkv_api::{Found, Record, RecordMaker, RecordParts, Value};
+use raftkv_api::{Found, Record, RecordMaker, RecordParts};
+use raftkv_base::Revision;
 
 use super::history::Replacement;
+use super::history::compression::buffer::CompressedRecord;
 
+/// [`View::plain`](super::View::plain) gives the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredRecord<'a> {
     Shared(&'a Record),
     Copied(RecordParts<'a>),
+    Compressed(&'a CompressedRecord),
+}
+
+/// A record whose value can be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlainRecord<'a> {
+    Shared(&'a Record),
+    Copied(RecordParts<'a>),
+    Decompressed(Record),
 }
 
 /// One version of a key. [`View::lease_of_version`](super::View::lease_of_version) finds its lease.
@@ -25,32 +37,69 @@ impl<'a> Version<'a> {
 }
 
 impl<'a> StoredRecord<'a> {
+    /// The value of these parts may be a compressed one.
     #[inline]
-    pub fn parts(self) -> RecordParts<'a> {
+    pub(super) fn stored_parts(self) -> RecordParts<'a> {
         match self {
             StoredRecord::Shared(record) => record.parts(),
             StoredRecord::Copied(parts) => parts,
+            StoredRecord::Compressed(record) => record.unpack().1,
+        }
+    }
+
+    /// The key and the numbers, with an empty value.
+    #[inline]
+    pub fn without_value(self) -> RecordParts<'a> {
+        RecordParts { value: &[], ..self.stored_parts() }
+    }
+
+    #[inline]
+    pub fn key(self) -> &'a [u8] {
+        self.without_value().key
+    }
+
+    #[inline]
+    pub fn mod_revision(self) -> Revision {
+        self.without_value().mod_revision
+    }
+
+    /// The length of the plain value.
+    pub fn value_bytes(self) -> usize {
+        match self {
+            StoredRecord::Shared(record) => record.value().len(),
+            StoredRecord::Copied(parts) => parts.value.len(),
+            StoredRecord::Compressed(record) => record.unpack().0.value_bytes,
+        }
+    }
+}
+
+impl PlainRecord<'_> {
+    #[inline]
+    pub fn parts(&self) -> RecordParts<'_> {
+        match self {
+            PlainRecord::Shared(record) => record.parts(),
+            PlainRecord::Copied(parts) => *parts,
+            PlainRecord::Decompressed(record) => record.parts(),
         }
     }
 
     /// The record as a client gets it. The value of a shared record is not copied.
     #[inline]
-    pub fn found(self) -> Found {
+    pub fn found(&self) -> Found {
         match self {
-            StoredRecord::Shared(record) => record.found(),
-            StoredRecord::Copied(parts) => parts.found_with(parts.value.into()),
+            PlainRecord::Shared(record) => record.found(),
+            PlainRecord::Copied(parts) => parts.found_with(parts.value.into()),
+            PlainRecord::Decompressed(record) => record.found(),
         }
     }
 
-    pub fn found_without_value(self) -> Found {
-        self.parts().found_with(Value::from(""))
-    }
-
     /// A record that outlives the lock of the state.
-    pub fn to_record(self, maker: &mut RecordMaker) -> Record {
+    #[inline]
+    pub fn into_record(self, maker: &mut RecordMaker) -> Record {
         match self {
-            StoredRecord::Shared(record) => record.clone(),
-            StoredRecord::Copied(parts) => maker.restore(parts),
+            PlainRecord::Shared(record) => record.clone(),
+            PlainRecord::Copied(parts) => maker.restore(parts),
+            PlainRecord::Decompressed(record) => record,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_api::{KeyRange, Order, Record, Scan, ScanPage};
+use raftkv_api::{Found, KeyRange, Order, Record, Scan, ScanPage};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{LeaseId, NodeId, Revision};
 
@@ -12,7 +12,7 @@ use super::history::History;
 use super::keys::KeySearch;
 use super::ranges::{PageFiller, in_order, merged};
 use super::store::Store;
-use super::stored::{StoredRecord, Version};
+use super::stored::{PlainRecord, StoredRecord, Version};
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
 pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
@@ -138,18 +138,26 @@ impl<'a> View<'a> {
     /// The record of `key` as of revision `at`, or now for `None`. A record that has not changed since `at` needs no
     /// history. See also [`View::readable_from`].
     #[inline]
-    pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<StoredRecord<'a>>, RevisionError> {
+    pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<PlainRecord<'a>>, RevisionError> {
         let current = self.get(key);
-        let stored = current.map(StoredRecord::Shared);
+        let stored = current.map(PlainRecord::Shared);
         let Some(at) = at else { return Ok(stored) };
         let is_unchanged = current.is_some_and(|record| record.mod_revision() <= at);
         if is_unchanged && (self.readable_from()..=self.revision()).contains(&at) {
             return Ok(stored);
         }
         self.check_revision(at)?;
-        Ok(self
-            .history()
-            .map_or(stored, |history| history.record_at(key, current, at, &mut 0).map(|found| found.record)))
+        self.version_from(key, current, at, &mut 0).map(|version| self.plain(version, &mut 0)).transpose()
+    }
+
+    /// The `version` as a client gets it. Adds the work of a decompression to `visits`.
+    #[inline]
+    pub(super) fn found(
+        self,
+        version: Option<Version<'a>>,
+        visits: &mut usize,
+    ) -> Result<Option<Found>, RevisionError> {
+        version.map(|version| Ok(self.plain(version, visits)?.found())).transpose()
     }
 
     /// One page of a scan as of revision `at`.
@@ -168,7 +176,16 @@ impl<'a> View<'a> {
         self.check_revision(at)?;
         let mut page = PageFiller::new(scan, bytes_max);
         let walk = RangeWalk { range: &scan.range, order: scan.order, earliest: at };
-        Ok(match self.walk(walk, |_| at, visits, |version| page.add(version.record)) {
+        let add = |version: Version<'_>, visits: &mut usize| {
+            let record = match version.record {
+                StoredRecord::Compressed(_) if !page.needs_value() => {
+                    PlainRecord::Copied(version.record.without_value())
+                }
+                _ => self.plain(version, visits)?,
+            };
+            Ok(page.add(&record))
+        };
+        Ok(match self.walk(walk, |_| at, visits, add)? {
             Some(next) => page.end_before(next),
             None => page.end(),
         })
@@ -176,31 +193,34 @@ impl<'a> View<'a> {
 
     /// Offers each key of a range to `take`, in its version at the revision `at(key)`, which must be readable. Stops when `take`
     /// declines a version, or when `visits` reaches [`SCAN_VISITS_MAX`]. Returns the key with which the walk goes on.
+    /// `take` adds its own work to the visits.
     #[inline]
-    pub fn walk(
+    pub fn walk<E>(
         self,
         RangeWalk { range, order, earliest }: RangeWalk<'a>,
         at: impl Fn(&[u8]) -> Revision,
         visits: &mut usize,
-        mut take: impl FnMut(Version<'a>) -> bool,
-    ) -> Option<&'a [u8]> {
+        mut take: impl FnMut(Version<'a>, &mut usize) -> Result<bool, E>,
+    ) -> Result<Option<&'a [u8]>, E> {
         let history = self.history().filter(|_| earliest < self.revision());
         let indexed = history.map(|history| in_order(history.indexed_keys(range), order));
         let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
         for (key, current, _) in merged(&self.store.records, range, order, indexed) {
             if *visits >= SCAN_VISITS_MAX {
-                return Some(key);
+                return Ok(Some(key));
             }
             *visits += 1;
             let version = match history {
                 Some(history) => history.record_at(key, current, at(key), visits),
                 None => current.map(Version::current),
             };
-            if version.is_some_and(|version| !take(version)) {
-                return Some(key);
+            if let Some(version) = version
+                && !take(version, visits)?
+            {
+                return Ok(Some(key));
             }
         }
-        None
+        Ok(None)
     }
 
     /// The version of `key` at the revision `at`, which must be readable. Adds its work to `visits`.
@@ -234,7 +254,7 @@ impl<'a> View<'a> {
     pub(super) fn end_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
         match version.replacement {
             Some(replacement) => replacement.end(),
-            None => self.store.expiries.end_of(version.record.parts().key),
+            None => self.store.expiries.end_of(version.record.key()),
         }
     }
 

@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use raftkv_api::access::{Caller, Need};
-use raftkv_api::{Change, Error, ErrorCode, KeyRange, SetId, Watch, WatchSetCall, WatchSetPage};
+use raftkv_api::{Error, ErrorCode, KeyRange, SetId, Watch, WatchSetCall, WatchSetPage};
 use raftkv_base::Revision;
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX};
 use raftkv_kv::{KeyChange, RevisionError, View};
@@ -48,6 +47,8 @@ struct OpenSet {
     judging: (u64, Option<i64>),
     /// The watches that the history has left behind. They end before the next search.
     compacted: Vec<i64>,
+    /// The last revision with a value that a search could not decompress.
+    last_damaged: Revision,
     /// The last page has ended within a revision.
     is_unfinished: bool,
 }
@@ -102,6 +103,7 @@ impl ConnectionSets {
             additions: Vec::new().into_iter(),
             judging: (0, None),
             compacted: Vec::new(),
+            last_damaged: Revision::ZERO,
             is_unfinished: false,
         };
         self.open.insert(origin.address, open);
@@ -266,11 +268,15 @@ impl OpenSet {
         }
         // The oldest revision lacks its previous values.
         let first = view.oldest_revision().next();
-        let found = self
-            .set
-            .search(view, first, visits, |watches, change, ids| add_event(&mut page, view, watches, change, ids));
+        let mut damaged = BTreeMap::new();
+        let found = self.set.search(view, first, visits, |watches, change, ids| {
+            add_event(&mut page, &mut damaged, view, watches, change, ids)
+        });
         let found = found.unwrap_or_default();
         self.compacted = found.compacted;
+        if !damaged.is_empty() {
+            self.end_damaged(damaged, &mut page);
+        }
         // The client must drop the unfinished revision of a compacted watch, so the end of that watch comes first.
         page.is_unfinished = found.is_unfinished || (self.is_unfinished && !self.compacted.is_empty());
         let was_unfinished = std::mem::replace(&mut self.is_unfinished, page.is_unfinished);
@@ -283,6 +289,19 @@ impl OpenSet {
             && self.compacted.is_empty()
             && self.set.complete_revision() >= view.revision();
         Ok(if is_at_rest { Polled::Nothing(page) } else { Polled::Page(page) })
+    }
+
+    /// Treats the watches that have missed an event as compacted. They get no event of this page, so that no client sees a gap.
+    #[cold]
+    fn end_damaged(&mut self, damaged: BTreeMap<u64, Revision>, page: &mut WatchSetPage) {
+        page.events.retain_mut(|(_, ids)| {
+            ids.retain(|id| !damaged.contains_key(id));
+            !ids.is_empty()
+        });
+        for (id, revision) in damaged {
+            self.compacted.push(id.cast_signed());
+            self.last_damaged = self.last_damaged.max(revision);
+        }
     }
 
     /// Ends some watches that new rules refuse. Returns whether there was work.
@@ -307,7 +326,7 @@ impl OpenSet {
     fn end_some_compacted(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
         let (ids, first) = (
             self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX)),
-            view.oldest_revision().next(),
+            view.oldest_revision().max(self.last_damaged).next(),
         );
         for &id in &ids {
             // The client may have replaced the watch meanwhile.
@@ -321,8 +340,10 @@ impl OpenSet {
 }
 
 /// Adds `change` to the page, for those of the watches `ids` that have begun. Returns its work as a number of visits.
+/// If a value is damaged, these watches go into `damaged` instead.
 fn add_event(
     page: &mut WatchSetPage,
+    damaged: &mut BTreeMap<u64, Revision>,
     view: View<'_>,
     watches: &Watches<SetWatch>,
     change: KeyChange<'_>,
@@ -339,10 +360,12 @@ fn add_event(
         return 0;
     }
     let mut visits = 0;
-    let current = view.version_at(key, revision, &mut visits).map(|version| version.record.found());
-    let previous = previous.filter(|_| with_previous).map(|version| version.record.found());
-    let change = Change::new(revision, Bytes::copy_from_slice(key), current, previous);
-    visits += change.cost_bytes() / VISIT_BYTES;
-    page.events.push((change, begun));
+    match view.read_change(revision, key, previous.filter(|_| with_previous), &mut visits) {
+        Ok(change) => {
+            visits += change.cost_bytes() / VISIT_BYTES;
+            page.events.push((change, begun));
+        }
+        Err(_) => damaged.extend(begun.into_iter().map(|id| (id, revision))),
+    }
     visits
 }

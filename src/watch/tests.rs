@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{
-    ChangePage, Command, CommandKind, ErrorCode, Instruction, Operation, Outcome, PageForm, Reply, Request, Routine,
-    Watch, WatchCursor, WatchPoll, WatchSetCall,
+    ChangePage, Command, CommandKind, ErrorCode, Instruction, Operation, Outcome, PageForm, RecordParts, Reply,
+    Request, Routine, Watch, WatchCursor, WatchPoll, WatchSetCall,
 };
-use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
+use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL, LEAN_STORAGE_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
+use raftkv_kv::{CompressionPolicy, HistoryCompressor, Store, StoreBuilder};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
 use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
@@ -397,4 +398,45 @@ fn the_change_of_a_set_passes_the_changes_of_another_address() {
         assert!(rig.engine.takes_reply(&origin(client), &Reply { result, leader: None }));
     }
     assert_eq!(Vec::from_iter((0..3).flat_map(|_| rig.served_clients(UNLIMITED))), [980, 1000, 981]);
+}
+
+/// Compresses the history, and then changes the current values on which its deltas rest.
+fn damage_deltas(store: &mut Store) {
+    let batch = HistoryCompressor::new(CompressionPolicy::default()).step(store.view(), u64::MAX).unwrap();
+    store.take_compressed(batch);
+    let frozen = store.freeze();
+    let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(LEAN_STORAGE_LEVEL, 0);
+    for record in frozen.records_after(None) {
+        builder.push(RecordParts { value: b"wrong", ..record.parts() }).unwrap();
+    }
+    frozen.auxiliary_items(&mut Default::default(), |item| builder.push_item(item).is_ok());
+    *store = builder.finish();
+}
+
+#[test]
+fn a_damaged_value_ends_its_watches_without_a_gap_and_spares_the_others() {
+    let mut rig = Rig::new();
+    rig.shared.served.write().store.on_level(LEAN_STORAGE_LEVEL);
+    let value = String::from_iter((0..500).map(|number| number.to_string()));
+    (0..2).for_each(|_| rig.apply(Operation::Put { key: "k".into(), value: value.clone().into() }.into()));
+    damage_deltas(&mut rig.shared.served.write().store);
+    rig.poll(0, "k", 1);
+    assert_eq!(rig.serve(UNLIMITED).remove(0).1.result.unwrap_err().code, ErrorCode::RevisionCompacted);
+
+    let add = [(1, "k"), (2, "first")].map(|(id, key)| (id, Watch::key(key).from_revision(Revision(1))));
+    rig.submit(1, Request::WatchSet(Box::new(WatchSetCall { add: add.into(), ..WatchSetCall::default() })));
+    let result = Ok(Outcome::WatchSet { revision: Revision(3), page: Box::default() });
+    assert!(rig.engine.takes_reply(&origin(1), &Reply { result, leader: None }));
+    let (mut served, mut ended) = (Vec::new(), Vec::new());
+    let mut number = 0;
+    for _ in 0..4 {
+        for (_, reply) in rig.serve(UNLIMITED) {
+            let Ok(Outcome::WatchSet { page, .. }) = reply.result else { panic!("{reply:?}") };
+            served.extend(page.events.into_iter().flat_map(|(_, ids)| ids));
+            ended.extend(page.ended.into_iter().map(|(id, error)| (id, error.code)));
+            number += 1;
+            rig.submit(1, Request::WatchSet(Box::new(WatchSetCall { number, ..WatchSetCall::default() })));
+        }
+    }
+    assert_eq!((served, ended), (vec![2], vec![(1, ErrorCode::RevisionCompacted)]));
 }

@@ -25,6 +25,7 @@ const PURE_LIBRARIES: &[&str] = &[
     "itoa",
     "jiff",
     "log",
+    "lz4_flex",
     "memchr",
     "orion",
     "prost",

@@ -3,6 +3,8 @@
 //! The tree knows the present count at once. The count of a past revision follows from it by undoing the changes since. If there
 //! are more changes than keys, a walk through the range is the shorter way.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Order};
 use raftkv_base::Revision;
@@ -49,11 +51,11 @@ impl Counting {
         match &mut self.strategy {
             CountStrategy::Walking(rest) => {
                 let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: instant.earliest() };
-                let add = |_| {
+                let add = |_, _: &mut usize| {
                     *count += 1;
-                    true
+                    Ok::<_, Infallible>(true)
                 };
-                if let Some(next) = view.walk(walk, |key| instant.of_key(key), visits, add) {
+                if let Ok(Some(next)) = view.walk(walk, |key| instant.of_key(key), visits, add) {
                     rest.start = Bytes::copy_from_slice(next);
                     return None;
                 }

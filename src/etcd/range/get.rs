@@ -86,10 +86,13 @@ impl SlicedRead for KeyRead {
     fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
         *visits += 1;
         self.revision = view.revision();
-        self.found = view.version_at(&self.key, self.revision, visits).map(|version| LeasedRecord {
-            record: version.record.to_record(&mut RecordMaker::default()),
-            lease: view.lease_of_version(version),
-        });
+        self.found = match view.version_at(&self.key, self.revision, visits) {
+            Some(version) => Some(LeasedRecord {
+                record: view.plain(version, visits)?.into_record(&mut RecordMaker::default()),
+                lease: view.lease_of_version(version),
+            }),
+            None => None,
+        };
         Ok(true)
     }
 }

@@ -10,9 +10,9 @@ use std::ops::RangeInclusive;
 
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
-use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_kv::{RangeWalk, StoredRecord, Version, View};
+use raftkv_base::{LeaseId, Revision};
+use raftkv_kv::{PlainRecord, RangeWalk, RevisionError, StoredRecord, Version, View};
 
 use super::count::Counting;
 use super::ranking::Ranking;
@@ -119,6 +119,7 @@ pub(crate) struct RangeRead {
     has_ended_early: bool,
     /// The memory of the versions that were copied out of the history.
     copied_bytes: usize,
+    largest_copy_bytes: usize,
 }
 
 impl RangeRead {
@@ -182,6 +183,7 @@ impl RangeRead {
             admitted: 0,
             has_ended_early: false,
             copied_bytes: 0,
+            largest_copy_bytes: 0,
             query,
         }
     }
@@ -257,50 +259,105 @@ impl RangeRead {
     }
 
     /// Returns false if the walk must stop before this version.
-    fn take(&mut self, view: View<'_>, version: Version<'_>, maker: &mut RecordMaker) -> bool {
+    fn take(
+        &mut self,
+        view: View<'_>,
+        version: Version<'_>,
+        maker: &mut RecordMaker,
+        visits: &mut usize,
+    ) -> Result<bool, RevisionError> {
         self.has_ended_early = self.query.limits_keys && self.admitted > self.query.limit;
         if self.has_ended_early || self.pairs.encoded_bytes() >= self.query.chunk_bytes {
-            return false;
+            return Ok(false);
         }
         self.count += 1;
-        let parts = version.record.parts();
+        let parts = version.record.without_value();
         if self.query.content.is_none() || !self.query.admits(parts) {
-            return true;
+            return Ok(true);
         }
         self.admitted += 1;
-        let is_wanted = match &self.ranking {
-            Some(ranking) => ranking.admits(parts),
+        let may_be_wanted = match &self.ranking {
+            Some(ranking) => self.query.target == SortTarget::Value || ranking.admits(parts),
             None => self.admitted <= self.query.limit,
         };
-        if is_wanted {
-            if let StoredRecord::Copied(parts) = version.record {
-                self.copied_bytes += parts.key.len() + parts.value.len() + size_of::<RecordParts<'_>>();
-            }
-            let pair = LeasedRecord { record: version.record.to_record(maker), lease: view.lease_of_version(version) };
-            match &mut self.ranking {
-                Some(ranking) => ranking.push(pair),
-                None => self.pairs.push_back(pair),
+        if may_be_wanted {
+            match version.record {
+                StoredRecord::Compressed(_) => self.add_compressed(view, version, maker, visits)?,
+                _ => self.add(view.plain(version, visits)?, view.lease_of_version(version), maker),
             }
         }
-        true
+        Ok(true)
     }
 
-    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>, visits: &mut usize) -> RangeStage {
+    #[inline]
+    fn add(&mut self, record: PlainRecord<'_>, lease: LeaseId, maker: &mut RecordMaker) {
+        if self.ranking.as_ref().is_some_and(|ranking| !ranking.admits(record.parts())) {
+            return;
+        }
+        if !matches!(record, PlainRecord::Shared(_)) {
+            self.count_copy(record.parts().key.len() + record.parts().value.len());
+        }
+        let pair = LeasedRecord { record: record.into_record(maker), lease };
+        match &mut self.ranking {
+            Some(ranking) => ranking.push(pair),
+            None => self.pairs.push_back(pair),
+        }
+    }
+
+    /// Only a ranking needs the plain value now. Otherwise the value stays compressed until the client can take it.
+    #[cold]
+    fn add_compressed(
+        &mut self,
+        view: View<'_>,
+        version: Version<'_>,
+        maker: &mut RecordMaker,
+        visits: &mut usize,
+    ) -> Result<(), RevisionError> {
+        let parts = version.record.without_value();
+        let lease = view.lease_of_version(version);
+        if self.pairs.content == PairContent::WithoutValue && self.query.target != SortTarget::Value {
+            self.add(PlainRecord::Copied(parts), lease, maker);
+        } else if self.ranking.is_none()
+            && let Some(chain) = view.chain_of(version, visits)
+        {
+            self.count_copy(parts.key.len() + chain.held_bytes());
+            *visits += chain.visits();
+            let pair = LeasedRecord { record: maker.restore(parts), lease };
+            self.pairs.push_compressed(pair, version.record.value_bytes(), chain);
+        } else {
+            self.add(view.plain(version, visits)?, lease, maker);
+        }
+        Ok(())
+    }
+
+    fn count_copy(&mut self, content_bytes: usize) {
+        let bytes = content_bytes + size_of::<RecordParts<'_>>();
+        self.copied_bytes += bytes;
+        self.largest_copy_bytes = self.largest_copy_bytes.max(bytes);
+    }
+
+    fn walk(
+        &mut self,
+        view: View<'_>,
+        rest: Option<KeyRange>,
+        visits: &mut usize,
+    ) -> Result<RangeStage, RevisionError> {
         let maker = &mut RecordMaker::default();
         if let Some(key) = self.query.range.only_key() {
             *visits += 1;
             if let Some(version) = view.version_at(key, self.instant.of_key(key), visits) {
-                self.take(view, version, maker);
+                self.take(view, version, maker, visits)?;
             }
-            return RangeStage::Ordering;
+            return Ok(RangeStage::Ordering);
         }
         let (range, order) = (rest.unwrap_or_else(|| self.query.range.clone()), self.query.walking_order());
         let instant = self.instant.clone();
         let walk = RangeWalk { range: &range, order, earliest: instant.earliest() };
-        match view.walk(walk, |key| instant.of_key(key), visits, |version| self.take(view, version, maker)) {
+        let take = |version, visits: &mut usize| self.take(view, version, maker, visits);
+        Ok(match view.walk(walk, |key| instant.of_key(key), visits, take)? {
             Some(next) if !self.has_ended_early => RangeStage::Walking(Some(range.clone().starting_at(next, order))),
             _ => RangeStage::Ordering,
-        }
+        })
     }
 
     fn order(&mut self, view: View<'_>) -> RangeStage {
@@ -326,7 +383,7 @@ impl SlicedRead for RangeRead {
         view.check_revision(self.instant.earliest())?;
         if let RangeStage::Walking(rest) = &mut self.stage {
             let rest = rest.take();
-            self.stage = self.walk(view, rest, visits);
+            self.stage = self.walk(view, rest, visits)?;
         }
         if let RangeStage::Ordering = self.stage {
             let ordered = self.pairs.len();
@@ -353,7 +410,6 @@ impl SlicedRead for RangeRead {
 impl RangeRead {
     /// A ranking with a limit drops most copies again.
     fn copied_bytes_max(&self) -> usize {
-        const COPY_BYTES_MAX: usize = 2048;
-        self.query.limit.saturating_mul(COPY_BYTES_MAX)
+        self.query.limit.saturating_mul(self.largest_copy_bytes)
     }
 }

@@ -16,7 +16,7 @@ use raftkv_api::protobuf::fields::{Append, Fields};
 use raftkv_api::{ErrorCode, KeyRange, RecordParts};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, Revision};
-use raftkv_kv::{KeyChange, View};
+use raftkv_kv::{KeyChange, PlainRecord, RevisionError, Version, View};
 
 use super::Subscription;
 use crate::answer::{MESSAGE_BYTES_MAX, too_large};
@@ -96,27 +96,56 @@ fn without_home<'a>(parts: RecordParts<'a>, watch: &Subscription) -> RecordParts
     RecordParts { key: &parts.key[watch.home_bytes..], ..parts }
 }
 
-impl<'a> EventView<'a> {
-    /// `None`: the watch filters it out.
-    fn of(change: KeyChange<'a>, view: View<'a>, watch: &Subscription, visits: &mut usize) -> Option<EventView<'a>> {
-        let pair = |version: raftkv_kv::Version<'a>| PairView {
-            parts: without_home(version.record.parts(), watch),
-            lease: view.lease_of_version(version),
-        };
-        let previous = change.previous.filter(|_| watch.with_previous).map(pair);
-        match view.version_at(change.key, change.revision, visits) {
-            Some(version) => {
-                watch.with_puts.then(|| EventView { kind: EventType::Put, current: pair(version), previous })
-            }
-            None => {
-                let (key, mod_revision) = (&change.key[watch.home_bytes..], change.revision);
-                let parts = RecordParts { key, value: &[], create_revision: Revision::ZERO, mod_revision, version: 0 };
-                let current = PairView { parts, lease: LeaseId(0) };
-                watch.with_deletes.then_some(EventView { kind: EventType::Delete, current, previous })
-            }
-        }
+/// A version with its plain value.
+struct EventRecord<'a> {
+    record: PlainRecord<'a>,
+    lease: LeaseId,
+}
+
+impl<'a> EventRecord<'a> {
+    #[inline]
+    fn read(
+        version: Option<Version<'a>>,
+        view: View<'a>,
+        visits: &mut usize,
+    ) -> Result<Option<EventRecord<'a>>, RevisionError> {
+        let Some(version) = version else { return Ok(None) };
+        Ok(Some(EventRecord { record: view.plain(version, visits)?, lease: view.lease_of_version(version) }))
     }
 
+    #[inline]
+    fn pair(&self, watch: &Subscription) -> PairView<'_> {
+        PairView { parts: without_home(self.record.parts(), watch), lease: self.lease }
+    }
+}
+
+/// Offers the event of `change` to `take`, unless the watch filters it out. Returns false if `take` declines it.
+fn offer_event(
+    change: KeyChange<'_>,
+    (view, watch): (View<'_>, &Subscription),
+    visits: &mut usize,
+    take: &mut dyn FnMut(&EventView<'_>) -> bool,
+) -> Result<bool, RevisionError> {
+    let current = view.version_at(change.key, change.revision, visits);
+    let is_wanted = if current.is_some() { watch.with_puts } else { watch.with_deletes };
+    if !is_wanted {
+        return Ok(true);
+    }
+    let current = EventRecord::read(current, view, visits)?;
+    let previous = EventRecord::read(change.previous.filter(|_| watch.with_previous), view, visits)?;
+    let previous = previous.as_ref().map(|previous| previous.pair(watch));
+    let event = match &current {
+        Some(current) => EventView { kind: EventType::Put, current: current.pair(watch), previous },
+        None => {
+            let (key, mod_revision) = (&change.key[watch.home_bytes..], change.revision);
+            let parts = RecordParts { key, value: &[], create_revision: Revision::ZERO, mod_revision, version: 0 };
+            EventView { kind: EventType::Delete, current: PairView { parts, lease: LeaseId(0) }, previous }
+        }
+    };
+    Ok(take(&event))
+}
+
+impl EventView<'_> {
     fn is_creation(&self) -> bool {
         self.current.parts.create_revision == self.current.parts.mod_revision
     }
@@ -145,6 +174,16 @@ pub(super) enum Delivered {
     Compacted(Revision),
 }
 
+enum DeliveryError {
+    /// A compressed value of this revision can't be read.
+    Damaged(Revision),
+    Call(CallError),
+}
+
+fn history_changed() -> CallError {
+    CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")
+}
+
 pub(super) struct Delivery {
     pub id: i64,
     /// The revisions that change a key of the watch, ascending.
@@ -171,21 +210,23 @@ enum LargeStage {
 
 /// Offers the events of one revision from the key `from` on to `take`, until it declines one or the slice has had its visits.
 /// Returns the key with which the revision goes on.
-fn offer_events<'a>(
-    (view, watch): (View<'a>, &Subscription),
+fn offer_events(
+    (view, watch): (View<'_>, &Subscription),
     (revision, from): (Revision, &[u8]),
     visits: &mut usize,
-    mut take: impl FnMut(&EventView<'a>) -> bool,
-) -> Option<Bytes> {
+    mut take: impl FnMut(&EventView<'_>) -> bool,
+) -> Result<Option<Bytes>, DeliveryError> {
     let visits_max = *visits + SCAN_VISITS_MAX;
     let is_wanted = |change: &KeyChange<'_>| change.revision == revision && watch.range.contains(change.key);
     for change in view.changes_from(revision, from).take_while(is_wanted) {
         *visits += 1;
-        if *visits > visits_max || EventView::of(change, view, watch, visits).is_some_and(|event| !take(&event)) {
-            return Some(Bytes::copy_from_slice(change.key));
+        if *visits > visits_max
+            || !offer_event(change, (view, watch), visits, &mut take).map_err(|_| DeliveryError::Damaged(revision))?
+        {
+            return Ok(Some(Bytes::copy_from_slice(change.key)));
         }
     }
-    None
+    Ok(None)
 }
 
 impl Delivery {
@@ -209,22 +250,32 @@ impl Delivery {
         // A state from another node's snapshot may lag.
         if first < view.first_watchable() || first > view.revision() || lacks_previous {
             if self.has_begun() || first > view.revision() {
-                return Err(CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again"));
+                return Err(history_changed());
             }
             return Ok(Delivered::Compacted(first.next()));
         }
-        match self.large.take() {
+        let had_begun = self.has_begun();
+        let written = match self.large.take() {
             None => self.write_small(view, watch, writer),
-            Some((stage, from)) => self.large = self.write_large(stage, &from, (view, watch), writer)?,
+            Some((stage, from)) => self.write_large(stage, &from, (view, watch), writer).map(|next| self.large = next),
+        };
+        match written {
+            Ok(()) if self.revisions.is_empty() => Ok(Delivered::Wholly),
+            Ok(()) => Ok(Delivered::Partly),
+            Err(DeliveryError::Damaged(_)) if had_begun => Err(history_changed()),
+            Err(DeliveryError::Damaged(revision)) => Ok(Delivered::Compacted(revision.next())),
+            Err(DeliveryError::Call(error)) => Err(error),
         }
-        Ok(if self.revisions.is_empty() { Delivered::Wholly } else { Delivered::Partly })
     }
 
     /// Whether an event of the history's oldest revision needs its replaced version, which is gone. The gateway leaves it out.
     fn misses_previous(&self, view: View<'_>, watch: &Subscription, writer: &mut Writer<'_>) -> bool {
         let place = (self.revisions[0], &watch.range.start[..]);
         let is_strict = writer.dialect == Dialect::Grpc || self.large.is_some();
-        watch.with_previous && is_strict && offer_events((view, watch), place, &mut 0, EventView::is_creation).is_some()
+        watch.with_previous
+            && is_strict
+            && offer_events((view, watch), place, &mut 0, |event| event.is_creation())
+                .is_ok_and(|declined| declined.is_some())
     }
 
     /// The revision for the header of a message that ends with the revision `last`.
@@ -233,7 +284,12 @@ impl Delivery {
     }
 
     /// Writes one message with the next revisions, or finds that the first one is large.
-    fn write_small(&mut self, view: View<'_>, watch: &Subscription, writer: &mut Writer<'_>) {
+    fn write_small(
+        &mut self,
+        view: View<'_>,
+        watch: &Subscription,
+        writer: &mut Writer<'_>,
+    ) -> Result<(), DeliveryError> {
         let only = self.revisions.front().copied().filter(|_| self.revisions.len() == 1);
         let is_same = |last: &mut EncodedEvents| {
             Some(last.revision) == only && last.options == watch.options() && last.range == watch.range
@@ -243,7 +299,7 @@ impl Delivery {
             writer.visits += 1;
             writer.send(&writer.head(self.id, self.header_revision(encoded.revision)), &encoded.events);
             writer.last = Some(encoded);
-            return;
+            return Ok(());
         }
         let (mut events, mut last) = (Vec::new(), None);
         while let Some(&revision) = self.revisions.front()
@@ -251,7 +307,7 @@ impl Delivery {
         {
             let whole_bytes = events.len();
             let place = (revision, &watch.range.start[..]);
-            if offer_events((view, watch), place, &mut writer.visits, |event| add(event, &mut events, writer.dialect))
+            if offer_events((view, watch), place, &mut writer.visits, |event| add(event, &mut events, writer.dialect))?
                 .is_some()
             {
                 events.truncate(whole_bytes);
@@ -273,6 +329,7 @@ impl Delivery {
                 events,
             });
         }
+        Ok(())
     }
 
     /// Returns the next stage and its first key. `None`: the revision is written.
@@ -282,7 +339,7 @@ impl Delivery {
         from: &[u8],
         source @ (_, watch): (View<'_>, &Subscription),
         writer: &mut Writer<'_>,
-    ) -> Result<Option<(LargeStage, Bytes)>, CallError> {
+    ) -> Result<Option<(LargeStage, Bytes)>, DeliveryError> {
         let place @ (revision, _) = (self.revisions[0], from);
         let head = writer.head(self.id, revision);
         let next = match stage {
@@ -291,7 +348,7 @@ impl Delivery {
                 let next = offer_events(source, place, &mut writer.visits, |event| {
                     is_full = !add(event, &mut events, writer.dialect);
                     !is_full
-                });
+                })?;
                 if is_full || (next.is_none() && !events.is_empty()) {
                     writer.send(&WatchResponse { fragment: is_full, ..head }, &std::mem::take(&mut events));
                 }
@@ -301,11 +358,13 @@ impl Delivery {
                 let next = offer_events(source, place, &mut writer.visits, |event| {
                     bytes += event.field_bytes();
                     true
-                });
+                })?;
                 match next {
                     Some(next) => Some((LargeStage::Measuring { bytes }, next)),
                     None if bytes == 0 => None,
-                    None if bytes + head.encoded_len() > MESSAGE_BYTES_MAX => return Err(too_large(bytes)),
+                    None if bytes + head.encoded_len() > MESSAGE_BYTES_MAX => {
+                        return Err(DeliveryError::Call(too_large(bytes)));
+                    }
                     None => {
                         writer.begin(&head, bytes);
                         Some((LargeStage::Writing { bytes_left: bytes }, watch.range.start.clone()))
@@ -337,7 +396,7 @@ fn write_measured(
     source: (View<'_>, &Subscription),
     place: (Revision, &[u8]),
     Writer { out, visits, .. }: &mut Writer<'_>,
-) -> Result<Option<(LargeStage, Bytes)>, CallError> {
+) -> Result<Option<(LargeStage, Bytes)>, DeliveryError> {
     let mut left = Some(bytes_left);
     let next = offer_events(source, place, visits, |event| {
         if out.len() >= 2 * OUTPUT_BYTES_TARGET {
@@ -345,11 +404,11 @@ fn write_measured(
         }
         left = left.and_then(|left| left.checked_sub(event.field_bytes()));
         left.inspect(|_| event.put(&mut Output(out))).is_some()
-    });
+    })?;
     match (left, next) {
         (Some(0), None) => Ok(None),
         (Some(bytes_left), Some(next)) => Ok(Some((LargeStage::Writing { bytes_left }, next))),
         // Below `ETCD_LEVEL`, a version loses its lease when it is replaced.
-        _ => Err(CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")),
+        _ => Err(DeliveryError::Call(history_changed())),
     }
 }

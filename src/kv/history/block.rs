@@ -2,20 +2,27 @@
 //!
 //! ```text
 //! | 24 | after | total before u64 | length | version | length | version | ... | total after u64 |
+//!
+//! compressed version   | 25 | checksum of the rest u64 | encoding | item, with the compressed value |
 //! ```
 //!
-//! Each version has the form of its item in `auxiliary`. The totals are the running digest over all past versions of the cluster. So a
+//! A plain version has the form of its item in `auxiliary`. The totals are the running digest over all past versions of the cluster. So a
 //! block checks itself, and shows which block it follows. All versions before the block were replaced at the revision `after` or earlier.
 //! A block adds nothing to the digest of a state.
+//!
+//! A compressed version travels as it is: see `compression`. Its encoding has the hash for the totals, and XXH3 guards its bytes.
 
 use raftkv_api::RecordParts;
 use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_base::Revision;
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::compression::buffer::Encoding;
 use super::{PastVersions, Replacement};
-use crate::auxiliary::{self, HISTORY_BLOCK};
+use crate::auxiliary::{self, COMPRESSED_VERSION, HISTORY_BLOCK};
 use crate::builder::BadRecord;
 use crate::digest::{self, Digest};
+use crate::stored::StoredRecord;
 
 /// Only a block with a single version is larger. Four blocks fit one chunk of a snapshot.
 const BLOCK_BYTES: usize = 63 * 1024;
@@ -39,6 +46,8 @@ pub struct HistoryBlock<'a> {
 pub(super) struct BlockVersion<'a> {
     pub replacement: Replacement,
     pub parts: RecordParts<'a>,
+    /// `None`: the value of `parts` is plain.
+    pub encoding: Option<Encoding>,
     pub hash: u64,
     pub total_before: Digest,
 }
@@ -62,15 +71,36 @@ impl<'a> HistoryBlock<'a> {
         let mut versions = Vec::new();
         let mut last_place: (Revision, &[u8]) = (after, &[]);
         while !from.0.is_empty() {
-            let (replacement, parts) = auxiliary::unpack_version(from.sized()?)?;
+            let (encoding, item) = split_encoding(from.sized()?)?;
+            let (replacement, parts) = auxiliary::unpack_version(item)?;
             BadRecord::check(parts, Revision(replacement.revision.0.checked_sub(1)?), None).ok()?;
             last_place = Some((replacement.revision, parts.key)).filter(|place| *place > last_place)?;
-            let hash = digest::hash(parts);
-            versions.push(BlockVersion { replacement, parts, hash, total_before: total });
+            let hash = encoding.map_or_else(|| digest::hash(parts), |encoding| encoding.hash);
+            versions.push(BlockVersion { replacement, parts, encoding, hash, total_before: total });
             total = total.plus(auxiliary::version_digest(replacement, hash));
         }
         (total == Digest::from_bytes(*total_after)).then_some(HistoryBlock { after, versions })
     }
+}
+
+/// Turns an `item` with a compressed value into a compressed version.
+fn add_encoding(encoding: Encoding, item: &mut Vec<u8>) {
+    let mut rest = Vec::with_capacity(size_of::<Encoding>() + item.len());
+    encoding.pack(&mut rest);
+    rest.append(item);
+    item.tag(COMPRESSED_VERSION).number(xxh3_64(&rest)).raw(&rest);
+}
+
+/// The encoding and the item of a version. `None`: it is damaged.
+fn split_encoding(version: &[u8]) -> Option<(Option<Encoding>, &[u8])> {
+    let mut from = Unpacker(version);
+    if from.tag()? != COMPRESSED_VERSION {
+        return Some((None, version));
+    }
+    if from.number()? != xxh3_64(from.0) {
+        return None;
+    }
+    Some((Some(Encoding::unpack(&mut from)?), from.0))
 }
 
 /// A copy of the past versions that never changes. [`Frozen::take_history`](crate::Frozen::take_history) makes it.
@@ -129,7 +159,10 @@ impl FrozenHistory {
         block.tag(HISTORY_BLOCK).number(after.0).raw(&self.versions.total_before(position).to_bytes());
         let mut item = Vec::new();
         for version in self.versions.iter_from(position) {
-            auxiliary::pack_version(version.replacement(), version.record().parts(), &mut item);
+            auxiliary::pack_version(version.replacement(), version.record().stored_parts(), &mut item);
+            if let StoredRecord::Compressed(record) = version.record() {
+                add_encoding(record.unpack().0, &mut item);
+            }
             if span.versions > 0 && block.len() + item.len() > BLOCK_BYTES {
                 break;
             }

@@ -9,6 +9,7 @@ use raftkv_api::RecordMaker;
 use raftkv_base::Revision;
 
 use super::block::{BlockVersion, HistoryBlock};
+use super::compression::buffer::BufferBuilder;
 use super::{History, PastVersions};
 use crate::digest::Digest;
 
@@ -44,7 +45,15 @@ impl HistoryLoader {
 
     pub fn add_block(&self, history: &mut History, block: HistoryBlock<'_>, maker: &mut RecordMaker) {
         let mut previous = block.after;
-        for BlockVersion { replacement, parts, hash, total_before } in block.versions {
+        let mut buffer = BufferBuilder::default();
+        for version in &block.versions {
+            if let Some(encoding) = version.encoding {
+                buffer.push(encoding, version.parts);
+            }
+        }
+        let mut compressed_records = buffer.finish();
+        for BlockVersion { replacement, parts, encoding, hash, total_before } in block.versions {
+            let compressed = encoding.and_then(|_| compressed_records.next());
             if replacement.revision > self.revision || history.versions.digest() == self.total {
                 return;
             }
@@ -52,7 +61,10 @@ impl HistoryLoader {
                 history.restart_after(previous, total_before);
             }
             if history.may_follow(replacement.revision, parts.key) {
-                history.push(parts, hash, replacement, || maker.restore(parts));
+                match compressed {
+                    Some(record) => history.push_compressed(record, replacement),
+                    None => history.push(parts, hash, replacement, || maker.restore(parts)),
+                }
             }
             previous = replacement.revision;
         }

@@ -27,18 +27,21 @@
 
 pub(super) mod block;
 mod blocks;
+pub(super) mod compression;
 pub(super) mod labels;
 pub(super) mod loader;
+mod lookup;
 mod moving;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raftkv_api::{KeyRange, Record, RecordParts};
+use raftkv_api::{KeyRange, Record, RecordMaker, RecordParts};
 use raftkv_base::limits::TRANSACTION_KEYS_MAX;
 use raftkv_base::{ChunkedQueue, Revision};
 
+use self::compression::buffer::CompressedRecord;
 use self::labels::{Label, Labels};
 use self::loader::IndexEntry;
 use self::versions::PastVersion;
@@ -90,7 +93,8 @@ impl HistoryLimits {
 /// For each key, the revisions that replaced its indexed versions, ascending.
 type Index = BTreeMap<Box<[u8]>, VecDeque<Revision>>;
 
-/// Shares its record with the store, and later with a past version, which stays at least as long.
+/// Shares its record with the store, and later with a past version, which stays at least as long. Once that version is compressed,
+/// the record here has no value.
 #[derive(Clone, Debug)]
 struct Creation {
     revision: Revision,
@@ -183,7 +187,8 @@ impl History {
 
     /// The same after a trim up to `revision`.
     pub fn stored_bytes_after(&self, revision: Revision) -> u64 {
-        self.bytes_after(revision, self.count_until(revision))
+        let counts = self.count_until(revision);
+        self.bytes_after(revision, counts) - self.versions.saved_bytes_from(counts.0)
     }
 
     /// An estimate of the memory that the history would take without compression, in bytes.
@@ -258,9 +263,14 @@ impl History {
             let is_first = revision == record.create_revision() && revision > self.oldest;
             is_first.then(|| Creation { revision, record: record.clone(), time_s })
         };
+        let mut maker = RecordMaker::default();
         let past = self.versions.iter_from(0).filter_map(|version| match version.record() {
             StoredRecord::Shared(record) => creation(record),
             StoredRecord::Copied(_) => None,
+            compressed @ StoredRecord::Compressed(_) => {
+                let parts = compressed.without_value();
+                if parts.mod_revision == parts.create_revision { creation(&maker.restore(parts)) } else { None }
+            }
         });
         let mut creations: Vec<Creation> = records.filter_map(creation).chain(past).collect();
         creations.sort_unstable_by(|one, other| {
@@ -281,8 +291,7 @@ impl History {
         let mut versions = self.versions.iter_from(first_version).peekable();
         let mut creations = self.creations.iter_from(first_creation).peekable();
         std::iter::from_fn(move || {
-            let replaced =
-                versions.peek().map(|version| (version.replacement().revision, version.record().parts().key));
+            let replaced = versions.peek().map(|version| (version.replacement().revision, version.record().key()));
             let created = creations.peek().map(|&creation| (creation.revision, creation.record.key()));
             let next = replaced.into_iter().chain(created).min()?;
             // A transaction that deletes a key and creates it again can be in both queues.
@@ -328,11 +337,21 @@ impl History {
         replacement: Replacement,
         share: impl FnOnce() -> Record,
     ) {
-        debug_assert!(self.may_follow(replacement.revision, parts.key), "the history is out of order");
-        if replacement.is_indexed {
-            self.index.entry(parts.key.into()).or_default().push_back(replacement.revision);
-        }
+        self.index_next(parts.key, replacement);
         self.versions.push(parts, hash, replacement, share);
+    }
+
+    fn push_compressed(&mut self, record: CompressedRecord, replacement: Replacement) {
+        self.index_next(StoredRecord::Compressed(&record).key(), replacement);
+        self.versions.push_compressed(record, replacement);
+    }
+
+    #[inline(always)]
+    fn index_next(&mut self, key: &[u8], replacement: Replacement) {
+        debug_assert!(self.may_follow(replacement.revision, key), "the history is out of order");
+        if replacement.is_indexed {
+            self.index.entry(key.into()).or_default().push_back(replacement.revision);
+        }
     }
 
     /// Makes `oldest` the first readable revision. Call [`History::drop_trimmed`] until nothing is left to drop.
@@ -355,7 +374,7 @@ impl History {
         let (versions, creations) = self.count_until(self.oldest);
         let (versions, creations) = (versions.min(count_max), creations.min(count_max));
         for version in self.versions.iter_from(0).take(versions).filter(|version| version.replacement().is_indexed) {
-            unindex_oldest(&mut self.index, version.record().parts().key);
+            unindex_oldest(&mut self.index, version.record().key());
         }
         self.versions.drop_front(versions);
         self.creations.drop_front(creations);
@@ -454,36 +473,6 @@ impl History {
     /// Ascending keys in `range` that include all deleted keys of the history.
     pub(super) fn indexed_keys<'a>(&'a self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
         self.index.range::<[u8], _>(range.bounds()).map(|(key, _)| &**key)
-    }
-
-    /// The record of `key` at revision `at`, which must be readable. Adds the steps of the walk to `visits`.
-    pub(super) fn record_at<'a>(
-        &'a self,
-        key: &[u8],
-        current: Option<&'a Record>,
-        at: Revision,
-        visits: &mut usize,
-    ) -> Option<Version<'a>> {
-        let current = current.map(Version::current);
-        if current.is_some_and(|version| version.record.parts().mod_revision <= at) {
-            return current;
-        }
-        let indexed = self.index.get(key).and_then(|all| all.get(all.partition_point(|revision| *revision <= at)));
-        let mut version = indexed.map_or(current, |revision| self.replaced_by(*revision, key))?;
-        if version.record.parts().create_revision > at {
-            return None;
-        }
-        while version.record.parts().mod_revision > at {
-            *visits += 1;
-            version = self.replaced_by(version.record.parts().mod_revision, key)?;
-        }
-        Some(version)
-    }
-
-    fn replaced_by(&self, revision: Revision, key: &[u8]) -> Option<Version<'_>> {
-        let version = self.versions.get(self.versions.partition_point(|version| version.is_before(revision, key)))?;
-        (version.replacement().revision == revision && version.record().parts().key == key)
-            .then(|| version.to_version())
     }
 }
 

@@ -19,7 +19,7 @@ impl History {
         let mut at = self.versions.partition_point(|version| version.is_before(revision, key));
         loop {
             let version = self.versions.get(at)?;
-            let parts = version.record().parts();
+            let parts = version.record().stored_parts();
             let is_shared = matches!(version.record(), StoredRecord::Shared(_));
             if !budget.take(if is_shared { parts.value.len() } else { 0 }) {
                 return Some((version.replacement().revision, parts.key.to_vec()));
@@ -33,7 +33,7 @@ impl History {
         }
     }
 
-    /// If `moved` is the copy of a created record, the list of creations takes the copy, too.
+    /// If `moved` is the copy of a created record, the list of creations takes the copy, too. It needs no value.
     pub(crate) fn share_creation(&mut self, moved: &Record) {
         let revision = moved.mod_revision();
         if revision != moved.create_revision() || revision <= self.oldest {
@@ -52,7 +52,7 @@ impl History {
     pub(crate) fn shared_records(&self) -> impl Iterator<Item = &Record> {
         let past = self.versions.iter_from(0).filter_map(|version| match version.record() {
             StoredRecord::Shared(record) => Some(record),
-            StoredRecord::Copied(_) => None,
+            StoredRecord::Copied(_) | StoredRecord::Compressed(_) => None,
         });
         past.chain(self.creations.iter_from(0).map(|creation| &creation.record))
     }

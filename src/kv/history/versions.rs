@@ -4,13 +4,19 @@
 //! reads memory in order, and a trim frees blocks and not records. Other versions share their record: a copy of a large one
 //! would cost too much, and the list of creations holds the first record of each key anyway.
 //!
-//! Each slot holds running sums, so a trim needs only the slot at which it ends.
+//! Each slot holds running sums, so a trim needs only the slot at which it ends. The *offset* of a version is the plain size of
+//! all earlier ones. Unlike its position, a trim does not change it. `compression` later replaces large records.
+
+use std::ops::Range;
 
 use raftkv_api::record::allocation_bytes;
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::{ChunkedQueue, LeaseId, Revision};
 
 use super::blocks::Blocks;
+use super::compression::COMPRESSED_VALUE_BYTES_MIN;
+use super::compression::buffer::CompressedRecord;
+use super::compression::savings::Savings;
 use crate::auxiliary;
 use crate::digest::Digest;
 use crate::expiry::tables::KeyExpiry;
@@ -66,6 +72,11 @@ pub(crate) struct PastVersions {
     sums: RunningTotals,
     /// The digest counts from this sum on, whatever is dropped. `None`: it covers only the versions in the queue.
     digest_origin: Option<Digest>,
+    /// These offsets include all large plain versions that the compressor has not seen.
+    untried: Range<u64>,
+    /// Loaded blocks mix plain and compressed versions. So the loader and the compressor each need their own ascending totals.
+    loaded_savings: Savings,
+    later_savings: Savings,
 }
 
 /// Running totals over the versions. Subtract two totals to get the size and the digest of the versions between them.
@@ -89,7 +100,11 @@ struct VersionSlot {
 enum VersionContent {
     Copied { create_revision: Revision, mod_revision: Revision, version: u64, key_bytes: u16, value_bytes: u16 },
     Shared(Record),
+    Compressed(CompressedRecord),
 }
+
+// Each small version pays for a larger slot.
+const _: () = assert!(size_of::<VersionContent>() <= 32);
 
 /// One version in the queue.
 #[derive(Clone, Copy)]
@@ -107,6 +122,7 @@ impl<'a> PastVersion<'a> {
     pub fn record(self) -> StoredRecord<'a> {
         match self.slot.content {
             VersionContent::Shared(ref record) => StoredRecord::Shared(record),
+            VersionContent::Compressed(ref record) => StoredRecord::Compressed(record),
             VersionContent::Copied { create_revision, mod_revision, version, key_bytes, value_bytes } => {
                 let bytes = self.blocks.get(self.slot.address, usize::from(key_bytes + value_bytes));
                 let (key, value) = bytes.split_at(key_bytes.into());
@@ -115,13 +131,17 @@ impl<'a> PastVersion<'a> {
         }
     }
 
+    pub fn offset(self) -> u64 {
+        self.slot.before.bytes
+    }
+
     pub fn to_version(self) -> Version<'a> {
         Version { record: self.record(), replacement: Some(&self.slot.replacement) }
     }
 
     /// The order of the queue. It reads the key only within one revision, which saves most cache misses.
     pub fn is_before(self, revision: Revision, key: &[u8]) -> bool {
-        self.replacement().revision.cmp(&revision).then_with(|| self.record().parts().key.cmp(key)).is_lt()
+        self.replacement().revision.cmp(&revision).then_with(|| self.record().key().cmp(key)).is_lt()
     }
 }
 
@@ -155,12 +175,7 @@ impl PastVersions {
         share: impl FnOnce() -> Record,
     ) {
         let RecordParts { key, value, create_revision, mod_revision, version } = parts;
-        let before = self.sums;
-        self.sums.digest = before.digest.plus(auxiliary::version_digest(replacement, hash));
-        self.sums.bytes += allocation_bytes(key.len(), value.len());
-        if replacement.is_indexed {
-            self.sums.bytes += INDEX_BYTES + key.len() as u64;
-        }
+        let before = self.add_to_sums(key.len(), value.len(), hash, replacement);
         let (address, content) = if key.len() + value.len() <= COPIED_BYTES_MAX && mod_revision != create_revision {
             self.sums.bytes += COPIED_OVERHEAD_BYTES;
             let (key_bytes, value_bytes) = (key.len() as u16, value.len() as u16);
@@ -168,14 +183,80 @@ impl PastVersions {
             (self.blocks.push(key, value), content)
         } else {
             self.sums.bytes += size_of::<VersionSlot>() as u64;
+            if value.len() >= COMPRESSED_VALUE_BYTES_MIN {
+                let start = if self.untried.is_empty() { before.bytes } else { self.untried.start };
+                self.untried = start..self.sums.bytes;
+            }
             (self.blocks.end(), VersionContent::Shared(share()))
         };
         self.slots.push_back(VersionSlot { replacement, before, address, content });
     }
 
+    /// Appends a version that was loaded in its compressed form.
+    pub fn push_compressed(&mut self, record: CompressedRecord, replacement: Replacement) {
+        let (encoding, parts) = record.unpack();
+        let before = self.add_to_sums(parts.key.len(), encoding.value_bytes, encoding.hash, replacement);
+        self.sums.bytes += size_of::<VersionSlot>() as u64;
+        self.loaded_savings.push(before.bytes, record.saved_bytes());
+        let content = VersionContent::Compressed(record);
+        self.slots.push_back(VersionSlot { replacement, before, address: self.blocks.end(), content });
+    }
+
+    /// Counts a version without its slot. Returns the sums before it.
+    #[inline(always)]
+    fn add_to_sums(
+        &mut self,
+        key_bytes: usize,
+        value_bytes: usize,
+        hash: u64,
+        replacement: Replacement,
+    ) -> RunningTotals {
+        let before = self.sums;
+        self.sums.digest = before.digest.plus(auxiliary::version_digest(replacement, hash));
+        self.sums.bytes += allocation_bytes(key_bytes, value_bytes);
+        if replacement.is_indexed {
+            self.sums.bytes += INDEX_BYTES + key_bytes as u64;
+        }
+        before
+    }
+
+    /// Replaces the plain record at position `at`. Each call must name a later version.
+    pub fn set_compressed(&mut self, at: usize, record: CompressedRecord) {
+        let slot = self.slots.get_mut(at).expect("no trim has followed the compressor's step");
+        self.later_savings.push(slot.before.bytes, record.saved_bytes());
+        slot.content = VersionContent::Compressed(record);
+    }
+
+    pub fn untried(&self) -> Range<u64> {
+        self.untried.clone()
+    }
+
+    pub fn mark_tried_before(&mut self, offset: u64) {
+        self.untried.start = self.untried.start.max(offset);
+    }
+
+    /// The offset of the version at position `at`, or of the next new version.
+    pub fn offset_of(&self, at: usize) -> u64 {
+        self.get(at).map_or(self.end_offset(), PastVersion::offset)
+    }
+
+    pub fn end_offset(&self) -> u64 {
+        self.sums.bytes
+    }
+
+    /// The part of [`PastVersions::bytes_from`] that compression has saved.
+    pub fn saved_bytes_from(&self, at: usize) -> u64 {
+        let offset = self.offset_of(at);
+        self.loaded_savings.bytes_from(offset) + self.later_savings.bytes_from(offset)
+    }
+
     /// Drops at most `count` versions from the front.
     pub fn drop_front(&mut self, count: usize) {
         self.slots.drop_front(count);
+        let offset = self.offset_of(0);
+        self.mark_tried_before(offset);
+        self.loaded_savings.drop_before(offset);
+        self.later_savings.drop_before(offset);
         match self.slots.front() {
             Some(first) => self.blocks.drop_before(first.address),
             None => self.blocks = Blocks::default(),
@@ -186,7 +267,7 @@ impl PastVersions {
         self.slots.is_empty()
     }
 
-    /// The estimated memory of the versions from position `at` on.
+    /// The estimated memory of the versions from position `at` on, without compression.
     pub fn bytes_from(&self, at: usize) -> u64 {
         self.slots.get(at).map_or(0, |first| self.sums.bytes - first.before.bytes)
     }
@@ -203,7 +284,7 @@ impl PastVersions {
     pub fn shared_mut(&mut self, at: usize) -> Option<&mut Record> {
         match &mut self.slots.get_mut(at)?.content {
             VersionContent::Shared(record) => Some(record),
-            VersionContent::Copied { .. } => None,
+            VersionContent::Copied { .. } | VersionContent::Compressed(_) => None,
         }
     }
 
@@ -255,7 +336,8 @@ mod tests {
     }
 
     fn assert_holds(versions: &PastVersions, records: &VecDeque<Record>) {
-        assert!(versions.iter_from(0).map(|version| version.record().parts()).eq(records.iter().map(Record::parts)));
+        let parts = versions.iter_from(0).map(|version| version.record().stored_parts());
+        assert!(parts.eq(records.iter().map(Record::parts)));
         let mut fresh = PastVersions::default();
         records.iter().for_each(|record| push(&mut fresh, record));
         assert_eq!((versions.digest(), versions.bytes_from(0)), (fresh.digest(), fresh.bytes_from(0)));

@@ -10,7 +10,7 @@ use raftkv_base::limits::FRAME_BYTES_MAX;
 use super::*;
 use crate::RevisionError;
 
-fn watched(store: &Store, watch: Watch) -> Result<Vec<Change>, RevisionError> {
+pub(super) fn watched(store: &Store, watch: Watch) -> Result<Vec<Change>, RevisionError> {
     let (mut poll, mut changes) = (
         {
             let mut poll = WatchPoll::default();

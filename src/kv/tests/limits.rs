@@ -73,7 +73,7 @@ fn a_read_of_an_old_version_takes_few_steps() {
         let (view, mut steps) = (store.view(), 0);
         let found = view.history().unwrap().record_at(b"k", view.get(b"k"), Revision(at), &mut steps);
         assert!(
-            found.unwrap().record.parts().value == at.to_string().as_bytes() && steps < 32,
+            found.unwrap().record.stored_parts().value == at.to_string().as_bytes() && steps < 32,
             "{found:?} after {steps} steps"
         );
     }

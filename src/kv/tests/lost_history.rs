@@ -37,19 +37,23 @@ fn written(seed: u64) -> Store {
     store
 }
 
-fn blocks(store: &Store) -> Vec<Vec<u8>> {
+pub(super) fn blocks(store: &Store) -> Vec<Vec<u8>> {
     let mut history = store.freeze().take_history().unwrap();
     std::iter::from_fn(|| history.next_block()).collect()
 }
 
-fn loaded_with<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
+pub(super) fn load<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
     let mut builder = StoreBuilder::new(store.view().revision()).level_and_time(store.level, store.time_ms);
     let mut frozen = store.freeze();
     frozen.take_history();
     frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());
     frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| builder.push_item(item).is_ok());
     blocks.into_iter().for_each(|block| builder.push_item(block).unwrap());
-    let loaded = reloaded(&builder.finish());
+    builder.finish()
+}
+
+fn loaded_with<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
+    let loaded = reloaded(&load(store, blocks));
     assert_eq!(loaded.view().digest(), store.view().digest());
     let oldest = loaded.view().oldest_revision();
     for at in (oldest.0..=store.view().revision().0).map(Revision) {

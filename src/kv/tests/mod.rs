@@ -2,6 +2,7 @@
 
 mod callers;
 mod changes;
+mod compression;
 mod cursors;
 mod etcd;
 mod expiry;
@@ -17,9 +18,9 @@ mod single_key;
 
 use raftkv_api::{Action, Command, CommandKind, Operation, Scan, ScanPage, Transaction};
 use raftkv_base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
-use raftkv_base::{Revision, SessionId};
+use raftkv_base::{Random, Revision, SessionId};
 
-use super::{AuxiliaryCursor, CommandResult, Digest, Store, StoreBuilder};
+use super::{AuxiliaryCursor, CommandResult, CompressionPolicy, Digest, HistoryCompressor, Store, StoreBuilder};
 
 fn store() -> Store {
     let mut store = Store::new();
@@ -47,6 +48,20 @@ fn open(store: &mut Store) -> u64 {
     match store.apply(&CommandKind::OpenSession { after: SessionId(100) }.into()) {
         CommandResult::Session { id, .. } => id.0,
         other => panic!("{other:?}"),
+    }
+}
+
+pub(crate) fn noise(random: &mut Random, bytes: usize) -> Vec<u8> {
+    (0..bytes).map(|_| random.below(256) as u8).collect()
+}
+
+/// Sometimes compresses a few of the oldest plain versions.
+fn compress_some(store: &mut Store, random: &mut Random) {
+    let policy = CompressionPolicy { step_bytes: 1 + random.below(30_000) as usize, ..CompressionPolicy::default() };
+    if random.below(4) == 0
+        && let Some(batch) = HistoryCompressor::new(policy).step(store.view(), u64::MAX)
+    {
+        store.take_compressed(batch);
     }
 }
 

@@ -8,6 +8,7 @@ use raftkv_api::{
     ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, ScanContent, TransactionResult, Unmet,
 };
 use raftkv_base::Random;
+use raftkv_base::limits::{LEAN_STORAGE_LEVEL, UNMET_VALUE_BYTES_MAX};
 
 use super::*;
 use crate::RevisionError;
@@ -73,7 +74,9 @@ fn transact(states: &mut Vec<State>, transaction: &Transaction) -> Option<Transa
     let mut state = states.last().unwrap().clone();
     let unmet = transaction.conditions.iter().position(|condition| !holds(&state, condition)).map(|condition| {
         let found = state.get(&transaction.conditions[condition].key).cloned();
-        Unmet { condition, value_bytes: found.as_ref().map_or(0, |found| found.value.len()), found }
+        let value_bytes = found.as_ref().map_or(0, |found| found.value.len());
+        let cut = |found: Found| Found { value: found.value[..value_bytes.min(UNMET_VALUE_BYTES_MAX)].into(), ..found };
+        Unmet { condition, value_bytes, found: found.map(cut) }
     });
     let (mut results, mut has_changed) = (Vec::new(), false);
     for action in if unmet.is_none() { &transaction.then } else { &transaction.otherwise } {
@@ -106,6 +109,9 @@ impl Dice {
     }
 
     fn value(&mut self) -> Bytes {
+        if self.random.below(3) == 0 {
+            return format!("{:.^1100}", self.random.below(9)).into();
+        }
         self.one_of(["", "text", "1", "2", "-7", "30", "9223372036854775807"]).into()
     }
 
@@ -191,7 +197,8 @@ fn random_transactions_and_reads_of_the_past_agree_with_the_model() {
                     store.apply(&CommandKind::Trim { oldest }.into());
                 }
                 1..4 => store = reloaded(&store),
-                _ => {}
+                4 => store.on_level(LEAN_STORAGE_LEVEL),
+                _ => compress_some(&mut store, &mut dice.random),
             }
             assert_eq!(store.apply(&command), result, "{place}: sent again");
             let (now, all) = (Revision(states.len() as u64 - 1), Scan::default());

@@ -46,7 +46,7 @@ fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
 }
 
 fn get(view: raftkv_kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Outcome, Error> {
-    let found = view.get_at(key, at).map_err(revision_error)?.map(raftkv_kv::StoredRecord::found);
+    let found = view.get_at(key, at).map_err(revision_error)?.map(|record| record.found());
     Ok(Outcome::Value { revision: at.unwrap_or(view.revision()), found })
 }
 
