@@ -25,7 +25,7 @@ use raftkv_workers::background::scrubbing::Scrubber;
 use raftkv_workers::background::slow_log::SlowLog;
 use raftkv_workers::background::snapshotting::Snapshotter;
 use raftkv_workers::background::{Background, BackgroundEvent, BackgroundLoop};
-use raftkv_workers::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
+use raftkv_workers::consensus::{CompressionPolicy, Consensus, ConsensusEvent, ConsensusLoop};
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
 use raftkv_workers::event_sink::Channels;
 use raftkv_workers::host::machine::Fact;
@@ -77,7 +77,7 @@ impl CoreParts {
             request_timeout: tuning.request_timeout,
             level: PEER_PROTOCOL_LEVEL,
             state,
-            shared,
+            shared: Arc::clone(&shared),
         };
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
         let replica = replica.running_scripts(more.interpreter.is_some()).placing_leader(more.leader_priority);
@@ -89,7 +89,9 @@ impl CoreParts {
             audit: more.audit_scope,
             audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
         });
-        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).volatile(self.is_volatile)
+        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now)
+            .volatile(self.is_volatile)
+            .compressing(shared, CompressionPolicy::for_history_of(more.history.bytes_max))
     }
 }
 

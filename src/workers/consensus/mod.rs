@@ -8,6 +8,7 @@
 //! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
 //! applying the deferred entries, so no read, election or snapshot notices the delay.
 
+mod compression;
 mod incidents;
 mod passing_on;
 mod tracer;
@@ -22,14 +23,17 @@ use raftkv_auth::logins::JobResult;
 use raftkv_base::limits::TURN_REQUESTS_MAX;
 use raftkv_base::{Entry, Moment, NodeId, PersistSeq, SpaceShortage};
 use raftkv_disk::LoadedState;
+pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::jobs::EndedSnapshot;
 use raftkv_replica::script_work::ScriptResult;
 use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
+use raftkv_shared::SharedState;
 use raftkv_shared::events::{FromNet, PeerCredit, ToNet};
 use raftkv_threads::{Gone, Inbox, WokenBy};
 
+use self::compression::CompressionPacer;
 use self::incidents::IncidentDetector;
 use self::tracer::Tracer;
 use super::end::{End, ShutdownHandle};
@@ -116,6 +120,8 @@ pub struct Consensus {
     meter: ConsensusMeter,
     /// `None`: the node does not measure.
     observers: Option<(IncidentDetector, Tracer)>,
+    /// `None`: the history stays plain.
+    compression: Option<CompressionPacer>,
     is_volatile: bool,
 }
 
@@ -144,6 +150,7 @@ impl Consensus {
             effects: Effects::default(),
             meter: ConsensusMeter::default(),
             observers: None,
+            compression: None,
             is_volatile: false,
         }
     }
@@ -151,6 +158,11 @@ impl Consensus {
     /// For a node that keeps nothing, and so has no wal thread. This struct then acknowledges each persist at once.
     pub fn volatile(self, is_volatile: bool) -> Consensus {
         Consensus { is_volatile, ..self }
+    }
+
+    /// Compresses the history in `shared`, which must be the state of the replica.
+    pub fn compressing(self, shared: Arc<SharedState>, policy: CompressionPolicy) -> Consensus {
+        Consensus { compression: Some(CompressionPacer::new(shared, policy)), ..self }
     }
 
     /// Measures the stages of requests.
@@ -208,13 +220,19 @@ impl Consensus {
             }
         }
         let now = clock();
-        if now >= self.tick_at
-            && let Some((detector, _)) = &mut self.observers
-        {
+        let has_tick = now >= self.tick_at;
+        if has_tick && let Some((detector, _)) = &mut self.observers {
             detector.on_tick(now, self.tick_at, requests_left > 0, &self.replica, &mut self.effects.net);
         }
         let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
+        if let (Some(pacer), AfterTurn::Another) = (&mut self.compression, &after) {
+            if !has_tick {
+                pacer.after_turn();
+            } else if let Some(step_at) = pacer.after_tick(now) {
+                self.tick_at = self.tick_at.min(step_at);
+            }
+        }
         after
     }
 
