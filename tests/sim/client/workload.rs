@@ -135,12 +135,16 @@ impl Workload<'_> {
     }
 
     fn operation(&mut self) -> Operation {
-        let key = self.one_of(&TRANSACTION_KEYS[..TEXT_KEYS]).into();
+        let key: bytes::Bytes = self.one_of(&TRANSACTION_KEYS[..TEXT_KEYS]).into();
         if self.random.below(5) == 0 {
             return Operation::Delete { key };
         }
         let mut value = format!("{}{}", self.tag(), self.random.below(100)).into_bytes();
-        let length = self.random.skewed(16, self.value_bytes_max as u64) as usize;
+        let mut length = self.random.skewed(16, self.value_bytes_max as u64) as usize;
+        // The history compresses only long values, and a chain of deltas needs several in a row.
+        if key == TRANSACTION_KEYS[0] {
+            length += 1024;
+        }
         value.resize(length.max(value.len()), b'.');
         Operation::Put { key, value: value.into() }
     }

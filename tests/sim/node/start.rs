@@ -15,7 +15,7 @@ use raftkv_shared::events::KnownMembers;
 use raftkv_workers::background::Background;
 use raftkv_workers::background::scrubbing::Scrubber;
 use raftkv_workers::background::snapshotting::Snapshotter;
-use raftkv_workers::consensus::Consensus;
+use raftkv_workers::consensus::{CompressionPolicy, Consensus};
 use raftkv_workers::wal::WalWork;
 
 use super::super::chance::Chance;
@@ -123,7 +123,7 @@ impl World {
             request_timeout: self.plan.request_timeout,
             level: self.nodes[at].level,
             state,
-            shared,
+            shared: Arc::clone(&shared),
         };
         let access =
             AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };
@@ -136,8 +136,17 @@ impl World {
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
         let scrubbing = Scrubber::new(Some(self.plan.scrub_interval), now);
+        // Each life of each node compresses its history at another pace.
+        let mut pace = raftkv_base::Random::new(seed);
+        let compression = CompressionPolicy {
+            plain_age_s: pace.below(3),
+            short_history_bytes: pace.below(2) * 32 * 1024,
+            plain_tail_bytes: pace.below(3) * 2048,
+            step_bytes: 1 + pace.below(8192) as usize,
+        };
         let actors = Actors {
-            consensus: Consensus::new(replica, net.credit.clone(), self.plan.heartbeat / 5, now),
+            consensus: Consensus::new(replica, net.credit.clone(), self.plan.heartbeat / 5, now)
+                .compressing(shared, compression),
             wal: WalWork::new(wal),
             wal_busy_until: None,
             background: Background::new(data_dir, reader, repairer, scrubbing, snapshotting, Pace::AtOnce),
