@@ -222,6 +222,14 @@ guards! {
     RecoveryRewrites,
     /// The rest of a batch that was cut is removed from the disk.
     CutZeroed,
+    /// Each life of a reused segment ends its sectors with another mark than the life before.
+    SectorMarkAlternates,
+    /// A sector of a reused segment counts as unwritten only if it is valid for the recorded earlier life.
+    EarlierLifeChecked,
+    /// Before a segment is reused, its older lives and its damaged sectors are zeroed.
+    SpareChecked,
+    /// A segment with a second link is not reused.
+    SpareUnshared,
     /// The possible damage is marked before a repair begins.
     MarkFirst,
     /// A node with another data directory does not count in quorums under its old id.

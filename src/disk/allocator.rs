@@ -19,6 +19,9 @@
 //! an append that does not fit. While entries wait, the state is `Exhausted` whatever is left, because later entries
 //! must wait too. The background thread keeps trying to prepare a segment. Its first success ends the shortage.
 //!
+//! A short log that reuses segments keeps only one segment ready, because a second one would be a fifth of its files. Spares and
+//! the free space are its reserve. It keeps two again if the disk is getting full, or if a job was too slow.
+//!
 //! A start needs no room, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
 //! leave some room for it.
 
@@ -31,10 +34,17 @@ use raftkv_base::Space;
 use super::disk::{Disk, is_full};
 use super::prepare::{
     PreparedSegment, SegmentJob, SegmentPreparation, TakenOver, check_room, prepare_at_once, remove_prepared,
+    reuse_at_once,
 };
+use super::reuse::SpareSegments;
 use super::sector::SectorPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::limits::SEGMENTS_READY;
+
+/// A log with more full segments always keeps [`SEGMENTS_READY`] segments ready.
+const SHORT_LOG_SEGMENTS_MAX: u64 = 4;
+/// After a job was too slow, a short log keeps [`SEGMENTS_READY`] segments ready until it has used this many.
+const SEGMENTS_AFTER_HURRY: u64 = 16;
 
 pub(super) struct SegmentAllocator {
     disk: Arc<dyn Disk>,
@@ -49,6 +59,13 @@ pub(super) struct SegmentAllocator {
     preparation: Option<Arc<SegmentPreparation>>,
     /// Some entries do not fit, and wait for room.
     is_waiting: bool,
+    spares: Arc<SpareSegments>,
+    /// How many segments should be ready while the disk has room.
+    ready_wanted: usize,
+    /// The segment that was active when a job was last too slow.
+    hurried_in: Option<u64>,
+    /// The active segment has changed, and the background thread has got no job since.
+    owes_job: bool,
 }
 
 impl SegmentAllocator {
@@ -58,12 +75,25 @@ impl SegmentAllocator {
         segment_bytes: u64,
         (active, offset): (Segment, u64),
         ready: VecDeque<Segment>,
+        spares: Arc<SpareSegments>,
     ) -> SegmentAllocator {
         // If the disk is full at start, the node must know it before the background thread has tried to prepare a
         // segment.
         let is_full = check_room(&*disk, segment_bytes).is_err();
         let preparation = is_full.then(|| Arc::new(SegmentPreparation::placeholder()));
-        SegmentAllocator { disk, segment_bytes, active, offset, ready, preparation, is_waiting: false }
+        SegmentAllocator {
+            disk,
+            segment_bytes,
+            active,
+            offset,
+            ready,
+            preparation,
+            is_waiting: false,
+            spares,
+            ready_wanted: SEGMENTS_READY,
+            hurried_in: None,
+            owes_job: false,
+        }
     }
 
     // ---- space for batches -----------------------------------------------------------------------------------
@@ -92,7 +122,15 @@ impl SegmentAllocator {
         };
         assert_eq!(self.active.sequence, sequence, "segments are used in order");
         self.offset = SEGMENT_HEADER_BYTES;
+        self.ready_wanted = if self.is_one_ready_enough() { 1 } else { SEGMENTS_READY };
+        self.owes_job = self.ready_wanted < SEGMENTS_READY;
         Ok(())
+    }
+
+    fn is_one_ready_enough(&self) -> bool {
+        self.hurried_in.is_none_or(|hurried| self.active.sequence > hurried + SEGMENTS_AFTER_HURRY)
+            && self.spares.full_segments() <= SHORT_LOG_SEGMENTS_MAX
+            && self.spares.are_kept()
     }
 
     /// Whether the active and the prepared segments hold batches of these extents, in this order.
@@ -155,10 +193,17 @@ impl SegmentAllocator {
     /// Prepares the next segment here. If the background job is already preparing it, the wal waits for that job
     /// instead.
     fn make_segment(&mut self, sequence: u64) -> io::Result<Segment> {
+        self.hurried_in = Some(self.active.sequence);
         if let Some(preparation) = self.preparation.take()
             && let TakenOver::Made = preparation.take_over()
         {
             return Ok(Segment::open(&*self.disk, sequence)?);
+        }
+        if let Some(spare) = self.spares.take()
+            && let Some(segment) = reuse_at_once(&*self.disk, spare, sequence, self.segment_bytes)?
+        {
+            log::warn!("no segment was ready; segment {sequence:016x} was made from a spare while writes waited");
+            return Ok(segment);
         }
         check_room(&*self.disk, self.segment_bytes)?;
         log::warn!("no segment was ready; segment {sequence:016x} is made while writes wait");
@@ -173,6 +218,7 @@ impl SegmentAllocator {
             && let Some(preparation) = &self.preparation
         {
             preparation.hurry();
+            self.hurried_in = Some(self.active.sequence);
         }
         job
     }
@@ -185,9 +231,22 @@ impl SegmentAllocator {
         if on_its_way || enough {
             return None;
         }
+        let owes_job = std::mem::take(&mut self.owes_job);
+        if self.ready.len() >= self.ready_wanted && !self.is_short() {
+            // Each job also makes the background thread look whether a snapshot is due. This one prepares nothing.
+            return owes_job.then(|| self.job(Arc::new(SegmentPreparation::placeholder())));
+        }
         let preparation = Arc::new(SegmentPreparation::after(self.preparation.take().as_deref()));
         self.preparation = Some(preparation.clone());
-        Some(SegmentJob { sequence: self.last_sequence() + 1, bytes: self.segment_bytes, preparation, draft: None })
+        Some(self.job(preparation))
+    }
+
+    fn job(&self, preparation: Arc<SegmentPreparation>) -> SegmentJob {
+        SegmentJob::new(self.last_sequence() + 1, self.segment_bytes, preparation, Arc::clone(&self.spares))
+    }
+
+    pub fn spares(&self) -> &SpareSegments {
+        &self.spares
     }
 
     /// The active segment is more than half full, and no other is ready: entries arrive faster than a job that rests

@@ -28,6 +28,10 @@ pub trait Disk: Send + Sync {
     fn shrink(&self, _name: &str, _bytes: u64) -> io::Result<bool> {
         Ok(false)
     }
+    /// Whether the file's content certainly belongs to no other name, through a hard or a symbolic link.
+    fn is_only_name(&self, _name: &str) -> bool {
+        false
+    }
     /// The names in a folder, ascending, without the path of the folder.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
@@ -47,6 +51,11 @@ pub trait Disk: Send + Sync {
 pub trait DiskFile: Send + Sync {
     /// Fills `buffer` or fails. It is an error if the file ends before that.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// Like `read_at`, for whole blocks that are overwritten next. Where possible, the read goes around the page cache, and
+    /// drops their pages from it. For that, `blocks` must be aligned to a block in memory.
+    fn read_blocks(&self, offset: u64, blocks: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, blocks)
+    }
     /// Writes all of `bytes` or fails; after a failure any part of them may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Like `write_at`, for whole blocks (4 KiB) that are synced next and not read soon. Where possible, the write goes
@@ -62,6 +71,10 @@ pub trait DiskFile: Send + Sync {
     /// Extends the file from `start` to `end` with space that reads as zeros, without writing them. The first sync of later
     /// writes there is slower, because the file system must note them. Returns false if the file system can't do this.
     fn reserve(&self, _start: u64, _end: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+    /// Like `reserve`, for a part of the file that holds data.
+    fn zero_range(&self, _start: u64, _end: u64) -> io::Result<bool> {
         Ok(false)
     }
     /// Makes the written bytes and the file's length durable. After a failure, nothing is known about the bytes written

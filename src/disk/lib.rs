@@ -24,7 +24,8 @@
 //! | `record` | the batch: records that one write and one fsync make durable, and a description of the batch before |
 //! | `salvage` | decodes a batch into its records, even if some of its sectors are lost |
 //! | `segment`, `window` | a file of batches, zeroed and made durable before its first use; and a way to read it |
-//! | `prepare`, `allocator` | new segments, made ahead of need; the room for the next batch, and free space |
+//! | `prepare/`, `allocator` | new segments, made ahead of need; the room for the next batch, and free space |
+//! | `reuse/` | dropped segments in place of zeroed ones, and how their old sectors count as never written |
 //! | `scan` | examines one place of a segment, and tells a torn write from damage |
 //! | `walk` | reads the log batch by batch, and identifies damaged batches |
 //! | `replay`, `map` | build the log from its batches, and know where entries lie and which are missing |
@@ -84,6 +85,7 @@ mod recovery;
 mod repair;
 mod replaced_directory;
 mod replay;
+mod reuse;
 mod salvage;
 mod scan;
 mod scrub;

@@ -6,13 +6,15 @@
 //! majority does not hide this stall. With steps, pipelined writes have 0.76 times the p99 and 0.47 times the p99.9.
 //!
 //! An obsolete file first gets a name that every start removes. It shrinks only after that name is durable. Otherwise a
-//! loss of power could bring back half a file under its old name.
+//! loss of power could bring back half a file under its old name. From then on, a segment can also be reused (see `reuse`).
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
 use super::disk::{Disk, is_full, remove_if_there};
+use super::reuse::{Spare, SpareSegments};
+use super::segment::sequence_of_path;
 use crate::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
 
 /// Older versions remove only files that end with `.new`, and refuse other unknown names.
@@ -25,15 +27,23 @@ pub struct ObsoleteFiles {
     names: VecDeque<String>,
     /// How many of the first `names` were left when the latest drop began.
     overdue_count: usize,
+    /// The segments that were dropped since the last step.
+    segments: Vec<Spare>,
+    spares: Option<Arc<SpareSegments>>,
 }
 
 impl ObsoleteFiles {
     pub(super) fn new(disk: Arc<dyn Disk>) -> ObsoleteFiles {
-        ObsoleteFiles { disk, names: VecDeque::new(), overdue_count: 0 }
+        ObsoleteFiles { disk, names: VecDeque::new(), overdue_count: 0, segments: Vec::new(), spares: None }
     }
 
+    pub(super) fn offer_segments_to(&mut self, spares: Arc<SpareSegments>) {
+        self.spares = Some(spares);
+    }
+
+    /// Whether no step is left to do. Spare segments need none.
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty()
+        self.names.is_empty() && self.segments.is_empty()
     }
 
     /// Whether the log grows faster than the steps free it. The caller must then stop resting.
@@ -43,6 +53,7 @@ impl ObsoleteFiles {
 
     /// Removes the overdue files at once. The others become overdue.
     pub(super) fn begin_drop(&mut self) -> io::Result<()> {
+        self.offer_segments();
         while self.is_overdue() {
             self.remove_first()?;
         }
@@ -57,7 +68,10 @@ impl ObsoleteFiles {
             let obsolete = format!("{name}{OBSOLETE_ENDING}");
             match self.disk.rename(name, &obsolete) {
                 Ok(()) => {
-                    self.names.push_back(obsolete);
+                    match sequence_of_path(name) {
+                        Some(sequence) => self.segments.push(Spare { name: obsolete, sequence }),
+                        None => self.names.push_back(obsolete),
+                    }
                     return Ok(());
                 }
                 Err(error) if is_full(&error) || error.kind() == io::ErrorKind::NotFound => {}
@@ -69,6 +83,7 @@ impl ObsoleteFiles {
 
     /// Frees the next piece, or everything if the disk is getting full.
     pub fn step(&mut self) -> io::Result<()> {
+        self.offer_segments();
         let Some(name) = self.names.front() else { return Ok(()) };
         if !self.has_room()? {
             return self.remove_all();
@@ -78,10 +93,35 @@ impl ObsoleteFiles {
 
     /// Frees all space at once.
     pub fn remove_all(&mut self) -> io::Result<()> {
+        self.remove_spares();
+        self.names.extend(self.segments.drain(..).map(|segment| segment.name));
         while !self.is_empty() {
             self.remove_first()?;
         }
         Ok(())
+    }
+
+    /// Frees the space of the spare segments at once.
+    pub fn remove_spares(&self) {
+        if let Some(spares) = &self.spares {
+            spares.remove_all();
+        }
+    }
+
+    /// Frees the spare segments if the disk is getting full. Without spares, this makes no system call.
+    pub fn check_room_for_spares(&self) {
+        if self.spares.as_ref().is_some_and(|spares| !spares.is_empty() && !spares.are_kept()) {
+            self.remove_spares();
+        }
+    }
+
+    /// The steps free only the segments that don't stay as spares.
+    fn offer_segments(&mut self) {
+        let dropped = std::mem::take(&mut self.segments);
+        match &self.spares {
+            Some(spares) => self.names.extend(spares.offer(dropped)),
+            None => self.names.extend(dropped.into_iter().map(|segment| segment.name)),
+        }
     }
 
     fn remove_first(&mut self) -> io::Result<()> {

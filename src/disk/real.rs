@@ -52,6 +52,11 @@ impl RealDisk {
         if name.is_empty() { self.root.clone() } else { self.root.join(name) }
     }
 
+    /// Describes a file, unless its content also belongs to another name, such as the operator's copy.
+    fn unshared(&self, name: &str) -> Option<Metadata> {
+        self.path(name).symlink_metadata().ok().filter(|about| about.is_file() && about.nlink() == 1)
+    }
+
     fn file_system(&self) -> io::Result<rustix::fs::StatVfs> {
         let found = rustix::fs::statvfs(&self.root);
         found.map_err(|error| shown("ask for the free space of", &self.root, error.into()))
@@ -128,9 +133,7 @@ impl Disk for RealDisk {
     }
 
     fn shrink(&self, name: &str, bytes: u64) -> io::Result<bool> {
-        // With a hard or symbolic link, the content also belongs to another name, such as the operator's copy.
-        let about = self.path(name).symlink_metadata().ok();
-        let about = about.filter(|about| about.is_file() && about.nlink() == 1 && about.len() > bytes);
+        let about = self.unshared(name).filter(|about| about.len() > bytes);
         let (Some(about), Ok(opened)) = (about, self.open_with("open", name, &mut OpenOptions::new())) else {
             return Ok(false);
         };
@@ -139,6 +142,10 @@ impl Disk for RealDisk {
         }
         // Without the sync, a file system with a journal would collect the freed blocks of many steps.
         opened.sync_data().map(|()| true)
+    }
+
+    fn is_only_name(&self, name: &str) -> bool {
+        self.unshared(name).is_some()
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -183,7 +190,7 @@ impl Disk for RealDisk {
 struct RealFile {
     file: File,
     path: PathBuf,
-    /// The same file, opened for writes around the page cache. `None`: the system does not allow such writes.
+    /// The same file, opened for direct I/O. `None`: the system does not allow that.
     direct: OnceLock<Option<File>>,
     direct_io: Arc<DirectIo>,
 }
@@ -216,6 +223,17 @@ impl DirectIo {
 }
 
 impl RealFile {
+    /// Returns false if the file system does not support these flags.
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, flags: rustix::fs::FallocateFlags, start: u64, end: u64) -> io::Result<bool> {
+        use rustix::io::{Errno, retry_on_intr};
+        match retry_on_intr(|| rustix::fs::fallocate(&self.file, flags, start, end - start)) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
+            Err(error) => Err(shown("write", &self.path, error.into())),
+        }
+    }
+
     /// Returns false if the system refuses writes around the page cache. The caller must then write all `blocks`
     /// through it.
     fn write_direct(&self, offset: u64, blocks: &[u8]) -> io::Result<bool> {
@@ -240,7 +258,7 @@ fn open_direct(file: &File) -> Option<File> {
     use std::os::fd::AsRawFd;
     let flags = rustix::fs::OFlags::DIRECT.bits() as i32;
     let same = format!("/proc/self/fd/{}", file.as_raw_fd());
-    OpenOptions::new().write(true).custom_flags(flags).open(same).ok()
+    OpenOptions::new().read(true).write(true).custom_flags(flags).open(same).ok()
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -251,6 +269,19 @@ fn open_direct(_: &File) -> Option<File> {
 impl DiskFile for RealFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(buffer, offset).map_err(|error| shown("read", &self.path, error))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_blocks(&self, offset: u64, blocks: &mut [u8]) -> io::Result<()> {
+        use rustix::fs::{Advice, fadvise};
+        // If the pages stay, each later write around the cache only takes a little longer.
+        let _ = fadvise(&self.file, offset, std::num::NonZeroU64::new(blocks.len() as u64), Advice::DontNeed);
+        let direct = self.direct.get_or_init(|| open_direct(&self.file));
+        match direct.as_ref().map(|direct| direct.read_exact_at(blocks, offset)) {
+            Some(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => Err(shown("read", &self.path, error)),
+            Some(Ok(())) => Ok(()),
+            None | Some(Err(_)) => self.read_at(offset, blocks),
+        }
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -268,13 +299,12 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, start: u64, end: u64) -> io::Result<bool> {
-        use rustix::fs::{FallocateFlags, fallocate};
-        use rustix::io::{Errno, retry_on_intr};
-        match retry_on_intr(|| fallocate(&self.file, FallocateFlags::empty(), start, end - start)) {
-            Ok(()) => Ok(true),
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
-            Err(error) => Err(shown("write", &self.path, error.into())),
-        }
+        self.allocate(rustix::fs::FallocateFlags::empty(), start, end)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn zero_range(&self, start: u64, end: u64) -> io::Result<bool> {
+        self.allocate(rustix::fs::FallocateFlags::ZERO_RANGE, start, end)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -34,8 +34,8 @@ use raftkv_base::limits::ENTRY_DATA_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
-    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorPlace, Stamp, be_u32, be_u64, is_zero,
-    seal,
+    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorMark, SectorPlace, Stamp, be_u32,
+    be_u64, is_zero, seal,
 };
 use crate::limits::WAL_BATCH_BYTES_MAX;
 
@@ -277,6 +277,7 @@ impl BatchEncoder {
         records: impl Iterator<Item = RecordRef<'a>>,
         place: SectorPlace,
         stamp: Stamp,
+        mark: SectorMark,
     ) -> &[u8] {
         let (length, limit) = (header.run.length, WAL_BATCH_BYTES_MAX);
         assert!(length <= limit, "a batch of {length} bytes exceeds its limit of {limit}");
@@ -305,7 +306,7 @@ impl BatchEncoder {
             let first_record = starts.peek().filter(|start| **start < end).map(|start| (start - begin) as u16);
             while starts.next_if(|start| *start < end).is_some() {}
             let place = SectorPlace { offset: place.offset + (i * SECTOR_BYTES) as u64, ..place };
-            seal(sector, place, stamp, Part { number: i as u16, first_record });
+            seal(sector, place, stamp, Part { number: i as u16, first_record }, mark);
         }
         blocks
     }
@@ -395,7 +396,9 @@ mod tests {
             let run = Run { records: 1, length: BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + bytes, ..RUN };
             let record = RecordRef { index: RUN.first, kind: RecordKind::Entry(EntryKind::Commands), data: &data };
             let (place, stamp) = (SectorPlace { segment: 1, offset: 0 }, Stamp { incarnation: 1, batch: 1 });
-            encoder.encode(&BatchHeader { run, previous: None }, [record].into_iter(), place, stamp).to_vec()
+            encoder
+                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), place, stamp, SectorMark::First)
+                .to_vec()
         };
         let (mut used, mut random) = (BatchEncoder::default(), raftkv_base::Random::new(1));
         for bytes in (0..3000).map(|_| random.below(9000) as usize) {

@@ -252,6 +252,10 @@ impl Repairer {
             batch.iter().try_for_each(|batch| label(&*self.disk, batch))?;
             self.unlabelled.remove(&number);
         }
+        // The log may have dropped a segment while its repair waited for room. Its file may be another segment by now.
+        let first = self.map.lock().origin().segment;
+        self.headers.retain(|segment| segment.sequence >= first);
+        self.stray_bytes.retain(|(segment, _)| segment.sequence >= first);
         while let Some(segment) = self.headers.last() {
             segment.remake_header()?;
             self.headers.pop();
@@ -367,13 +371,21 @@ pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
             sector.fill(0);
             sector[..BATCH_HEADER_BYTES].copy_from_slice(&header);
             let part = Part { number: 0, first_record: Some(BATCH_HEADER_BYTES as u16) };
-            seal(sector, place(0), stamp_of(batch), part);
-        } else if matches!(inspect(sector, place(i)), Sector::Zero | Sector::HalfWritten) {
+            seal(sector, place(0), stamp_of(batch), part, window.segment.mark());
+        } else if may_pass_for_torn(&window.segment, sector, place(i)) {
             sector.fill(UNREADABLE);
         }
     }
     window.segment.file.write_at(batch.place.offset, &blocks)?;
     window.segment.file.sync_data()
+}
+
+fn may_pass_for_torn(segment: &Segment, sector: &[u8], place: SectorPlace) -> bool {
+    match inspect(sector, place) {
+        Sector::Zero | Sector::HalfWritten => true,
+        Sector::Invalid { .. } => segment.earlier.is_some_and(|earlier| earlier.has_marked(sector)),
+        Sector::Valid(..) => false,
+    }
 }
 
 /// Writes the batch as it was, with `found` for lost entries and placeholders for dead ones. Then reads it again to
@@ -385,7 +397,8 @@ pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
         .ok_or_else(|| invalid(batch, "it passes its segment's end"))?;
     let records = complete(batch, payload.salvage(&batch.written.run), found)?;
     let mut encoder = BatchEncoder::default();
-    let after = encoder.encode(&header_of(batch), records.iter().map(LogRecord::as_ref), place, stamp_of(batch));
+    let records = records.iter().map(LogRecord::as_ref);
+    let after = encoder.encode(&header_of(batch), records, place, stamp_of(batch), window.segment.mark());
     let file = &window.segment.file;
     let block = BLOCK_BYTES as usize;
     for (i, (old, new)) in before.chunks(block).zip(after.chunks(block)).enumerate() {
@@ -396,6 +409,7 @@ pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
     file.sync_data()?;
     let mut written = vec![0; after.len()];
     file.read_at(place.offset, &mut written)?;
+    window.segment.hide_earlier_life(&mut written, place.offset);
     if written != after { Err(invalid(batch, "it does not read as it was written")) } else { Ok(()) }
 }
 

@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
     use crate::record::{BatchEncoder, BatchHeader, sectors_of};
-    use crate::sector::{Sector, SectorPlace, Stamp, inspect};
+    use crate::sector::{Sector, SectorMark, SectorPlace, Stamp, inspect};
 
     const PLACE: SectorPlace = SectorPlace { segment: 1, offset: 4096 };
     const STAMP: Stamp = Stamp { incarnation: 1, batch: 1 };
@@ -196,8 +196,9 @@ mod tests {
     fn encode(entries: &[Entry]) -> (Run, Vec<u8>) {
         let run = Run::of(&entries.iter().collect::<Vec<_>>());
         let header = BatchHeader { run, previous: None };
-        let blocks =
-            BatchEncoder::default().encode(&header, entries.iter().map(RecordRef::from), PLACE, STAMP).to_vec();
+        let blocks = BatchEncoder::default()
+            .encode(&header, entries.iter().map(RecordRef::from), PLACE, STAMP, SectorMark::First)
+            .to_vec();
         (run, blocks[..sectors_of(run.length) * SECTOR_BYTES].to_vec())
     }
 

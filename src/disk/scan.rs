@@ -16,6 +16,9 @@
 //!
 //! If the first sector is lost, the length of *b* is unknown. Then its extent is the longest possible one. "After them"
 //! includes later segments. `walk` decides how to treat damage.
+//!
+//! In a reused segment, the window shows unwritten sectors as zeros, and `reuse` says which sectors are half written. There, a
+//! write can also stop in the padding after the batch's last sector. That loses nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,9 +53,11 @@ pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io:
     let head = read_head(window, offset)?;
     let Some(Head { place, stamp, header }) = head.filter(|head| head.stamp.batch == expected) else { return Ok(None) };
     let used = sectors_of(header.run.length) * SECTOR_BYTES;
+    let earlier = window.segment.earlier;
     let blocks = window.get(offset, usize::try_from(header.run.extent()).expect("a batch is bounded"))?;
     let (sectors, behind) = blocks.split_at(used);
-    if !is_zero(behind) {
+    let is_padding = |sector: &[u8]| is_zero(sector) || earlier.is_some_and(|life| life.has_written_end_of(sector));
+    if !behind.chunks_exact(SECTOR_BYTES).all(is_padding) {
         return Ok(None);
     }
     let mut payload = Vec::with_capacity(used / SECTOR_BYTES * SECTOR_PAYLOAD_BYTES);
@@ -195,7 +200,7 @@ impl Survey {
             }
             next += SECTOR_BYTES as u64;
             let place = SectorPlace { segment, offset };
-            let found = sector_at(window, offset)?;
+            let found = self.examine(window, place)?;
             if offset.is_multiple_of(BLOCK_BYTES)
                 && let Sector::Valid(..) = found
                 && let Some(head) = read_head(window, offset)?.filter(|head| self.is_later(head))
@@ -205,6 +210,28 @@ impl Survey {
             self.take(place, found, claims);
         }
         Ok(None)
+    }
+
+    /// Like [`inspect`], but knows the traces of an unfinished write over an earlier life.
+    fn examine(&self, window: &mut Window, place: SectorPlace) -> io::Result<Sector> {
+        let earlier = window.segment.earlier;
+        let sector = window.get(place.offset, SECTOR_BYTES)?;
+        let found = inspect(sector, place);
+        let (Sector::Invalid { .. }, Some(earlier)) = (found, earlier) else { return Ok(found) };
+        Ok(if self.is_padding(place) && earlier.has_written_end_of(sector) {
+            Sector::Zero
+        } else if self.is_within(place) && earlier.is_half_overwritten(sector, place, self.expected) {
+            Sector::HalfWritten
+        } else {
+            found
+        })
+    }
+
+    /// Whether `place` lies after the last sector of the expected batch, in the same block.
+    fn is_padding(&self, place: SectorPlace) -> bool {
+        let Some(own) = self.own.filter(|own| own.place.segment == place.segment) else { return false };
+        let used = (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64;
+        (used..own.header.run.extent()).contains(&(place.offset - own.place.offset))
     }
 
     fn is_later(&self, head: &Head) -> bool {

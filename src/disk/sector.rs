@@ -4,7 +4,7 @@
 //! ```text
 //!   0                    492            494            496           500     504            511  512
 //!   | payload (492)      | sector number | first record | incarnation | crc32 | batch number | mark |
-//!                         u16, in its     u16, in the    u32, not 0    u32     u56            0xA5
+//!                         u16, in its     u16, in the    u32, not 0    u32     u56            0xA5 or 0xC3
 //!                         batch, from 0   payload; 0xffff: none begins here
 //! ```
 //!
@@ -16,7 +16,7 @@
 //! first record is needed to find the records after a lost sector. The decoder looks for them nowhere else, because a
 //! client's value may contain bytes that look like a record.
 //!
-//! Segments are zeroed before use, so a sector reads as one of four things:
+//! New segments are zeroed before use, so a sector reads as one of four things:
 //!
 //! | found | meaning |
 //! |---|---|
@@ -27,6 +27,8 @@
 //!
 //! The third row is the reason why the stamp is at the *end* of the sector, and why its last byte has several bits set.
 //! A write that copies in order and stops early leaves a zero there. A single flipped bit never does.
+//!
+//! A reused segment holds the sectors of its earlier life in place of zeros. `reuse` extends the table for them.
 
 use crc32fast::Hasher;
 use raftkv_base::guard::{Guard, holds};
@@ -37,13 +39,26 @@ pub(super) const SECTOR_PAYLOAD_BYTES: usize = SECTOR_BYTES - STAMP_BYTES;
 /// Batches start on a fresh block, so that an append never rewrites a block that holds durable data.
 pub const BLOCK_BYTES: u64 = 4096;
 
-const MARK: u8 = 0xA5;
 const NUMBER: usize = SECTOR_PAYLOAD_BYTES;
 const FIRST_RECORD: usize = NUMBER + 2;
 const INCARNATION: usize = FIRST_RECORD + 2;
 const CHECKSUM: usize = INCARNATION + 4;
 const BATCH: usize = CHECKSUM + 4;
 const NO_RECORD: u16 = u16::MAX;
+
+/// The last byte of a sector. A new file has the first mark, and each reuse changes it. The marks differ in four bits from each
+/// other, from zero, and from each other's inverse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SectorMark {
+    First = 0xA5,
+    Second = 0xC3,
+}
+
+impl SectorMark {
+    pub fn from_byte(byte: u8) -> Option<SectorMark> {
+        [SectorMark::First, SectorMark::Second].into_iter().find(|mark| *mark as u8 == byte)
+    }
+}
 
 /// Names the write that a sector belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,14 +121,24 @@ impl AlignedBuffer {
 }
 
 /// Stamps a sector that already holds its payload.
-pub(super) fn seal(sector: &mut [u8], place: SectorPlace, stamp: Stamp, part: Part) {
+pub(super) fn seal(sector: &mut [u8], place: SectorPlace, stamp: Stamp, part: Part, mark: SectorMark) {
     debug_assert!(stamp.incarnation != 0 && stamp.batch < 1 << 56);
     sector[NUMBER..FIRST_RECORD].copy_from_slice(&part.number.to_be_bytes());
     sector[FIRST_RECORD..INCARNATION].copy_from_slice(&part.first_record.unwrap_or(NO_RECORD).to_be_bytes());
     sector[INCARNATION..CHECKSUM].copy_from_slice(&stamp.incarnation.to_be_bytes());
-    sector[BATCH..].copy_from_slice(&(stamp.batch << 8 | u64::from(MARK)).to_be_bytes());
+    put_ending(sector, stamp.batch, mark);
     let checksum = checksum(sector, place);
     sector[CHECKSUM..BATCH].copy_from_slice(&checksum.to_be_bytes());
+}
+
+/// Writes the bytes after the checksum.
+pub(super) fn put_ending(sector: &mut [u8], batch: u64, mark: SectorMark) {
+    sector[BATCH..].copy_from_slice(&(batch << 8 | mark as u64).to_be_bytes());
+}
+
+/// The batch number in the stamp, unchecked.
+pub(super) fn batch_of(sector: &[u8]) -> u64 {
+    be_u64(sector, BATCH) >> 8
 }
 
 /// Determines the state of a sector. `sector` has 512 bytes.
@@ -124,8 +149,8 @@ pub(super) fn inspect(sector: &[u8], place: SectorPlace) -> Sector {
     if sector[SECTOR_BYTES - 1] == 0 {
         return Sector::HalfWritten;
     }
-    let stamp = Stamp { incarnation: be_u32(sector, INCARNATION), batch: be_u64(sector, BATCH) >> 8 };
-    let claims = (sector[SECTOR_BYTES - 1] == MARK && stamp.incarnation != 0).then_some(stamp);
+    let stamp = Stamp { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
+    let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && stamp.incarnation != 0).then_some(stamp);
     let is_sound = be_u32(sector, CHECKSUM) == checksum(sector, place) || !holds(Guard::SectorChecked);
     if claims.is_none() || !is_sound {
         return Sector::Invalid { claims };
@@ -176,7 +201,7 @@ mod tests {
 
     fn sealed() -> Vec<u8> {
         let mut sector: Vec<u8> = (0..SECTOR_BYTES).map(|i| i as u8).collect();
-        seal(&mut sector, PLACE, STAMP, PART);
+        seal(&mut sector, PLACE, STAMP, PART, SectorMark::First);
         sector
     }
 
@@ -200,7 +225,7 @@ mod tests {
         for length in 1..SECTOR_BYTES {
             let mut sector = sealed();
             sector[0] = 1; // a first byte of zero would make the prefix of one byte an unwritten sector
-            seal(&mut sector, PLACE, STAMP, PART);
+            seal(&mut sector, PLACE, STAMP, PART, SectorMark::First);
             sector[length..].fill(0);
             assert_eq!(inspect(&sector, PLACE), Sector::HalfWritten, "{length} bytes");
         }

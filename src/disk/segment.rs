@@ -5,6 +5,8 @@
 //! zeros and the name are durable before the first use. So an append changes no metadata, and the next segment only
 //! needs another file descriptor.
 //!
+//! A reused segment holds sectors of its earlier life in place of most zeros. Its header also records that life (see `reuse`).
+//!
 //! ```text
 //! the first 4 KiB block, big-endian; the rest of it is zero:
 //!   0                    8            12             20          28        32
@@ -19,7 +21,8 @@ use raftkv_base::limits::LOG_FORMAT_VERSION;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
-use super::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
+use super::reuse::EarlierLife;
+use super::sector::{BLOCK_BYTES, SectorMark, be_u32, be_u64};
 use super::window::read_around_damage;
 use crate::limits::SEGMENT_BYTES_MAX;
 
@@ -41,6 +44,8 @@ pub(super) struct Segment {
     pub bytes: u64,
     /// The damage to the segment's header. The file's name and length then replace the header.
     pub header_damage: Option<String>,
+    /// `None`: the file was zeroed before use.
+    pub earlier: Option<EarlierLife>,
 }
 
 pub(super) fn segment_name(sequence: u64) -> String {
@@ -54,7 +59,12 @@ pub(super) fn sequence_of(file_name: &str) -> Option<u64> {
     (segment_name(sequence).strip_prefix(WAL_DIR)?.strip_prefix('/')? == file_name).then_some(sequence)
 }
 
-pub(super) fn encode_header(sequence: u64, bytes: u64) -> Vec<u8> {
+/// Like [`sequence_of`], for a name that includes its folder.
+pub(super) fn sequence_of_path(name: &str) -> Option<u64> {
+    sequence_of(name.strip_prefix(WAL_DIR)?.strip_prefix('/')?)
+}
+
+pub(super) fn encode_header(sequence: u64, bytes: u64, earlier: Option<EarlierLife>) -> Vec<u8> {
     let mut header = Vec::with_capacity(BLOCK_BYTES as usize);
     header.extend_from_slice(MAGIC);
     header.extend_from_slice(&LOG_FORMAT_VERSION.to_be_bytes());
@@ -63,13 +73,16 @@ pub(super) fn encode_header(sequence: u64, bytes: u64) -> Vec<u8> {
     let checksum = crc32fast::hash(&header);
     header.extend_from_slice(&checksum.to_be_bytes());
     header.resize(BLOCK_BYTES as usize, 0);
+    if let Some(earlier) = earlier {
+        earlier.put(&mut header, sequence);
+    }
     header
 }
 
 impl Segment {
     /// A segment whose header was just written.
     pub fn new(file: Arc<dyn DiskFile>, sequence: u64, bytes: u64) -> Segment {
-        Segment { file, sequence, bytes, header_damage: None }
+        Segment { file, sequence, bytes, header_damage: None, earlier: None }
     }
 
     /// Opens a segment. If its header is damaged, the file's name and length replace it. A sound header that
@@ -85,7 +98,10 @@ impl Segment {
         let mut header = vec![0; SEGMENT_HEADER_BYTES as usize];
         read_around_damage(&*file, 0, &mut header)?;
         let sound = &header[..8] == MAGIC && be_u32(&header, 28) == crc32fast::hash(&header[..28]);
-        let header_damage = if sound && is_zero(&header[32..]) {
+        // A header that names another segment is checked as that segment's, and then refused.
+        let owner = if sound { be_u64(&header, 12) } else { sequence };
+        let earlier = EarlierLife::find(&header, owner);
+        let header_damage = if sound && header[32..] == encode_header(owner, length, earlier)[32..] {
             check_header(&header, &name, sequence, length)?;
             None
         } else {
@@ -96,22 +112,49 @@ impl Segment {
                 Damage::at(&name, 0, format!("it has {length} bytes, which is not the length of a segment")).into()
             );
         }
-        Ok(Segment { file, sequence, bytes: length, header_damage })
+        Ok(Segment { file, sequence, bytes: length, header_damage, earlier: earlier.filter(|_| owner == sequence) })
     }
 
     pub fn name(&self) -> String {
         segment_name(self.sequence)
     }
 
+    /// The mark with which new sectors end.
+    pub fn mark(&self) -> SectorMark {
+        EarlierLife::mark_after(self.earlier)
+    }
+
+    /// Turns the unwritten sectors into zeros, in a buffer that was read at `offset`.
+    pub fn hide_earlier_life(&self, sectors: &mut [u8], offset: u64) {
+        if let Some(earlier) = &self.earlier {
+            earlier.hide(sectors, offset);
+        }
+    }
+
+    /// Makes the sectors between two offsets unwritten. The caller makes that durable.
+    ///
+    /// Sectors of the earlier life are written again as they are. If the process were killed while it zeroed one of them, the
+    /// next start would find a half-written sector outside any batch.
+    pub fn erase(&self, start: u64, end: u64) -> io::Result<()> {
+        let Some(earlier) = &self.earlier else { return write_zeros(&*self.file, start, end) };
+        for (at, zeros) in zero_pieces(start, end) {
+            let mut piece = zeros.to_vec();
+            read_around_damage(&*self.file, at, &mut piece)?;
+            earlier.retain(&mut piece, at);
+            overwrite(&*self.file, at, &piece)?;
+        }
+        Ok(())
+    }
+
     /// Writes the header again. It is durable when this returns.
     pub fn remake_header(&self) -> io::Result<()> {
-        self.file.write_at(0, &encode_header(self.sequence, self.bytes))?;
+        self.file.write_at(0, &encode_header(self.sequence, self.bytes, self.earlier))?;
         self.file.sync_data()
     }
 
-    /// Fills the segment with zeros from `start` to its end. They are durable when this returns.
+    /// Erases the segment from `start` to its end. That is durable when this returns.
     pub fn clear_from(&self, start: u64) -> io::Result<()> {
-        write_zeros(&*self.file, start, self.bytes)?;
+        self.erase(start, self.bytes)?;
         self.file.sync_data()
     }
 }

@@ -16,8 +16,8 @@
 //! ZFS never overwrites in place. btrfs and XFS do not if a snapshot or a copy shares the file's blocks. There, a full
 //! disk can refuse any write, even after it has written a part. [`Wal::persist`] then returns [`WalError::NoRoom`], and
 //! [`Wal::resume`] writes the same bytes at the same place before anything else. If the process ends first, recovery
-//! finds a torn write like any other. If the disk refuses the write again, the wal removes a prepared segment to free
-//! its space.
+//! finds a torn write like any other. The first refusal frees all spare segments. If the disk refuses the write again, the
+//! wal removes a prepared segment to free its space.
 
 use std::io;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ use super::record::{
 };
 use super::recovery::{self, ReadSoFar, RecoveryReport};
 use super::repair::Repairer;
+use super::reuse::SpareSegments;
 use super::sector::{BLOCK_BYTES, Stamp};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
@@ -173,11 +174,18 @@ impl Wal {
         let map = Arc::new(Mutex::new(found.map));
         let reader = LogReader::new(disk.clone(), map.clone());
         let repairer = Repairer::new(disk.clone(), map.clone(), found.mark, found.stamp.incarnation);
-        let snapshots = Snapshots::new(disk.clone(), map.clone(), &found.snapshots, found.recovered.lacks_state());
+        let mut snapshots = Snapshots::new(disk.clone(), map.clone(), &found.snapshots, found.recovered.lacks_state());
+        let spares = Arc::new(SpareSegments::new(disk.clone(), map.clone(), settings.segment_bytes));
+        snapshots.obsolete.offer_segments_to(spares.clone());
         #[cfg(feature = "mutants")]
         crate::mutants::demand_space_at_start(&*disk, settings.segment_bytes)?;
-        let allocator =
-            SegmentAllocator::new(disk.clone(), settings.segment_bytes, (found.active, found.offset), found.ready);
+        let allocator = SegmentAllocator::new(
+            disk.clone(),
+            settings.segment_bytes,
+            (found.active, found.offset),
+            found.ready,
+            spares,
+        );
         let wal = Wal {
             settings,
             disk,
@@ -204,6 +212,7 @@ impl Wal {
 
     /// Raises the format in this identity when an entry needs that.
     pub(super) fn raise_format_in(&mut self, identity: Arc<IdentityFile>) {
+        self.allocator.spares().on_format(identity.get().format);
         self.identity = Some(identity);
     }
 
@@ -267,6 +276,7 @@ impl Wal {
         let mut rest = entries;
         self.write_from(&mut install, &mut rest).map_err(|error| {
             if may_write_again(&error) {
+                self.allocator.spares().remove_all();
                 let entries = rest.iter().map(|entry| (*entry).clone()).collect();
                 self.interrupted = Some(Unwritten { install, entries });
                 return WalError::NoRoom(error);
@@ -285,7 +295,9 @@ impl Wal {
         let installed = install.map(|install| snapshot::received_level(&*self.disk, install.last));
         let level = announced.chain(installed).map(|level| level.unwrap_or(u32::MAX)).max();
         if let Some(level) = level.filter(|_| holds(Guard::FormatRaisedFirst)) {
-            self.identity.as_ref().expect("the log was opened in a data directory").raise_format(level)?;
+            let identity = self.identity.as_ref().expect("the log was opened in a data directory");
+            identity.raise_format(level)?;
+            self.allocator.spares().on_format(identity.get().format);
         }
         if let Some(wanted) = install {
             self.installed = Some(self.install(wanted)?);
@@ -395,7 +407,7 @@ impl Wal {
         let (segment, place) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };
         let records = entries.iter().map(|entry| RecordRef::from(*entry));
-        let blocks = self.encoder.encode(&header, records, place, self.stamp);
+        let blocks = self.encoder.encode(&header, records, place, self.stamp, segment.mark());
         let begun = self.timer.as_ref().map(|timer| (timer.clock)());
         let whole = segment.file.write_blocks(place.offset, blocks);
         if holds(Guard::ShortWriteNoticed) {

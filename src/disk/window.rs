@@ -1,5 +1,7 @@
 //! Reads a segment from front to back, past sectors that can't be read. It changes nothing on disk, and any thread may
 //! use it. Its users decide whether the bytes are sound.
+//!
+//! In a reused segment, a sector that is valid for the earlier life reads as zeros: both mean "never written".
 
 use std::io;
 
@@ -68,6 +70,7 @@ impl Window {
                 self.bytes.clear();
                 return Err(error);
             }
+            self.segment.hide_earlier_life(&mut self.bytes, offset);
         }
         let at = (offset - self.start) as usize;
         Ok(&self.bytes[at..at + length])

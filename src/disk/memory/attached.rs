@@ -123,6 +123,10 @@ impl Disk for Attached {
         Ok(state.names.file(name).is_some_and(|file| state.files[file].shrink()))
     }
 
+    fn is_only_name(&self, _name: &str) -> bool {
+        true
+    }
+
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let state = self.begin(DiskOperation::Read, dir)?;
         state.names.list(dir).map_err(|kind| refused(DiskOperation::Read, dir, kind))

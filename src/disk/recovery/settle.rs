@@ -17,7 +17,7 @@
 //!
 //! The same danger exists for zeros. Recovery zeroes the reach of one batch after the log's end, and at the start of
 //! each prepared segment, even if the space reads as zero. Otherwise the remains of a cut batch could reappear after
-//! the next loss of power, after newer batches.
+//! the next loss of power, after newer batches. In a reused segment, the sectors of the earlier life count as zeros.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -39,7 +39,7 @@ use crate::repair;
 use crate::replay::Replay;
 use crate::scan::Corruption;
 use crate::sector::Stamp;
-use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name, write_zeros};
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name};
 use crate::slots::SlotsFound;
 use crate::snapshot::{FoundSnapshots, LoadedState};
 use crate::wal::WalSettings;
@@ -241,7 +241,7 @@ impl ScannedLog {
         }
         let end = if self.uncertain.is_some() { *bytes } else { (*bytes).min(offset + extent_max()) };
         if holds(Guard::CutZeroed) {
-            write_zeros(&**file, offset, end)?;
+            self.active.erase(offset, end)?;
         }
         file.sync_data()
     }
@@ -296,7 +296,7 @@ fn settle_waiting(
     }
     for segment in &waiting {
         let reach = if end_uncertain { segment.bytes } else { SEGMENT_HEADER_BYTES + extent_max() };
-        write_zeros(&*segment.file, SEGMENT_HEADER_BYTES, segment.bytes.min(reach))?;
+        segment.erase(SEGMENT_HEADER_BYTES, segment.bytes.min(reach))?;
         segment.file.sync_data()?;
     }
     Ok(waiting.into())

@@ -240,6 +240,8 @@ impl Snapshots {
 
     /// Begins to receive a snapshot from another node.
     pub fn receive(&self, first: &SnapshotPart) -> io::Result<Incoming> {
+        // The install would free the spare segments too, but a quota may need their space before that.
+        self.obsolete.remove_spares();
         Incoming::begin(Arc::clone(&self.disk), first)
     }
 

@@ -322,6 +322,10 @@ impl Snapshotter {
 
     /// The file can't be written. The log stays, and the next snapshot is another attempt.
     fn give_up(&mut self, error: &io::Error, exits: &mut impl EventSink) {
+        if is_full(error) {
+            // A quota does not show in the free space.
+            self.snapshots.obsolete.remove_spares();
+        }
         let (code, way_out) = match is_full(error) {
             true => (ErrorCode::NoSpace, "make room"),
             false => (ErrorCode::NoSnapshot, "fix that"),

@@ -390,16 +390,17 @@ impl World {
     /// A place at the end of a node's log, if that is durable.
     fn last_written(&self, at: usize) -> Option<Place> {
         let disk = reliable_copy(&self.nodes[at].disk).attach();
-        for name in disk.list("wal").ok()?.into_iter().rev() {
+        let mut last = None;
+        for name in disk.list("wal").ok()?.into_iter().filter(|name| name.ends_with(".seg")) {
             let name = format!("wal/{name}");
             let file = disk.open(&name).ok()?;
             let mut bytes = vec![0; usize::try_from(file.len().ok()?).ok()?];
             file.read_at(0, &mut bytes).ok()?;
-            let last = bytes.iter().rposition(|byte| *byte != 0)?;
-            if name.ends_with(".seg") && last >= 4096 {
-                return Some(Place { name, byte: last - 20, bit: 3 });
-            }
+            // A sector ends with its batch number and a mark. Earlier lives of a reused segment have lower numbers.
+            let ends = (4096 + 511..bytes.len()).step_by(512).filter(|end| matches!(bytes[*end], 0xA5 | 0xC3));
+            let newest = ends.map(|end| (&bytes[end - 7..end], end)).max();
+            last = last.max(newest.map(|(batch, end)| (batch.to_vec(), name, end)));
         }
-        None
+        last.map(|(_, name, end)| Place { name, byte: end - 20, bit: 3 })
     }
 }

@@ -1,8 +1,10 @@
 //! Prepares segments before the wal needs them: on the background thread with a [`SegmentJob`], or at once while a caller
 //! waits. Nothing here touches a segment that holds batches.
 //!
-//! The node writes a new segment under a `.new` name, makes it durable, and then renames it. So a `.seg` is always
-//! whole.
+//! The node reuses a spare if it has one, and otherwise zeroes a new file (`draft`). It makes the file durable under a `.new`
+//! name, and then renames it. So a `.seg` is always whole.
+
+mod draft;
 
 use std::io;
 use std::sync::Arc;
@@ -10,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::mebibytes;
 
-use super::disk::{Disk, DiskFile, folder_of};
-use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
+use self::draft::SegmentDraft;
+use super::disk::Disk;
+use super::reuse::{Spare, SpareSegments};
+use super::segment::{Segment, segment_name};
 use crate::limits::DISK_LOW_WATER_BYTES;
 
 /// A durable segment that waits for its first batch.
@@ -163,14 +166,23 @@ pub(super) enum TakenOver {
 /// fails for lack of room, it can begin again after a while. If the job is dropped, [`super::Wal::wants_segment`] offers
 /// another one.
 pub struct SegmentJob {
-    pub(super) sequence: u64,
-    pub(super) bytes: u64,
-    pub(super) preparation: Arc<SegmentPreparation>,
-    /// The unfinished file, and the offset up to which it is written.
-    pub(super) draft: Option<(Arc<dyn DiskFile>, u64)>,
+    sequence: u64,
+    bytes: u64,
+    preparation: Arc<SegmentPreparation>,
+    spares: Arc<SpareSegments>,
+    draft: Option<SegmentDraft>,
 }
 
 impl SegmentJob {
+    pub(super) fn new(
+        sequence: u64,
+        bytes: u64,
+        preparation: Arc<SegmentPreparation>,
+        spares: Arc<SpareSegments>,
+    ) -> SegmentJob {
+        SegmentJob { sequence, bytes, preparation, spares, draft: None }
+    }
+
     /// Prepares the whole segment, without a rest.
     pub fn run(&mut self, disk: &dyn Disk) -> io::Result<PreparedSegment> {
         loop {
@@ -180,13 +192,18 @@ impl SegmentJob {
         }
     }
 
-    /// Writes the next piece of the segment. Returns the segment after the last one. After an error, the next step begins
+    /// Prepares the next piece of the segment. Returns the segment after the last one. After an error, the next step begins
     /// anew.
     pub fn step(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<Option<PreparedSegment>> {
-        let stepped = self.try_step(disk, pace);
-        if stepped.is_err() && self.draft.take().is_some() {
-            // The incomplete file takes space that others need. If its removal fails too, the next start removes it.
-            let _ = disk.remove(&self.draft_name());
+        let mut stepped = self.try_step(disk, pace);
+        while let Err(error) = &stepped
+            && let Some(draft) = self.draft.take()
+        {
+            draft.discard(disk, error);
+            // A bad spare is no shortage. Another file takes its place at once.
+            if draft.is_unchecked() {
+                stepped = self.begin(disk, pace);
+            }
         }
         if !matches!(stepped, Ok(None)) {
             self.preparation.end(stepped.is_err());
@@ -203,42 +220,35 @@ impl SegmentJob {
         self.draft.is_some()
     }
 
-    fn draft_name(&self) -> String {
-        format!("{WAL_DIR}/{:016x}.background.new", self.sequence)
-    }
-
-    /// Each piece is synced before the next, even in a hurry, because the wal keeps syncing too. Without the syncs between
-    /// the pieces, the rates are the same. The syncs bound how long one fsync of the wal can wait for zeros.
     fn try_step(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<Option<PreparedSegment>> {
-        let Some((file, at)) = &mut self.draft else { return self.begin(disk) };
-        // The zeros would take half of a disk that is too slow already.
-        if *at < self.bytes && self.preparation.is_hurried() && file.reserve(*at, self.bytes)? {
-            *at = self.bytes;
+        let Some(draft) = &mut self.draft else { return self.begin(disk, pace) };
+        if self.preparation.is_hurried() {
+            draft.hurry()?;
         }
-        if let Some((offset, piece)) = zero_pieces(*at, self.bytes).next() {
-            file.write_blocks(offset, piece)?;
-            *at += piece.len() as u64;
-            if pace != Pace::AtOnce {
-                file.sync_data()?;
-            }
+        draft.step(disk, pace)?;
+        if !draft.is_durable() {
             return Ok(None);
         }
-        file.sync_data()?;
-        let mut status = self.preparation.status.lock();
-        let file = publish(disk, &self.draft_name(), self.sequence)?;
-        status.state = PreparationState::Made;
+        // The wal can't take over while the job is under way. It asks for the status after each batch, so the lock must be
+        // free during the sync.
+        let segment = draft.publish(disk)?;
+        self.preparation.status.lock().state = PreparationState::Made;
         self.draft = None;
-        Ok(Some(PreparedSegment { segment: Some(Segment::new(file, self.sequence, self.bytes)) }))
+        Ok(Some(PreparedSegment { segment: Some(segment) }))
     }
 
-    fn begin(&mut self, disk: &dyn Disk) -> io::Result<Option<PreparedSegment>> {
+    fn begin(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<Option<PreparedSegment>> {
         if !self.preparation.begin() {
             return Ok(Some(PreparedSegment { segment: None }));
         }
-        check_room(disk, self.bytes)?;
-        let file = disk.create(&self.draft_name())?;
-        let (file, _) = self.draft.insert((file, SEGMENT_HEADER_BYTES));
-        file.write_at(0, &encode_header(self.sequence, self.bytes))?;
+        let draft = match self.spares.take() {
+            Some(spare) => SegmentDraft::of_spare(spare, self.sequence, self.bytes),
+            None => {
+                check_room(disk, self.bytes)?;
+                SegmentDraft::of_zeros(".background.new", self.sequence, self.bytes)
+            }
+        };
+        self.draft.insert(draft).step(disk, pace)?;
         Ok(None)
     }
 }
@@ -262,10 +272,21 @@ pub(super) fn check_room(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
 
 /// Prepares a segment while the caller waits.
 pub(super) fn prepare_at_once(disk: &dyn Disk, sequence: u64, bytes: u64) -> io::Result<Segment> {
-    let name = format!("{WAL_DIR}/{sequence:016x}.new");
-    write_segment(disk, &name, sequence, bytes)?;
-    let file = publish(disk, &name, sequence)?;
-    Ok(Segment::new(file, sequence, bytes))
+    complete(disk, SegmentDraft::of_zeros(".new", sequence, bytes))?.publish(disk)
+}
+
+/// Reuses a spare while the caller waits. `None`: the spare has failed its check.
+pub(super) fn reuse_at_once(disk: &dyn Disk, spare: Spare, sequence: u64, bytes: u64) -> io::Result<Option<Segment>> {
+    let checked = complete(disk, SegmentDraft::of_spare(spare, sequence, bytes)).ok();
+    checked.map(|draft| draft.publish(disk)).transpose()
+}
+
+/// Makes the draft durable, or removes it.
+fn complete(disk: &dyn Disk, mut draft: SegmentDraft) -> io::Result<SegmentDraft> {
+    while !draft.is_durable() {
+        draft.step(disk, Pace::AtOnce).inspect_err(|error| draft.discard(disk, error))?;
+    }
+    Ok(draft)
 }
 
 /// Removes the last segment, which was never used, to free its space. The file may stay, or come back after a loss of
@@ -278,35 +299,17 @@ pub(super) fn remove_prepared(disk: &dyn Disk, sequence: u64) {
     }
 }
 
-/// Writes the whole file under its first name, and makes it durable. The zeros go around the page cache. In the cache,
-/// they would displace data that is read, and each later batch would have to drop some of their pages.
-fn write_segment(disk: &dyn Disk, name: &str, sequence: u64, bytes: u64) -> io::Result<()> {
-    let file = disk.create(name)?;
-    fill_segment(&*file, sequence, bytes).inspect_err(|_| {
-        // The incomplete file takes space that others need. If its removal fails too, the next start removes it.
-        let _ = disk.remove(name);
-    })
-}
-
-fn fill_segment(file: &dyn DiskFile, sequence: u64, bytes: u64) -> io::Result<()> {
-    file.write_at(0, &encode_header(sequence, bytes))?;
-    zero_pieces(SEGMENT_HEADER_BYTES, bytes).try_for_each(|(at, piece)| file.write_blocks(at, piece))?;
-    file.sync_data()
-}
-
-/// Gives the file its final name, durably. Returns the file under that name, so that errors show it.
-fn publish(disk: &dyn Disk, name: &str, sequence: u64) -> io::Result<Arc<dyn DiskFile>> {
-    let published = segment_name(sequence);
-    disk.rename(name, &published)?;
-    if holds(Guard::NameSynced) {
-        disk.sync_dir(folder_of(&published))?;
-    }
-    disk.open(&published)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MemoryDisk;
+    use crate::map::{LogMap, LogOrigin};
+    use crate::segment::{SEGMENT_HEADER_BYTES, WAL_DIR};
+
+    fn no_spares() -> Arc<SpareSegments> {
+        let map = Arc::new(Mutex::new(LogMap::new(LogOrigin::default())));
+        Arc::new(SpareSegments::new(MemoryDisk::new().attach(), map, 0))
+    }
 
     #[test]
     fn the_wal_waits_for_a_job_that_is_under_way_and_hurries_it() {
@@ -334,7 +337,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = crate::RealDisk::open(folder.path()).unwrap();
         disk.create_dir(WAL_DIR).unwrap();
-        let mut job = SegmentJob { sequence: 1, bytes: BYTES, preparation: Arc::default(), draft: None };
+        let mut job = SegmentJob::new(1, BYTES, Arc::default(), no_spares());
         (0..2).for_each(|_| assert!(job.step(&disk, Pace::WithRests).unwrap().is_none()));
         job.preparation.hurry();
         assert!(job.run(&disk).unwrap().segment.is_some());
@@ -348,7 +351,7 @@ mod tests {
     #[test]
     fn a_job_that_is_dropped_in_the_middle_is_waited_for_no_longer() {
         let preparation = Arc::new(SegmentPreparation::default());
-        let job = SegmentJob { sequence: 1, bytes: 1 << 20, preparation: Arc::clone(&preparation), draft: None };
+        let job = SegmentJob::new(1, 1 << 20, Arc::clone(&preparation), no_spares());
         preparation.begin();
         drop(job);
         assert!(!preparation.status.lock().is_under_way);

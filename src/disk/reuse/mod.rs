@@ -1,0 +1,29 @@
+//! Reuses the files of dropped segments, so that the node need not write zeros before each byte of the log. This begins once
+//! the directory has data format 13.
+//!
+//! | step | name of the file | after a crash |
+//! |---|---|---|
+//! | the log drops segment *n* | *n*`.seg` | a start removes it, because it lies before the log |
+//! | the new name is durable, and the file becomes a *spare* | *n*`.seg.obsolete.new` | a start removes it |
+//! | a job checks each sector, writes the header of segment *m*, and syncs | the same | a start removes it |
+//! | the job renames the file, and syncs the folder | *m*`.seg` | it is a prepared segment |
+//!
+//! | file | content |
+//! |---|---|
+//! | `life` | the record of a file's earlier life, and how it tells unwritten sectors from torn and damaged ones |
+//! | `spares` | which dropped segments wait for reuse, and when the node frees them |
+//! | `check` | reads a spare, and zeroes everything that the record does not explain |
+//!
+//! The readers of a running node share the thread that drops segments, and never go back before the log's beginning. The commands
+//! that read a directory refuse a running node. The node can't see other programs that have a file open, such as `cp`. They may
+//! read sectors of the next life, which are invalid under the old name.
+
+mod check;
+mod life;
+mod spares;
+#[cfg(test)]
+mod tests;
+
+pub(super) use check::{CheckStep, SpareCheck};
+pub(super) use life::EarlierLife;
+pub(super) use spares::{Spare, SpareSegments};
