@@ -33,7 +33,7 @@
 //! | `mark` | the durable mark of a node that is suspect |
 //! | `recovery` | reads and checks everything at start, and makes it durable again before the node uses it |
 //! | `wal` | group commit: term and vote first, then all queued entries as one batch |
-//! | `snapshot/` | snapshots of the state, which replace the beginning of the log |
+//! | `snapshot/` | snapshots of the state, which replace the beginning of the log; the history files that they share |
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | the format of a backup |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
@@ -121,9 +121,9 @@ pub use replaced_directory::ReplacedDirectory;
 pub use scrub::{Scrub, ScrubStep};
 pub use sector::BLOCK_BYTES;
 pub use snapshot::{
-    ChunkContent, ChunkMaker, ChunkSink, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
-    SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST,
-    about_chunk,
+    ChunkContent, ChunkMaker, ChunkSink, ExaminedHistory, ExaminedSnapshot, HistoryFile, Incoming, IncomingStep,
+    LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
+    SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
 };
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

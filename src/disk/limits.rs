@@ -1,7 +1,8 @@
 //! The released limits that only this crate enforces. `src/limits.rs` includes this file, so it may use only the crate `base`.
 
 /// A snapshot waits for those of other nodes until the log has this share of the size at which it was due, in percent. Three
-/// nodes that begin together need 167 % to spread their snapshots evenly.
+/// nodes that begin together need 167 % to spread their snapshots evenly. With history files, the share above 100 % refers to the
+/// bytes that the last snapshot has written.
 pub const SNAPSHOT_OVERDUE_PERCENT: u64 = 175;
 /// Largest payload of one batch of log records, including its header. One write and one fsync make a batch durable. So
 /// the limit also bounds how far a torn write can reach. Reached: the rest goes into another batch.

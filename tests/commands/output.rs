@@ -169,6 +169,9 @@ fn a_cluster_without_a_sound_snapshot_names_the_cause_and_the_way_out() {
         cluster.kill(node);
         for file in fs::read_dir(cluster.data_dir(node).join("snapshot")).unwrap() {
             let path = file.unwrap().path();
+            if path.extension().is_none_or(|extension| extension != "snap") {
+                continue;
+            }
             let mut bytes = fs::read(&path).unwrap();
             bytes[3 * 4096] ^= 1;
             fs::write(&path, bytes).unwrap();

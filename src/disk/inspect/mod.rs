@@ -33,7 +33,7 @@ use super::recovery::{Cut, Names, Progress, ScannedLog, check_never_used, missin
 use super::repair;
 use super::segment::{WAL_DIR, segment_name};
 use super::slots::SlotsFound;
-use super::snapshot::{ExaminedSnapshot, FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
+use super::snapshot::{ExaminedHistory, ExaminedSnapshot, FoundSnapshots, HistoryFile, SNAPSHOT_DIR, SnapshotAbout};
 use super::wal::WalSettings;
 use super::walk::WalkedBatch;
 
@@ -42,7 +42,7 @@ use super::walk::WalkedBatch;
 pub enum Scope {
     /// Every byte.
     All,
-    /// Not the records of the snapshots.
+    /// Not the records of the snapshots, nor the history.
     Log,
 }
 
@@ -58,6 +58,8 @@ pub struct Inspection {
     pub backup: Option<TakenBackup>,
     /// Ascending. Empty with [`Scope::Log`].
     pub snapshots: Vec<ExaminedSnapshot>,
+    /// Ascending. Empty with [`Scope::Log`].
+    pub history: Vec<ExaminedHistory>,
     pub segments: Segments,
     /// The log with which a node would start. `None`: there is none.
     pub log: Option<InspectedLog>,
@@ -183,6 +185,12 @@ impl Inspection {
     ) -> Result<(), OpenError> {
         let mut read_before = 0;
         for name in &files.snapshots {
+            if let Some(file) = HistoryFile::find(disk, name) {
+                on_read(read_before);
+                read_before += file.bytes;
+                self.history.push(ExaminedHistory::read(disk, file));
+                continue;
+            }
             let examined = ExaminedSnapshot::read(disk, name, &mut |read| on_read(read_before + read));
             // `FoundSnapshots` complains about a file with another name.
             let Some(snapshot) = self.take(examined)?.flatten() else { continue };
@@ -190,7 +198,26 @@ impl Inspection {
             read_before += snapshot.bytes;
             self.snapshots.push(snapshot);
         }
+        self.judge_history();
         Ok(())
+    }
+
+    fn judge_history(&mut self) {
+        let count_before = self.damage.len();
+        self.damage.extend(self.history.iter().filter_map(|examined| examined.damage.clone()));
+        self.damage.extend(self.snapshots.iter().filter_map(|snapshot| snapshot.history_damage.clone()));
+        if self.damage.len() > count_before {
+            self.notes.push("a start loses the history up to its damage, and no current data".to_string());
+        }
+        // A gap is no proof of damage, because a crash can leave files of trimmed revisions behind.
+        let mut covered_until = None;
+        for ExaminedHistory { file, .. } in &self.history {
+            if let Some(until) = covered_until.filter(|until| *until < file.after) {
+                let after = file.after;
+                self.notes.push(format!("no history file has the revisions after {until}, up to {after}"));
+            }
+            covered_until = covered_until.max(Some(file.until));
+        }
     }
 
     /// Reads the log like a start, and finds out with which snapshot and log a node would begin.

@@ -163,7 +163,7 @@ impl Found {
         let (names, scanned) = snapshots.find_log(|snapshots| {
             let names = Names::list(&**disk, snapshots.first_segment())?;
             let (Some(segments), Some(slots)) = (names.segments(), &slots) else { return Ok((names, None)) };
-            progress.begin(segments, snapshots.counted().last().map_or(0, |(_, bytes)| bytes));
+            progress.begin(segments, snapshots.bytes_to_load());
             let (_, origin) = snapshots.origin();
             let scanned = ScannedLog::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
             Ok((names, Some(scanned)))
@@ -171,14 +171,15 @@ impl Found {
         let log = match (scanned, &slots) {
             (Some(mut scanned), Some(slots)) => {
                 scanned.check(slots, cluster, &snapshots)?;
+                let history = snapshots.history.live();
                 let load = |name: &str, last| {
                     let loading = match ahead.take().filter(|ahead| ahead.is_of(name)) {
                         Some(loading) => loading,
                         None => Loading::begin(&**disk, name.to_string(), last)?.on_all_cores(),
                     };
-                    loading.finish(&mut |read| progress.on_snapshot(read))
+                    loading.with_history(disk, &history).finish(&mut |read| progress.on_snapshot(read))
                 };
-                let state = scanned.load(&mut snapshots, load)?;
+                let state = scanned.load(&mut snapshots, load)?.map(|loaded| snapshots.on_loaded(loaded));
                 Some((scanned, state))
             }
             _ => None,

@@ -25,6 +25,8 @@ pub struct ExaminedSnapshot {
     pub heads: Vec<Damage>,
     /// Why the state can't be loaded from the file.
     pub damage: Option<Damage>,
+    /// Damage in the history of a received snapshot. The state can be loaded without it.
+    pub history_damage: Option<Damage>,
 }
 
 impl ExaminedSnapshot {
@@ -46,7 +48,8 @@ impl ExaminedSnapshot {
                 Err(error) => heads.push(error.damage()?),
             }
         }
-        let mut examined = ExaminedSnapshot { name, bytes: file.len()?, last, about: None, heads, damage: None };
+        let mut examined =
+            ExaminedSnapshot { name, bytes: file.len()?, last, about: None, heads, damage: None, history_damage: None };
         match last {
             Some(last) => examined.check(disk, last, on_read)?,
             None => examined.damage = examined.heads.first().cloned(),
@@ -67,7 +70,10 @@ impl ExaminedSnapshot {
             on_read(check.bytes_read());
             match check.step() {
                 Ok(None) => {}
-                Ok(Some(true)) => return Ok(()),
+                Ok(Some(true)) => {
+                    self.history_damage = check.history_damage().cloned();
+                    return Ok(());
+                }
                 Ok(Some(false)) => {
                     self.damage = Some(Damage::new(&self.name, WRONG_DIGEST));
                     return Ok(());

@@ -27,6 +27,8 @@
 //! kind 4, after the records, from format 4 on: the auxiliary state (`kv/auxiliary.rs`). An image has only its leases and lifetimes:
 //!   | length u32 | item | ...
 //! kind 3, the last chunk: | records u64 |
+//!
+//! only in a received snapshot, from format 13 on: the sender's history files (`history/mod.rs`), one after the other
 //! ```
 //!
 //! The chunks are the same on every node that holds them, so a node can send them to another. The first two blocks

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, EntryId, LogIndex, Members};
 
-use super::SNAPSHOT_DIR;
 use super::format::{HEAD_OFFSETS, Head, SnapshotAbout};
+use super::history::{HistoryFile, HistoryFiles, LoadedHistory};
 use super::load::Loading;
 use super::names::{NamedSnapshot, snapshot_name};
 use super::read::{ChunkReader, read_about, read_head};
 use super::remake::{remake_head, segments_on_disk};
+use super::{LoadedState, SNAPSHOT_DIR};
 use crate::disk::Disk;
 use crate::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
 use crate::map::LogOrigin;
@@ -24,6 +25,7 @@ pub(in super::super) struct FoundSnapshots {
     has_folder: bool,
     /// Ascending.
     counted: Vec<FoundSnapshot>,
+    pub history: HistoryFiles,
     /// Files that a start removes: unfinished and damaged snapshots, and those that end before the log.
     unneeded: Vec<String>,
     /// The snapshots after those that count. Their heads are damaged, and can't be made again.
@@ -64,6 +66,10 @@ impl FoundSnapshots {
             let name = format!("{SNAPSHOT_DIR}/{file_name}");
             if file_name.ends_with(".new") {
                 found.unneeded.push(name);
+                continue;
+            }
+            if let Some(file) = HistoryFile::find(disk, &file_name) {
+                found.history.add(file);
                 continue;
             }
             let Some(named) = NamedSnapshot::parse(&file_name) else {
@@ -169,6 +175,18 @@ impl FoundSnapshots {
     /// The head and the size of each snapshot, ascending.
     pub fn counted(&self) -> impl Iterator<Item = (Head, u64)> {
         self.counted.iter().map(|found| (found.head, found.bytes))
+    }
+
+    /// The size of the newest snapshot and of the history files.
+    pub fn bytes_to_load(&self) -> u64 {
+        self.counted.last().map_or(0, |newest| newest.bytes + self.history.bytes())
+    }
+
+    /// Takes note of the history with which the node starts, and returns the state.
+    pub fn on_loaded(&mut self, (state, history): (LoadedState, LoadedHistory)) -> LoadedState {
+        self.unneeded.extend(self.history.on_loaded(state.about.revision, &history));
+        self.warnings.extend(history.warnings(&state.store));
+        state
     }
 
     /// Begins to load the newest snapshot if it is large, so that other cores work while the caller reads the log. After

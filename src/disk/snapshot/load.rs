@@ -2,7 +2,7 @@
 //!
 //! Most of the work is to check the chunks, and to allocate and hash their records. A start gives this work to a thread
 //! on each core, if the file is large. The threads read the file in turns, so the disk sees one sequential reader. The
-//! caller adds their results to the state in the order of the file.
+//! caller adds their results to the state in the order of the file. The history files come last.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -11,11 +11,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_base::{EntryId, Revision};
 use raftkv_kv::{RecordBatch, StoreBuilder};
 
 use super::LoadedState;
 use super::format::{ChunkContent, SnapshotAbout, Unreadable, check_count, read_chunk};
+use super::history::{HistoryFile, HistoryLoading, LoadedHistory};
 use super::read::{ChunkReader, WRONG_DIGEST, read_about, refusal};
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError};
@@ -33,15 +35,19 @@ pub struct Loading {
     buffer: Vec<u8>,
     about: SnapshotAbout,
     builder: StoreBuilder,
-    /// The records in `builder`, and the end of their last chunk in the file.
+    /// The records in `builder`.
     records: u64,
-    loaded_bytes: u64,
+    /// The end of the last loaded chunk in the file. `None`: only the history is left.
+    loaded_bytes: Option<u64>,
     file_bytes: u64,
+    history: HistoryLoading,
+    /// The size of the history files.
+    history_bytes: u64,
 }
 
 pub enum LoadingStep {
     More(Box<Loading>),
-    Done(Box<LoadedState>),
+    Done(Box<LoadedState>, LoadedHistory),
 }
 
 /// The chunks after the first one.
@@ -142,9 +148,30 @@ impl Loading {
         let builder = StoreBuilder::new(about.revision)
             .readable_from(about.readable_from)
             .level_and_time(about.level, about.cluster_time_ms);
-        let (loaded_bytes, file_bytes) = (reader.at(), reader.file_bytes());
+        let (loaded_bytes, file_bytes) = (Some(reader.at()), reader.file_bytes());
         let chunks = Arc::new(Chunks { name, revision: about.revision, reader: Mutex::new((reader, 1)) });
-        Ok(Loading { chunks, decoders: None, buffer: Vec::new(), about, builder, records: 0, loaded_bytes, file_bytes })
+        Ok(Loading {
+            chunks,
+            decoders: None,
+            buffer: Vec::new(),
+            about,
+            builder,
+            records: 0,
+            loaded_bytes,
+            file_bytes,
+            history: HistoryLoading::default(),
+            history_bytes: 0,
+        })
+    }
+
+    /// Also loads the state's past versions from `files`, which are ascending.
+    pub(in super::super) fn with_history(self, disk: &Arc<dyn Disk>, files: &[HistoryFile]) -> Loading {
+        if self.about.level < LEAN_STORAGE_LEVEL {
+            return self;
+        }
+        let count = files.partition_point(|file| file.after < self.about.revision);
+        let history = HistoryLoading::of_files(disk, &files[..count]);
+        Loading { history_bytes: history.bytes_left(), history, ..self }
     }
 
     /// Whether a file of this size is worth further threads.
@@ -167,41 +194,59 @@ impl Loading {
         self.chunks.name == name
     }
 
-    /// The bytes of the file that are loaded, and all its bytes.
+    /// The bytes of the files that are loaded, and all their bytes.
     pub fn progress(&self) -> (u64, u64) {
-        (self.loaded_bytes, self.file_bytes)
+        let total = self.file_bytes + self.history_bytes;
+        (self.loaded_bytes.unwrap_or_else(|| total - self.history.bytes_left()), total)
     }
 
     /// Adds the next chunk. Returns the state after the last one.
     pub fn step(mut self) -> Result<LoadingStep, OpenError> {
+        if self.loaded_bytes.is_some() {
+            self.add_chunk()?;
+        }
+        if self.loaded_bytes.is_some() || self.history.step(&mut self.builder) {
+            return Ok(LoadingStep::More(Box::new(self)));
+        }
+        let store = self.builder.finish();
+        if store.view().digest() != self.about.digest {
+            return Err(Damage::new(&self.chunks.name, WRONG_DIGEST).into());
+        }
+        Ok(LoadingStep::Done(Box::new(LoadedState { about: self.about, store }), self.history.finish()))
+    }
+
+    fn add_chunk(&mut self) -> Result<(), OpenError> {
         let DecodedChunk { start, end, content, records } = match self.decoders.as_mut().and_then(Decoders::take_next) {
             Some(decoded) => decoded?,
             None => self.chunks.decode_next(&mut self.buffer).1?,
         };
         let name = &self.chunks.name;
-        self.loaded_bytes = end;
+        self.loaded_bytes = Some(end);
         self.records += records.records();
         self.builder.append(records).map_err(|error| refusal(name, start, Unreadable::Damaged(error.to_string())))?;
         if let ChunkContent::Auxiliary(items) = &content {
             let pushed = items.try_for_each(|item| self.builder.push_item(item));
             pushed.map_err(|error| Damage::new(name, error.to_string()))?;
         }
-        let ChunkContent::End { records } = content else { return Ok(LoadingStep::More(Box::new(self))) };
+        let ChunkContent::End { records } = content else { return Ok(()) };
         check_count(self.records, records).map_err(|what| refusal(name, start, what))?;
-        let store = self.builder.finish();
-        if store.view().digest() != self.about.digest {
-            return Err(Damage::new(name, WRONG_DIGEST).into());
+        self.loaded_bytes = None;
+        if self.about.level >= LEAN_STORAGE_LEVEL {
+            self.history.begin(self.chunks.reader.lock().0.beginning_at(end));
         }
-        Ok(LoadingStep::Done(Box::new(LoadedState { about: self.about, store })))
+        Ok(())
     }
 
     /// Loads the rest while the caller waits.
-    pub(in super::super) fn finish(mut self, progress: &mut dyn FnMut((u64, u64))) -> Result<LoadedState, OpenError> {
+    pub(in super::super) fn finish(
+        mut self,
+        progress: &mut dyn FnMut((u64, u64)),
+    ) -> Result<(LoadedState, LoadedHistory), OpenError> {
         loop {
             progress(self.progress());
             match self.step()? {
                 LoadingStep::More(more) => self = *more,
-                LoadingStep::Done(state) => return Ok(*state),
+                LoadingStep::Done(state, history) => return Ok((*state, history)),
             }
         }
     }
@@ -250,7 +295,7 @@ mod tests {
     fn any_number_of_threads_loads_the_same_state() {
         let (store, file) = state_and_file();
         for threads in [0, 1, 2, 5] {
-            let loaded = begin(&file, threads).finish(&mut |_| ()).unwrap().store;
+            let loaded = begin(&file, threads).finish(&mut |_| ()).unwrap().0.store;
             let facts = |store: &Store| (store.view().digest(), store.view().len(), store.view().bytes());
             assert_eq!(facts(&loaded), facts(&store), "{threads} threads");
             assert!(loaded.may_exceed_old_limit());

@@ -12,7 +12,10 @@
 //! | `chunks` | makes the chunks of a state, also for the image of a client |
 //! | `names` | the names of the files |
 //! | `write` | writes a snapshot in steps, reads it back, and gives it its name |
+//! | `history/` | the files with the past versions, which the snapshots share |
+//! | `interval` | when the next snapshot is due |
 //! | `read` | checks a file and loads the state from it |
+//! | `send` | reads a snapshot and its history for another node |
 //! | `receive` | takes a snapshot from another node, and makes it this node's own |
 //! | `scrub` | checks the files while the node runs |
 //! | `found` | the snapshots that a start finds, and which of them count |
@@ -25,12 +28,15 @@ mod chunks;
 mod examine;
 mod format;
 mod found;
+mod history;
+mod interval;
 mod load;
 mod names;
 mod read;
 mod receive;
 mod remake;
 mod scrub;
+mod send;
 mod sink;
 mod write;
 
@@ -41,10 +47,12 @@ use std::time::SystemTime;
 
 pub use chunks::ChunkMaker;
 pub use examine::ExaminedSnapshot;
-use format::HEAD_BYTES;
 pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chunk_extent, payload_bytes, read_chunk};
 pub use format::{ChunkContent, SnapshotAbout, about_chunk};
 pub(super) use found::FoundSnapshots;
+use history::HistoryFiles;
+pub use history::{ExaminedHistory, HistoryFile, LoadedHistory};
+use interval::SnapshotInterval;
 pub use load::{Loading, LoadingStep};
 use names::snapshot_name;
 use parking_lot::Mutex;
@@ -53,7 +61,7 @@ use raftkv_base::limits::SNAPSHOT_PART_BYTES;
 use raftkv_base::{EntryId, LogIndex, NodeId};
 use raftkv_kv::Frozen;
 pub use raftkv_kv::LoadedState;
-use raftkv_raft::{SnapshotPart, SnapshotRead};
+use raftkv_raft::SnapshotPart;
 pub use read::WRONG_DIGEST;
 use read::{ChunkReader, read_about};
 pub use receive::{Incoming, IncomingStep};
@@ -64,12 +72,11 @@ pub use sink::ChunkSink;
 pub use write::{SnapshotJob, SnapshotStep};
 
 use super::disk::{Disk, DiskFile, remove_if_there};
-use super::error::{Damage, OpenError};
+use super::error::OpenError;
 use super::map::LogMap;
 use super::obsolete::ObsoleteFiles;
 use super::segment::{WAL_DIR, segment_name};
-use super::window::unreadable;
-use crate::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOTS_MAX};
+use crate::limits::SNAPSHOTS_MAX;
 
 pub const SNAPSHOT_DIR: &str = "snapshot";
 
@@ -102,6 +109,8 @@ pub struct Snapshots {
     map: Arc<Mutex<LogMap>>,
     /// Ascending.
     kept: Vec<Snapshot>,
+    /// Shared with the job in progress, on the same thread.
+    history: Arc<Mutex<HistoryFiles>>,
     /// The last entries of those in `kept` that are damaged. The first one still says where the log begins.
     damaged: BTreeSet<EntryId>,
     /// The snapshot of which each other node has got the last part.
@@ -156,25 +165,51 @@ impl Snapshots {
         let (first_segment, part_bytes) = (found.first_segment(), SNAPSHOT_PART_BYTES);
         let has_lost_one = !found.damaged.is_empty();
         let obsolete = ObsoleteFiles::new(Arc::clone(&disk));
-        Snapshots { disk, map, kept, damaged, sent: BTreeMap::new(), has_lost_one, first_segment, obsolete, part_bytes }
+        let history = Arc::new(Mutex::new(found.history.clone()));
+        let sent = BTreeMap::new();
+        Snapshots { disk, map, kept, history, damaged, sent, has_lost_one, first_segment, obsolete, part_bytes }
     }
 
-    /// Whether the log after the last snapshot has become larger than both that snapshot and about `bytes_min`. Then all
-    /// snapshots together at most double the bytes that a node writes. The caller looks once for each new segment, and a
-    /// segment has a little less room than its size. Without the tolerance, every second look would find nothing to do.
+    /// Whether the log after the last snapshot is long enough for the next one, and larger than about `bytes_min`.
     pub fn is_due(&self, bytes_min: u64) -> bool {
-        self.has_grown(bytes_min, 100)
+        self.log_growth() > self.interval(bytes_min).due_bytes
     }
 
     /// Whether the next snapshot must no longer wait for those of other nodes.
     pub fn is_overdue(&self, bytes_min: u64) -> bool {
-        self.has_grown(bytes_min, SNAPSHOT_OVERDUE_PERCENT)
+        self.log_growth() > self.interval(bytes_min).overdue_bytes
     }
 
-    fn has_grown(&self, bytes_min: u64, percent: u64) -> bool {
-        let (bytes, since) = self.kept.last().map_or((0, 0), |last| (last.bytes, last.log_bytes));
-        let grown = self.map.lock().bytes_written() - since;
-        u128::from(grown) * 100 > u128::from(bytes.max(bytes_min / 4 * 3)) * u128::from(percent)
+    fn log_growth(&self) -> u64 {
+        self.log_bytes_written() - self.kept.last().map_or(0, |last| last.log_bytes)
+    }
+
+    fn interval(&self, bytes_min: u64) -> SnapshotInterval {
+        SnapshotInterval::after(self.last_bytes(), self.history.lock().added_bytes(), bytes_min)
+    }
+
+    fn last_bytes(&self) -> u64 {
+        self.kept.last().map_or(0, Snapshot::bytes)
+    }
+
+    /// The size of the history files that the newest snapshot needs.
+    pub fn history_bytes(&self) -> u64 {
+        self.history.lock().bytes()
+    }
+
+    /// Whether a history file is damaged, or a full disk has refused one. The next job writes the history again.
+    pub fn needs_history_repair(&self) -> bool {
+        self.history.lock().needs_repair()
+    }
+
+    /// Passes the history files that nobody needs to [`Snapshots::obsolete`]. Returns whether there were any.
+    pub fn drop_obsolete_history(&mut self) -> io::Result<bool> {
+        let files = self.history.lock().take_obsolete(|last| self.sound().any(|kept| kept.last() == last));
+        if files.is_empty() {
+            return Ok(false);
+        }
+        files.iter().try_for_each(|file| self.obsolete.add(&file.name()))?;
+        sync_names(&*self.disk).map(|()| true)
     }
 
     /// The last entry of the newest sound snapshot. `None`: there is none.
@@ -182,7 +217,7 @@ impl Snapshots {
         self.sound().next_back().map(Snapshot::last)
     }
 
-    /// Whether the start has given up a damaged snapshot. Another one should replace it soon.
+    /// Whether the start has given up a damaged snapshot, and no other one has replaced it yet.
     pub fn has_lost_one(&self) -> bool {
         self.has_lost_one
     }
@@ -192,11 +227,11 @@ impl Snapshots {
         self.kept.iter().filter(|kept| !self.damaged.contains(&kept.last()))
     }
 
-    /// Reads what the newest snapshot contains. Also returns the size of its file.
+    /// Reads what the newest snapshot contains. Also returns the size of its file and of the history files.
     pub fn describe_newest(&self) -> Result<(SnapshotAbout, u64), OpenError> {
         let newest = self.sound().next_back().expect("the caller has seen one");
         let mut reader = ChunkReader::open(&*self.disk, newest.name())?;
-        Ok((read_about(&mut reader, newest.last())?, newest.bytes))
+        Ok((read_about(&mut reader, newest.last())?, newest.bytes + self.history_bytes()))
     }
 
     /// The time at which the newest snapshot was written. `None`: there is none, or the disk does not note the time.
@@ -209,9 +244,10 @@ impl Snapshots {
         self.map.lock().bytes_written()
     }
 
-    /// Begins a snapshot of `state`, which must be newer than all others.
+    /// Begins a snapshot of `state`, which must be newer than all others. For the state of the newest snapshot, the job only
+    /// repairs the history files.
     pub fn begin(&self, about: SnapshotAbout, state: Frozen) -> SnapshotJob {
-        SnapshotJob::new(Arc::clone(&self.disk), Arc::clone(&self.map), about, state)
+        SnapshotJob::new(self, about, state)
     }
 
     /// Takes note of a snapshot that is durable. Returns the last entry of the sound snapshot before it. Once a majority
@@ -222,6 +258,7 @@ impl Snapshots {
         self.kept.retain(|kept| kept.last() != snapshot.last());
         self.damaged.remove(&snapshot.last());
         self.kept.push(snapshot);
+        self.has_lost_one = false;
         if self.kept.len() > SNAPSHOTS_MAX {
             self.thin_out()?;
         }
@@ -245,45 +282,15 @@ impl Snapshots {
         Incoming::begin(Arc::clone(&self.disk), first)
     }
 
-    /// Reads a part for another node. If the node has begun with a snapshot that is gone, this is the first part of the
-    /// newest one, if possible of those that are confirmed. `None`: all snapshots end too early.
-    pub fn read(&mut self, wanted: &SnapshotRead) -> io::Result<Option<SnapshotPart>> {
-        self.read_at_most(wanted, u64::MAX)
-    }
-
-    /// Like [`Snapshots::read`], for a part of at most `bytes_max` bytes. Whole blocks keep the receiver's writes aligned.
-    pub fn read_at_most(&mut self, wanted: &SnapshotRead, bytes_max: u64) -> io::Result<Option<SnapshotPart>> {
-        loop {
-            let begun = self.sound().find(|kept| kept.last() == wanted.last);
-            let newest_until =
-                |end: LogIndex| self.sound().rfind(|kept| (wanted.at_least..=end).contains(&kept.last().index));
-            let newest = newest_until(wanted.confirmed).or_else(|| newest_until(LogIndex(u64::MAX)));
-            let (snapshot, offset) = match (begun, newest) {
-                (Some(begun), _) => (begun, wanted.offset),
-                (None, Some(newest)) => (newest, 0),
-                (None, None) => return Ok(None),
-            };
-            let (last, bytes_total) = (snapshot.last(), snapshot.bytes.saturating_sub(HEAD_BYTES));
-            let length = bytes_total.saturating_sub(offset).min(self.part_bytes as u64).min(bytes_max);
-            let mut data = vec![0; length as usize];
-            let name = snapshot.name();
-            let Err(error) = self.disk.open(&name)?.read_at(HEAD_BYTES + offset, &mut data) else {
-                self.sent.insert(wanted.to, last);
-                return Ok(Some(SnapshotPart { last, bytes_total, offset, data: data.into() }));
-            };
-            let damage = Damage::at(name, HEAD_BYTES + offset, unreadable(error)?);
-            if let Some(what) = self.on_damaged(last, damage.into())? {
-                log::warn!("{what}");
-            }
-        }
-    }
-
     /// The wal has installed a snapshot from another node. It replaces all others, and the log that only they needed.
     pub fn replace(&mut self, installed: Snapshot) -> io::Result<()> {
         self.remove_if(|kept| kept.name() != installed.name())?;
         self.kept = vec![installed];
         self.damaged.clear();
+        self.has_lost_one = false;
         self.drop_before(installed.last())?;
+        // The installed file has its own history. The older snapshots are durably gone by now.
+        std::mem::take(&mut *self.history.lock()).remove_all(&*self.disk)?;
         self.obsolete.remove_all()
     }
 
@@ -307,6 +314,7 @@ impl Snapshots {
     /// does not go back to the first entry, the first sound snapshot stays, and the damaged ones before it: without a state,
     /// the log is of no use.
     pub fn remove_after(&mut self, sound_until: LogIndex) -> io::Result<()> {
+        self.history.lock().on_wrong_state();
         let follows_one = self.map.lock().start().index > LogIndex::ZERO;
         let needed = self.sound().next().or(self.kept.first()).filter(|_| follows_one).map(Snapshot::last);
         let has_removed = self.remove_if(|kept| kept.last().index > sound_until && Some(kept.last()) > needed)?;

@@ -25,6 +25,11 @@ pub(super) fn snapshot_name(head: &Head) -> String {
     format!("{SNAPSHOT_DIR}/{:016x}-{:016x}{counted_from}{ENDING}", index.0, term.0)
 }
 
+pub(super) fn parse_number(digits: &str) -> Option<u64> {
+    let number = u64::from_str_radix(digits, 16).ok()?;
+    (format!("{number:016x}") == digits).then_some(number)
+}
+
 /// The facts about a snapshot in its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NamedSnapshot {
@@ -38,11 +43,7 @@ pub(super) struct NamedSnapshot {
 impl NamedSnapshot {
     /// `None`: no snapshot has such a name.
     pub fn parse(file_name: &str) -> Option<NamedSnapshot> {
-        let number = |digits: &str| {
-            let number = u64::from_str_radix(digits, 16).ok()?;
-            (format!("{number:016x}") == digits).then_some(number)
-        };
-        let numbers = file_name.strip_suffix(ENDING)?.split('-').map(number).collect::<Option<Vec<u64>>>()?;
+        let numbers = file_name.strip_suffix(ENDING)?.split('-').map(parse_number).collect::<Option<Vec<u64>>>()?;
         let (index, term, counted_from) = match numbers[..] {
             [index] => (index, None, None),
             [index, term] => (index, Some(term), None),

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use raftkv_api::RecordParts;
 use raftkv_base::EntryId;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_kv::Digest;
 
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, HEAD_BYTES, HEAD_OFFSETS, Head, SnapshotAbout, Unreadable,
     chunk_extent, payload_bytes,
 };
+use super::history::{check_block, read_blocks};
 use super::names::{NamedSnapshot, snapshot_name};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, OpenError};
@@ -36,6 +38,19 @@ pub(super) struct ChunkReader {
 impl ChunkReader {
     pub fn new(file: Arc<dyn DiskFile>, name: String, bytes: u64) -> ChunkReader {
         ChunkReader { file, name, bytes, at: HEAD_BYTES, chunks: ChunkSequence::default(), chunk: Vec::new() }
+    }
+
+    /// Another reader of the same file, whose chunk 0 begins at `offset`.
+    pub fn beginning_at(&self, offset: u64) -> ChunkReader {
+        ChunkReader { at: offset, ..ChunkReader::new(Arc::clone(&self.file), self.name.clone(), self.bytes) }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn has_more(&self) -> bool {
+        self.at < self.bytes
     }
 
     pub fn file_bytes(&self) -> u64 {
@@ -150,13 +165,21 @@ pub(super) struct Check {
     reader: ChunkReader,
     about: SnapshotAbout,
     digest: Digest,
+    /// The state is sound, and the reader is in the history of a received snapshot.
+    is_in_history: bool,
+    history_damage: Option<Box<Damage>>,
 }
 
 impl Check {
     /// `last` is the last entry that the snapshot must include.
     pub fn begin(mut reader: ChunkReader, last: EntryId) -> Result<Check, OpenError> {
         let about = read_about(&mut reader, last)?;
-        Ok(Check { reader, about, digest: Digest::default() })
+        Ok(Check { reader, about, digest: Digest::default(), is_in_history: false, history_damage: None })
+    }
+
+    /// Damage after the state, in the history of a received snapshot.
+    pub fn history_damage(&self) -> Option<&Damage> {
+        self.history_damage.as_deref()
     }
 
     pub fn about(&self) -> &SnapshotAbout {
@@ -170,6 +193,23 @@ impl Check {
 
     /// Reads the next chunk. After the last one, returns whether the records have the right digest.
     pub fn step(&mut self) -> Result<Option<bool>, OpenError> {
+        if self.is_in_history {
+            match read_blocks(&mut self.reader, &mut check_block) {
+                Ok(true) => return Ok(None),
+                end => self.history_damage = end.err().map(Box::new),
+            }
+            return Ok(Some(true));
+        }
+        let is_sound = self.step_state()?;
+        if is_sound == Some(true) && self.about.level >= LEAN_STORAGE_LEVEL && self.reader.has_more() {
+            self.reader = self.reader.beginning_at(self.reader.at);
+            self.is_in_history = true;
+            return Ok(None);
+        }
+        Ok(is_sound)
+    }
+
+    fn step_state(&mut self) -> Result<Option<bool>, OpenError> {
         let digest = &mut self.digest;
         let read = self.reader.next(|record| {
             digest.add(record);

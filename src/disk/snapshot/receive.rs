@@ -2,7 +2,7 @@
 //!
 //! The parts are the chunks of the file. The head, which belongs to the other node's log, is not sent. The wal writes
 //! this node's own head in the moment of the install. Then it syncs the file, renames it, and syncs the folder. So a crash
-//! leaves either the old state or the new one.
+//! leaves either the old state or the new one. The sender's history files are a part of the same file, and of the same step.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_about};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, snapshot_name, write_head};
 use crate::disk::{Disk, DiskFile};
-use crate::error::OpenError;
+use crate::error::{Damage, OpenError};
 use crate::sector::AlignedBuffer;
 use crate::segment::overwrite;
 
@@ -31,6 +31,8 @@ pub struct Incoming {
     received: u64,
     copy: AlignedBuffer,
     check: Option<Check>,
+    /// The sender has other bytes for the same snapshot by now, so the rest will never come.
+    has_source_changed: bool,
     /// The file stays for the wal.
     is_kept: bool,
 }
@@ -52,7 +54,7 @@ impl Incoming {
         file.write_at(0, &vec![0; HEAD_BYTES as usize])?;
         let SnapshotPart { last, bytes_total, .. } = *first;
         let (copy, check, is_kept) = (AlignedBuffer::default(), None, false);
-        Ok(Incoming { disk, file, last, bytes_total, received: 0, copy, check, is_kept })
+        Ok(Incoming { disk, file, last, bytes_total, received: 0, copy, check, has_source_changed: false, is_kept })
     }
 
     pub fn last(&self) -> EntryId {
@@ -64,8 +66,14 @@ impl Incoming {
         self.received
     }
 
+    /// Whether no further part is of use. [`Incoming::step`] then checks the file.
     pub fn is_complete(&self) -> bool {
-        self.received == self.bytes_total
+        self.received == self.bytes_total || self.has_source_changed
+    }
+
+    /// Damage in the history of a snapshot that is ready.
+    pub fn history_damage(&self) -> Option<&Damage> {
+        self.check.as_ref()?.history_damage()
     }
 
     /// How much is received and checked, and how much that is at the end.
@@ -76,6 +84,9 @@ impl Incoming {
 
     /// Writes the part if it is the next one.
     pub fn put(&mut self, part: &SnapshotPart) -> io::Result<()> {
+        if part.last == self.last && part.bytes_total != self.bytes_total && !self.is_complete() {
+            self.has_source_changed = true;
+        }
         let is_next = (part.last, part.offset, part.bytes_total) == (self.last, self.received, self.bytes_total);
         let fits = part.data.len() as u64 <= self.bytes_total - self.received;
         if !is_next || !fits {
@@ -104,6 +115,9 @@ impl Incoming {
 
     /// Checks the next chunk of a complete file.
     pub fn step(&mut self) -> io::Result<IncomingStep> {
+        if self.has_source_changed {
+            return Ok(IncomingStep::Unusable("the sender's files have changed during the transfer".to_string()));
+        }
         match self.try_step() {
             Err(OpenError::Damaged(damage)) => Ok(IncomingStep::Unusable(damage.place_and_what())),
             step => Ok(step?),

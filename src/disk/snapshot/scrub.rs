@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a copy of the head | the scrub writes both copies again, because this process knows their content |
 //! | a chunk, or the end | the caller takes a new snapshot, and [`Snapshots::remove_damaged`] removes this one |
+//! | a history file | the caller takes a new snapshot, which writes this file's versions and all later ones from memory |
 //!
 //! A damaged snapshot stays until the node has a sound one before it, so that a start always finds the beginning of the
 //! log.
@@ -13,18 +14,21 @@ use std::io;
 use raftkv_base::EntryId;
 
 use super::format::HEAD_OFFSETS;
+use super::history::{HistoryReader, check_block};
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_head_copy};
 use super::{Snapshot, Snapshots, sync_names};
 use crate::disk::is_full;
 use crate::error::{Damage, OpenError};
 use crate::scrub::ScrubStep;
 
-/// One pass over all snapshots that the node has when the pass begins.
+/// One pass over all snapshots and history files that the node has when the pass begins.
 pub struct SnapshotScrub {
     /// The snapshots that are not checked yet, the next one last.
     waiting: Vec<Snapshot>,
     current: Option<(Snapshot, Check)>,
-    /// The size of the snapshots that are done.
+    /// The history files follow the snapshots, the next one last.
+    history: Vec<HistoryReader>,
+    /// The size of the files that are done.
     bytes_before: u64,
     bytes_total: u64,
 }
@@ -62,13 +66,31 @@ impl SnapshotScrub {
                 step.damaged.extend(snapshots.on_damaged(snapshot.last(), error)?);
             }
         }
+        while self.bytes_done() < until && !self.history.is_empty() {
+            step.damaged.extend(self.check_history(snapshots));
+        }
         step.bytes_done = self.bytes_done();
-        step.is_finished = self.current.is_none() && self.waiting.is_empty();
+        step.is_finished = self.current.is_none() && self.waiting.is_empty() && self.history.is_empty();
         Ok(step)
     }
 
     fn bytes_done(&self) -> u64 {
-        self.bytes_before + self.current.as_ref().map_or(0, |(_, check)| check.bytes_read())
+        let in_snapshot = self.current.as_ref().map_or(0, |(_, check)| check.bytes_read());
+        self.bytes_before + in_snapshot + self.history.last().map_or(0, HistoryReader::bytes_read)
+    }
+
+    /// Reads the next chunk of the history. Returns a sentence about new damage.
+    fn check_history(&mut self, snapshots: &Snapshots) -> Option<String> {
+        let reader = self.history.last_mut()?;
+        let file = reader.file;
+        let mut files = snapshots.history.lock();
+        // An obsolete file shrinks.
+        let has_more = if files.is_sound(file) { reader.step(&*snapshots.disk, &mut check_block) } else { Ok(false) };
+        if has_more != Ok(true) {
+            self.history.pop();
+            self.bytes_before += file.bytes;
+        }
+        files.on_damaged(file, &has_more.err()?)
     }
 
     fn begin(&mut self, snapshots: &Snapshots, next: Snapshot) -> Result<(), OpenError> {
@@ -78,7 +100,11 @@ impl SnapshotScrub {
     }
 
     fn check(&mut self, snapshot: Snapshot, mut check: Check) -> Result<(), OpenError> {
-        match check.step()? {
+        let is_sound = check.step()?;
+        if let Some(damage) = check.history_damage() {
+            return Err(damage.clone().into());
+        }
+        match is_sound {
             None => self.current = Some((snapshot, check)),
             Some(true) => self.bytes_before += snapshot.bytes,
             Some(false) => return Err(Damage::new(snapshot.name(), WRONG_DIGEST).into()),
@@ -91,8 +117,9 @@ impl Snapshots {
     /// Begins to check all snapshots.
     pub fn scrub(&self) -> SnapshotScrub {
         let waiting: Vec<Snapshot> = self.kept.iter().rev().copied().collect();
-        let bytes_total = waiting.iter().map(Snapshot::bytes).sum();
-        SnapshotScrub { waiting, current: None, bytes_before: 0, bytes_total }
+        let bytes_total = waiting.iter().map(Snapshot::bytes).sum::<u64>() + self.history_bytes();
+        let history = self.history.lock().live().into_iter().rev().map(HistoryReader::new).collect();
+        SnapshotScrub { waiting, current: None, history, bytes_before: 0, bytes_total }
     }
 
     /// Writes the damaged copies of the head again, one after the other, so that a sound one stays sound. Returns a sentence
@@ -136,9 +163,9 @@ impl Snapshots {
         Ok(what.filter(|_| is_new).map(|what| format!("{what}; a new snapshot replaces this one")))
     }
 
-    /// Whether a snapshot has damage that the scrub could not repair.
+    /// Whether a snapshot or a history file has damage that the scrub could not repair.
     pub fn has_damaged(&self) -> bool {
-        !self.damaged.is_empty()
+        !self.damaged.is_empty() || self.history.lock().has_damaged()
     }
 
     /// Removes each damaged snapshot after a sound one. A start then uses the sound one, and the log after it.

@@ -6,7 +6,8 @@
 //! 2. The log must be durable up to the snapshot's last entry. The head of the file then says where the log goes on.
 //! 3. The file is synced, and read back. The digest of the records in it must be the digest of the state. The state's
 //!    own digest is kept up to date with each write, so a record that changed in memory by itself shows here.
-//! 4. The file gets its name, and the folder is synced.
+//! 4. From data format 13 on, the new past versions go to history files. Those are durable before the next step.
+//! 5. The file gets its name, and the folder is synced.
 //!
 //! An unfinished file has no effect, and the next start removes it.
 
@@ -17,13 +18,14 @@ use parking_lot::Mutex;
 use raftkv_api::OperationProgress;
 use raftkv_base::LogIndex;
 use raftkv_base::limits::FREED_NODES_MAX;
-use raftkv_kv::Frozen;
+use raftkv_kv::{Frozen, FrozenHistory};
 
 use super::chunks::ChunkMaker;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
+use super::history::{HistoryFiles, HistoryStep, HistoryWriter};
 use super::read::{Check, ChunkReader};
-use super::{SNAPSHOT_DIR, Snapshot, create_folder, sync_names, write_head};
-use crate::disk::{Disk, DiskFile};
+use super::{SNAPSHOT_DIR, Snapshot, Snapshots, create_folder, sync_names, write_head};
+use crate::disk::{Disk, DiskFile, may_write_again};
 use crate::map::LogMap;
 use crate::sector::AlignedBuffer;
 
@@ -35,6 +37,8 @@ pub enum SnapshotStep {
     Waits,
     /// The snapshot is durable.
     Done(Snapshot),
+    /// The state had its snapshot already. [`Snapshots::needs_history_repair`] says whether the disk had room for the history.
+    HistoryRepairEnded,
     /// The file holds what was written, but not the state with the right digest: the state in memory is damaged.
     StateIsDamaged,
 }
@@ -44,6 +48,11 @@ pub struct SnapshotJob {
     disk: Arc<dyn Disk>,
     map: Arc<Mutex<LogMap>>,
     about: SnapshotAbout,
+    history_files: Arc<Mutex<HistoryFiles>>,
+    /// `None`: the snapshot's own file holds the history, or the stage has taken it.
+    history: Option<FrozenHistory>,
+    /// The size of the snapshot before this one.
+    expected_bytes: u64,
     stage: Stage,
     /// There is a file under the temporary name.
     is_unfinished: bool,
@@ -59,6 +68,10 @@ enum Stage {
     Free(Frozen, Written),
     Place(Written),
     Check(Snapshot, Check),
+    /// Frees the records, which a repair of the history does not need.
+    BeginRepair(Frozen),
+    /// A repair has no new snapshot.
+    History(Option<Snapshot>, Box<HistoryWriter>),
     /// The job has reported its end.
     Over,
 }
@@ -76,14 +89,21 @@ struct Written {
 }
 
 impl SnapshotJob {
-    pub(in super::super) fn new(
-        disk: Arc<dyn Disk>,
-        map: Arc<Mutex<LogMap>>,
-        about: SnapshotAbout,
-        frozen: Frozen,
-    ) -> SnapshotJob {
-        let log_bytes = map.lock().bytes_written();
-        SnapshotJob { disk, map, about, stage: Stage::Begin(frozen), is_unfinished: false, log_bytes, log_grown: 0 }
+    pub(super) fn new(snapshots: &Snapshots, about: SnapshotAbout, mut frozen: Frozen) -> SnapshotJob {
+        let history = frozen.take_history();
+        let is_repair = history.is_some() && snapshots.newest() == Some(about.last);
+        SnapshotJob {
+            disk: Arc::clone(&snapshots.disk),
+            map: Arc::clone(&snapshots.map),
+            history_files: Arc::clone(&snapshots.history),
+            history,
+            about,
+            stage: if is_repair { Stage::BeginRepair(frozen) } else { Stage::Begin(frozen) },
+            is_unfinished: is_repair,
+            expected_bytes: snapshots.last_bytes(),
+            log_bytes: snapshots.log_bytes_written(),
+            log_grown: 0,
+        }
     }
 
     pub fn about(&self) -> &SnapshotAbout {
@@ -107,6 +127,13 @@ impl SnapshotJob {
             }
             Stage::Place(written) => return self.place(written),
             Stage::Check(snapshot, check) => return self.check(snapshot, check),
+            Stage::BeginRepair(mut frozen) => {
+                if frozen.free_some(FREED_NODES_MAX) {
+                    return self.begin_history(None);
+                }
+                self.stage = Stage::BeginRepair(frozen);
+            }
+            Stage::History(snapshot, writer) => return self.write_history(snapshot, writer),
             Stage::Over => panic!("a snapshot that is over has no next step"),
         }
         Ok(SnapshotStep::More)
@@ -117,9 +144,10 @@ impl SnapshotJob {
     pub fn may_hurry(&mut self) -> bool {
         // Every byte is written and read back.
         let done = match &self.stage {
-            Stage::Begin(_) | Stage::Over => 0,
+            Stage::Begin(_) | Stage::BeginRepair(_) | Stage::Over => 0,
             Stage::Write(Writer { written, .. }) | Stage::Free(_, written) | Stage::Place(written) => written.bytes,
             Stage::Check(snapshot, check) => snapshot.bytes + check.bytes_read(),
+            Stage::History(snapshot, writer) => snapshot.map_or(0, |snapshot| 2 * snapshot.bytes) + writer.bytes_done(),
         };
         let grown = self.map.lock().bytes_written() - self.log_bytes;
         let is_idle = std::mem::replace(&mut self.log_grown, grown) == grown;
@@ -129,10 +157,11 @@ impl SnapshotJob {
     /// How far the job is. To write the records is the first half, and to read the file back is the second.
     pub fn percent(&self) -> u32 {
         match &self.stage {
-            Stage::Begin(_) => 0,
+            Stage::Begin(_) | Stage::BeginRepair(_) => 0,
             Stage::Write(writer) => OperationProgress::percent(writer.chunks.records(), self.about.records) / 2,
             Stage::Free(..) | Stage::Place(_) => 50,
             Stage::Check(snapshot, check) => 50 + OperationProgress::percent(check.bytes_read(), snapshot.bytes) / 2,
+            Stage::History(..) => 99,
             Stage::Over => 100,
         }
     }
@@ -140,9 +169,9 @@ impl SnapshotJob {
     /// Ends the job early. Returns the state if the job still holds it.
     pub fn give_up(mut self) -> Option<Frozen> {
         match std::mem::replace(&mut self.stage, Stage::Over) {
-            Stage::Begin(frozen) | Stage::Free(frozen, _) => Some(frozen),
+            Stage::Begin(frozen) | Stage::BeginRepair(frozen) | Stage::Free(frozen, _) => Some(frozen),
             Stage::Write(Writer { chunks, .. }) => Some(chunks.into_state()),
-            Stage::Place(_) | Stage::Check(..) | Stage::Over => None,
+            Stage::Place(_) | Stage::Check(..) | Stage::History(..) | Stage::Over => None,
         }
     }
 
@@ -153,7 +182,7 @@ impl SnapshotJob {
     fn begin(&mut self, frozen: Frozen) -> io::Result<()> {
         self.is_unfinished = true;
         create_folder(&*self.disk)?;
-        let file = self.disk.create(&self.unfinished_name())?;
+        let file = self.with_room(0, || self.disk.create(&self.unfinished_name()))?;
         let (chunks, written) = (ChunkMaker::new(frozen), Written { file, bytes: HEAD_BYTES });
         self.write(Writer { chunks, written, copy: AlignedBuffer::default() })
     }
@@ -162,7 +191,7 @@ impl SnapshotJob {
         let chunk = writer.chunks.next(&self.about);
         let Written { file, bytes } = &mut writer.written;
         // An aligned write never makes the wal wait.
-        file.write_blocks(*bytes, writer.copy.of(&chunk))?;
+        self.with_room(*bytes, || file.write_blocks(*bytes, writer.copy.of(&chunk)))?;
         *bytes += chunk.len() as u64;
         self.stage = match writer.chunks.is_complete() {
             true => Stage::Free(writer.chunks.into_state(), writer.written),
@@ -183,7 +212,7 @@ impl SnapshotJob {
             return Ok(SnapshotStep::Waits);
         };
         let head = Head { last, origin, replaces_log: false, follows_another };
-        write_head(&*written.file, &head)?;
+        self.with_room(written.bytes, || write_head(&*written.file, &head))?;
         let reader = ChunkReader::new(Arc::clone(&written.file), self.unfinished_name(), written.bytes);
         let snapshot = Snapshot { head, bytes: written.bytes, log_bytes: self.log_bytes };
         self.stage = Stage::Check(snapshot, Check::begin(reader, last)?);
@@ -197,13 +226,66 @@ impl SnapshotJob {
                 Ok(SnapshotStep::More)
             }
             Some(false) => Ok(SnapshotStep::StateIsDamaged),
-            Some(true) => {
-                self.disk.rename(&self.unfinished_name(), &snapshot.name())?;
-                self.is_unfinished = false;
-                sync_names(&*self.disk)?;
-                Ok(SnapshotStep::Done(snapshot))
+            Some(true) => self.begin_history(Some(snapshot)),
+        }
+    }
+
+    fn begin_history(&mut self, snapshot: Option<Snapshot>) -> io::Result<SnapshotStep> {
+        let Some(history) = self.history.take() else { return self.publish(snapshot) };
+        let writer = HistoryWriter::begin(Arc::clone(&self.disk), &mut self.history_files.lock(), history);
+        self.stage = Stage::History(snapshot, Box::new(writer));
+        Ok(SnapshotStep::More)
+    }
+
+    fn write_history(
+        &mut self,
+        snapshot: Option<Snapshot>,
+        mut writer: Box<HistoryWriter>,
+    ) -> io::Result<SnapshotStep> {
+        match writer.step()? {
+            HistoryStep::More => {
+                self.stage = Stage::History(snapshot, writer);
+                Ok(SnapshotStep::More)
+            }
+            HistoryStep::StateIsDamaged => Ok(SnapshotStep::StateIsDamaged),
+            HistoryStep::Done => {
+                let has_new_names = writer.give_names(&mut self.history_files.lock())?;
+                if has_new_names {
+                    // The node must not go on after a failed sync of the folder.
+                    sync_names(&*self.disk).inspect_err(|_| self.is_unfinished = false)?;
+                }
+                let step = self.publish(snapshot)?;
+                writer.commit(&mut self.history_files.lock());
+                Ok(step)
             }
         }
+    }
+
+    fn publish(&mut self, snapshot: Option<Snapshot>) -> io::Result<SnapshotStep> {
+        let Some(snapshot) = snapshot else {
+            self.is_unfinished = false;
+            return Ok(SnapshotStep::HistoryRepairEnded);
+        };
+        self.disk.rename(&self.unfinished_name(), &snapshot.name())?;
+        self.is_unfinished = false;
+        sync_names(&*self.disk)?;
+        Ok(SnapshotStep::Done(snapshot))
+    }
+
+    /// Runs `write` on a file that has `written_bytes`. If the disk is full, and the history files take the room that the snapshot
+    /// lacks, removes them and runs `write` again.
+    fn with_room<T>(&self, written_bytes: u64, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let error = match write() {
+            Err(error) if may_write_again(&error) => error,
+            result => return result,
+        };
+        let mut files = self.history_files.lock();
+        if files.bytes() == 0 || written_bytes + files.bytes() < self.expected_bytes {
+            return Err(error);
+        }
+        log::warn!("the history files give way to a snapshot, so a restart would lose the history: {error}; make room");
+        files.remove_all(&*self.disk)?;
+        write()
     }
 }
 

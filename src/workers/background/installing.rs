@@ -37,6 +37,9 @@ pub struct SnapshotInstaller {
     /// States that a snapshot has replaced.
     old: VecDeque<Frozen>,
     loading: Option<Loading>,
+    /// A snapshot was refused for its damaged history, so that consensus asks another node. The next one need not have a sound
+    /// history, because the node must get the current data.
+    accepts_damaged_history: bool,
     due_at: Option<Moment>,
     /// The last report, in percent of the whole install.
     percent: u64,
@@ -123,6 +126,7 @@ impl SnapshotInstaller {
         let (last, bytes) = (installed.last(), installed.bytes());
         log::info!(target: LOG_TARGET, "the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
         self.checked.retain(|(_, checked)| checked.last() != last);
+        self.accepts_damaged_history = false;
         let replaced = snapshots.replace(installed);
         replaced.map_err(|error| End::Io(format!("the log before a snapshot can't be removed: {error}")))?;
         let loading = snapshots.load().map_err(|error| End::Damaged(error.to_string()))?;
@@ -138,6 +142,16 @@ impl SnapshotInstaller {
         Ok(())
     }
 
+    /// Checks the next chunk of a complete snapshot.
+    fn check(&mut self, incoming: &mut Incoming) -> std::io::Result<IncomingStep> {
+        let step = incoming.step()?;
+        if let Some(damage) = incoming.history_damage().filter(|_| !self.accepts_damaged_history) {
+            self.accepts_damaged_history = true;
+            return Ok(IncomingStep::Unusable(damage.place_and_what()));
+        }
+        Ok(step)
+    }
+
     /// Returns whether there is more to do.
     fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, End> {
         if let Some(old) = self.old.front_mut() {
@@ -147,10 +161,16 @@ impl SnapshotInstaller {
         } else if let Some(loading) = self.loading.take() {
             match loading.step().map_err(|error| End::Damaged(error.to_string()))? {
                 LoadingStep::More(more) => self.loading = Some(*more),
-                LoadingStep::Done(state) => exits.to_consensus(ConsensusEvent::StateLoaded(state)),
+                LoadingStep::Done(state, history) => {
+                    history
+                        .warnings(&state.store)
+                        .iter()
+                        .for_each(|warning| log::warn!(target: LOG_TARGET, "{warning}"));
+                    exits.to_consensus(ConsensusEvent::StateLoaded(state));
+                }
             }
         } else if let Some((transfer, mut incoming)) = self.incoming.take_if(|(_, incoming)| incoming.is_complete()) {
-            let checked = incoming.step();
+            let checked = self.check(&mut incoming);
             let members = match checked.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))? {
                 IncomingStep::More => {
                     self.incoming = Some((transfer, incoming));
@@ -178,7 +198,7 @@ impl SnapshotInstaller {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::limits::LEAN_STORAGE_LEVEL;
     use raftkv_base::{HardState, LogIndex, PersistSeq, Term};
     use raftkv_disk::{MemoryDisk, OpenedLog, SnapshotAbout, SnapshotStep, Wal, WalSettings};
     use raftkv_kv::Store;
@@ -200,7 +220,7 @@ mod tests {
         opened.wal.persist(&[persist]).unwrap();
         let records = Store::new().freeze();
         let last = EntryId { index: LogIndex(1), term: Term(1) };
-        let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+        let about = SnapshotAbout::of(&records, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
         let mut job = opened.snapshots.begin(about, records);
         let snapshot = loop {
             match job.step().unwrap() {
@@ -218,6 +238,22 @@ mod tests {
             offset: 0,
         };
         opened.snapshots.read(&wanted).unwrap().expect("there is a snapshot")
+    }
+
+    #[test]
+    fn only_the_first_snapshot_with_a_damaged_history_is_refused() {
+        let opened = open(&MemoryDisk::new());
+        let mut part = part();
+        part.data = [&part.data[..], &[0; 4096]].concat().into();
+        part.bytes_total += 4096;
+        let mut installer = SnapshotInstaller::default();
+        for (transfer, accepted) in [(1, 0), (2, 1)] {
+            installer.store(Moment::ZERO, transfer, &part, &opened.snapshots, &mut DiscardingSink).unwrap();
+            while let Some(due) = installer.due_at() {
+                installer.step(due, Pace::AtOnce, &mut DiscardingSink).unwrap();
+            }
+            assert_eq!(installer.checked.len(), accepted);
+        }
     }
 
     #[test]

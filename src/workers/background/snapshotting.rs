@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_base::{EntryId, LogIndex, Moment, brief, mebibytes};
-use raftkv_disk::{Pace, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
+use raftkv_disk::{Pace, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
@@ -74,7 +75,7 @@ pub struct Snapshotter {
     checked: Option<(EntryId, Moment)>,
     /// Clients wait for a snapshot that includes this entry.
     wanted: Option<LogIndex>,
-    /// A snapshot is damaged, and this is the time of the next attempt to replace it.
+    /// A snapshot is damaged, or its history needs a repair. This is the time of the next attempt to replace it.
     replace_at: Option<Moment>,
     /// The time of the next step that frees the dropped files.
     free_at: Option<Moment>,
@@ -82,7 +83,7 @@ pub struct Snapshotter {
 
 impl Snapshotter {
     pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotter {
-        let replace_at = snapshots.has_lost_one().then_some(Moment::ZERO);
+        let replace_at = (snapshots.has_lost_one() || snapshots.needs_history_repair()).then_some(Moment::ZERO);
         Snapshotter {
             snapshots,
             log_bytes_min,
@@ -225,7 +226,7 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Reads the description of the newest snapshot, and the size of its file. `None`: no snapshot includes the entry `at_least`.
+    /// Reads the description of the newest snapshot, and its size with the history. `None`: no snapshot includes the entry `at_least`.
     pub fn newest(
         &mut self,
         now: Moment,
@@ -262,10 +263,14 @@ impl Snapshotter {
         self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, exits);
     }
 
-    /// Begins a snapshot, unless another one is being written, or nothing has changed since the last one.
+    /// Begins a snapshot, unless another one is being written, or nothing has changed since the last one. In that case, the job
+    /// may still repair the history files.
     pub fn begin(&mut self, now: Moment, state: FrozenState) {
         let is_new = self.snapshots.newest().is_none_or(|newest| newest.index < state.about.last.index);
-        if self.job.is_none() && is_new {
+        let repairs_history = self.snapshots.needs_history_repair()
+            && self.snapshots.newest() == Some(state.about.last)
+            && state.about.level >= LEAN_STORAGE_LEVEL;
+        if self.job.is_none() && (is_new || repairs_history) {
             self.job = Some(self.snapshots.begin(state.about, state.records));
             (self.begun, self.due_at) = (now, Some(now));
             self.pause_factor = PAUSE_FACTOR;
@@ -279,6 +284,17 @@ impl Snapshotter {
             self.replace_at = Some(now + REPLACE_RETRY);
             exits.to_consensus(ConsensusEvent::SnapshotDue);
         }
+        self.step_job(now, exits)?;
+        if self.snapshots.needs_history_repair() {
+            self.replace_at.get_or_insert(now + REPLACE_RETRY);
+        }
+        if self.snapshots.drop_obsolete_history().map_err(unremoved)? {
+            self.free_at = Some(now);
+        }
+        Ok(())
+    }
+
+    fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = Instant::now();
         let last = job.about().last;
@@ -298,17 +314,11 @@ impl Snapshotter {
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
-                let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
-                log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
-                let ended = EndedSnapshot::of(job.about(), snapshot.bytes());
-                let added = self.snapshots.add(snapshot);
-                let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
-                self.on_replaced(exits);
-                exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
-                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
-                self.end();
+                let ended = EndedSnapshot::of(job.about(), snapshot.bytes() + self.snapshots.history_bytes());
+                self.on_taken(now, snapshot, exits)?;
                 self.tell(ended, exits);
             }
+            SnapshotStep::HistoryRepairEnded => self.on_history_repair_ended(now, exits)?,
             SnapshotStep::StateIsDamaged => {
                 exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::StateDamaged { index: last.index }));
                 self.end();
@@ -318,6 +328,32 @@ impl Snapshotter {
             }
         }
         Ok(())
+    }
+
+    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, exits: &mut impl EventSink) -> Result<(), End> {
+        let last = snapshot.last();
+        let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
+        log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
+        let added = self.snapshots.add(snapshot);
+        let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
+        self.on_replaced(exits);
+        exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
+        self.end();
+        Ok(())
+    }
+
+    fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        self.end();
+        if !self.snapshots.needs_history_repair() {
+            log::info!(target: LOG_TARGET, "the history files are repaired");
+            exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        }
+        if !self.snapshots.has_damaged() && !self.snapshots.has_lost_one() {
+            self.on_replaced(exits);
+        }
+        // A client that has asked during the repair still waits for its snapshot.
+        self.wanted.filter(|_| self.check.is_none()).map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
     }
 
     /// The file can't be written. The log stays, and the next snapshot is another attempt.
@@ -340,6 +376,9 @@ impl Snapshotter {
         let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
         if self.snapshots.newest() != newest {
             self.report_newest(exits);
+        }
+        if self.snapshots.needs_history_repair() {
+            self.replace_at.get_or_insert(Moment::ZERO);
         }
         match read {
             Ok(Some(part)) => {

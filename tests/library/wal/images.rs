@@ -190,7 +190,7 @@ fn later_snapshots_and_other_nodes_know_the_first_readable_revision() {
     let state = loop {
         match loading.step().unwrap() {
             LoadingStep::More(more) => loading = *more,
-            LoadingStep::Done(state) => break *state,
+            LoadingStep::Done(state, _) => break *state,
         }
     };
     assert_eq!(

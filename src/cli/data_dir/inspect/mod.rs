@@ -11,8 +11,8 @@ use std::str::FromStr;
 use clap::{Args, ValueHint};
 use raftkv_base::{EntryId, LogIndex, Members, NodeId, mebibytes};
 use raftkv_disk::{
-    Damage, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OBSOLETE_ENDING, OpenError, Scope,
-    SegmentState, StoppedDir, inspect,
+    Damage, ExaminedHistory, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OBSOLETE_ENDING,
+    OpenError, Scope, SegmentState, StoppedDir, inspect,
 };
 use serde_json::{Value, json};
 
@@ -114,7 +114,8 @@ fn text(found: &Inspection) -> String {
         ["SEGMENT", "FIRST", "LAST", "TERMS", "BATCHES", "USED", "STATE"],
         found.segments.iter().map(segment_row),
     );
-    format!("{}{snapshots}{segments}\n{}", lines(facts), lines(remarks(found)))
+    let history = table(["HISTORY", "AFTER", "UNTIL", "SIZE", "STATE"], found.history.iter().map(history_row));
+    format!("{}{snapshots}{history}{segments}\n{}", lines(facts), lines(remarks(found)))
 }
 
 fn lines(texts: impl IntoIterator<Item = String>) -> String {
@@ -210,6 +211,7 @@ fn snapshot_row(snapshot: &ExaminedSnapshot) -> [String; 7] {
     let state = match (&snapshot.damage, snapshot.heads.is_empty()) {
         (Some(_), _) => "damaged",
         (None, false) => "sound, but a copy of its head is damaged",
+        (None, true) if snapshot.history_damage.is_some() => "sound, but its history is damaged",
         (None, true) => "sound",
     };
     [
@@ -221,6 +223,11 @@ fn snapshot_row(snapshot: &ExaminedSnapshot) -> [String; 7] {
         mebibytes(snapshot.bytes),
         state.to_string(),
     ]
+}
+
+fn history_row(ExaminedHistory { file, damage }: &ExaminedHistory) -> [String; 5] {
+    let state = if damage.is_some() { "damaged" } else { "sound" };
+    [file.name(), file.after.to_string(), file.until.to_string(), mebibytes(file.bytes), state.to_string()]
 }
 
 fn segment_row(segment: &InspectedSegment) -> [String; 7] {
@@ -273,6 +280,13 @@ fn json(found: &Inspection) -> Value {
             "revision": snapshot.about.as_ref().map(|about| about.revision.0),
             "keys": snapshot.about.as_ref().map(|about| about.records),
             "sound": snapshot.damage.is_none(),
+        })).collect::<Vec<_>>(),
+        "history": found.history.iter().map(|ExaminedHistory { file, damage }| json!({
+            "file": file.name(),
+            "bytes": file.bytes,
+            "after": file.after.0,
+            "until": file.until.0,
+            "sound": damage.is_none(),
         })).collect::<Vec<_>>(),
         "segments": found.segments.iter().map(|segment| json!({
             "file": segment.name,

@@ -170,7 +170,7 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
     pub segment_mib: u64,
 
-    /// When the log after a snapshot is larger than this, in MiB, and larger than the snapshot, the node takes another
+    /// When the log after a snapshot is larger than this, in MiB, and about twice the snapshot, the node takes another
     /// one, and removes the log before the last one. 0: the node does this only when raftkv snapshot asks. Until then,
     /// the log grows with every write
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(SNAPSHOT_LOG_MIB))]

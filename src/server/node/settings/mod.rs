@@ -85,7 +85,7 @@ pub struct Tuning {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MoreSettings {
-    /// The node takes a snapshot when the log after the last one is larger than that snapshot and than this. `None`: the
+    /// The node takes a snapshot when the log after the last one is larger than this, and about twice that snapshot. `None`: the
     /// node takes snapshots only on request. Until then, its log grows with every write.
     pub snapshot_log_bytes_min: Option<u64>,
     /// The most memory that the keys and values may take on this node, in bytes. The smallest number of all members limits
