@@ -20,10 +20,14 @@ pub struct Place {
 }
 
 impl Place {
-    /// A random place in the log, a snapshot or the term file that was written and is durable.
+    /// A random place in the log, a snapshot, a history file or the term file that was written and is durable.
     pub fn draw(disk: &MemoryDisk, random: &mut Random) -> Option<Place> {
+        Place::draw_among(disk, holds_acknowledged_data, random)
+    }
+
+    fn draw_among(disk: &MemoryDisk, is_selected: fn(&str) -> bool, random: &mut Random) -> Option<Place> {
         let mut names = disk.files();
-        names.retain(|name| holds_acknowledged_data(name) && disk.file_bytes(name) > 0);
+        names.retain(|name| is_selected(name) && disk.file_bytes(name) > 0);
         if names.is_empty() {
             return None;
         }
@@ -34,6 +38,11 @@ impl Place {
     pub fn draw_in_snapshots(disk: &MemoryDisk, random: &mut Random) -> Vec<Place> {
         let snapshots = disk.files().into_iter().filter(|name| name.ends_with(".snap"));
         snapshots.filter_map(|name| (0..DRAWS_MAX).find_map(|_| Place::draw_in(disk, &name, random))).collect()
+    }
+
+    /// A random place in a history file.
+    pub fn draw_in_history(disk: &MemoryDisk, random: &mut Random) -> Option<Place> {
+        Place::draw_among(disk, is_history, random)
     }
 
     fn draw_in(disk: &MemoryDisk, name: &str, random: &mut Random) -> Option<Place> {
@@ -89,11 +98,15 @@ pub fn fault_counts(disk: &MemoryDisk) -> impl IntoIterator<Item = (Fault, u64)>
 }
 
 fn holds_acknowledged_data(name: &str) -> bool {
-    name == "term" || name.ends_with(".seg") || name.ends_with(".snap")
+    name == "term" || name.ends_with(".seg") || name.ends_with(".snap") || is_history(name)
+}
+
+fn is_history(name: &str) -> bool {
+    name.ends_with(".history")
 }
 
 fn is_snapshot_being_written(name: &str) -> bool {
-    name.ends_with(".snap.new")
+    name.ends_with(".snap.new") || name.ends_with(".history.new")
 }
 
 fn is_snapshot_being_received(name: &str) -> bool {

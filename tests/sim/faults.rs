@@ -80,6 +80,8 @@ faults! {
     SnapshotRefused "snapshot refused by a full disk while it was written",
     ReceiptRefused "snapshot refused by a full disk while it was received",
     SnapshotDamaged "snapshot damaged, before a restart",
+    HistoryDamaged "history file damaged, before a restart",
+    HistoryLost "untrimmed history lost by a node",
     StateLost "start without any sound snapshot",
     OlderSnapshotUsed "older snapshot used, because the newest is damaged",
     LogDropped "log dropped up to a snapshot",

@@ -363,6 +363,7 @@ impl World {
         let disk = &self.nodes[at].disk;
         disk.set_capacity(disk.used_bytes() + free);
         disk.set_copies_on_write(free % 2 == 1);
+        self.checks.past.on_disk_fault();
         self.heal_after(lasts, Healing::DiskIsFine { at });
     }
 
@@ -403,6 +404,7 @@ impl World {
 
     pub fn note_damage(&mut self, at: usize, what: &str) {
         self.nodes[at].is_damaged = true;
+        self.checks.past.on_disk_fault();
         self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
         let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();
         if 2 * damaged > self.plan.nodes && !self.majority_was_damaged {
@@ -411,7 +413,7 @@ impl World {
         }
     }
 
-    /// The newest snapshot or all are damaged when the node starts again, and sometimes the log, too.
+    /// The newest snapshot or all are damaged when the node starts again, and sometimes the history or the log, too.
     fn rot(&mut self, at: usize) {
         self.kill(at);
         self.restart_after(at, MILLI, SECOND);
@@ -421,6 +423,12 @@ impl World {
         for place in places.iter().rev().take(count) {
             let is_damaged = self.damage_if_held(at, first, place);
             self.tally.add(Fault::SnapshotDamaged, u64::from(is_damaged));
+        }
+        if let Some(place) = Place::draw_in_history(&self.nodes[at].disk, &mut self.random)
+            && self.random.below(3) > 0
+        {
+            let is_damaged = self.damage_if_held(at, second, &place);
+            self.tally.add(Fault::HistoryDamaged, u64::from(is_damaged));
         }
         if self.random.below(2) == 0 {
             self.damage_place(at, second);

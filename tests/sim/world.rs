@@ -641,6 +641,7 @@ impl World {
         };
         linearizability::check(&self.history, Limits::default()).map_err(wrong)?;
         self.tally.add(Fault::Trimmed, self.checks.past.trims());
+        self.tally.add(Fault::HistoryLost, u64::from(self.checks.past.has_loss()));
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
         self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
         self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);

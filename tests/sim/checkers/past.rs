@@ -1,8 +1,9 @@
 //! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
-//! unreadable.
+//! unreadable, or a damaged or full disk that costs a node its history files. A crash or an install alone loses no history.
 
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;
+use raftkv_replica::Replica;
 
 use super::model::{Answer, Model};
 use super::{Verdict, ensure};
@@ -13,6 +14,10 @@ const PROPERTY: &str = "a past revision reads as it was, until an entry trims it
 pub struct Past {
     /// For the start of the history and each trim: the revision at that time, and the oldest revision left.
     trims: Vec<(Revision, Revision)>,
+    /// Some disk was damaged or full. Its node may pass a loss on to others with a snapshot.
+    has_disk_fault: bool,
+    /// Some node has lost the history before this revision.
+    lost_before: Revision,
 }
 
 /// The revision that a read asks for.
@@ -51,10 +56,37 @@ impl Past {
         self.trims[..count].last().map_or(revision, |(_, oldest)| *oldest)
     }
 
+    /// Like [`Past::oldest`], without the revisions that any node has lost.
+    pub fn oldest_on_all_nodes(&self, revision: Revision) -> Revision {
+        self.oldest(revision).max(self.lost_before)
+    }
+
+    pub fn on_disk_fault(&mut self) {
+        self.has_disk_fault = true;
+    }
+
+    pub fn has_loss(&self) -> bool {
+        self.lost_before > Revision::ZERO
+    }
+
+    /// A node has loaded a state, or applied entries. It may lack revisions whose committed trim it has not applied yet.
+    pub fn on_state(&mut self, model: &Model, replica: &Replica) -> Verdict {
+        let store = replica.store();
+        let oldest = store.view().oldest_revision();
+        let trimmed = self.oldest(model.revision()).max(store.view().trimmed_revision());
+        if oldest <= trimmed {
+            return Ok(());
+        }
+        self.lost_before = self.lost_before.max(oldest);
+        ensure("only a damaged or full disk loses history", self.has_disk_fault, || {
+            format!("the history of node {} begins at {oldest}, and that of the cluster at {trimmed}", replica.id())
+        })
+    }
+
     /// `floor`: the highest revision that any client knew when the read began.
     pub fn on_answer(&self, model: &Model, request: &Request, floor: Revision, answer: &Answer) -> Verdict {
         let at = asked_revision(request).expect("the read names a revision");
-        let oldest = self.oldest(model.revision());
+        let oldest = self.oldest_on_all_nodes(model.revision());
         let holds = match answer {
             Ok(outcome) => {
                 // A plain get needs no history for a value that has not changed since.

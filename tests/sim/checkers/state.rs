@@ -53,7 +53,7 @@ pub fn digest<'a>(replica: &Replica, keys: impl Iterator<Item = &'a [u8]>) -> u6
     hash.mix(u64::from(replica.level()));
     hash.mix(view.revision().0);
     hash.mix(view.len() as u64);
-    hash.mix(view.oldest_revision().0);
+    hash.mix(view.trimmed_revision().0);
     // Only the store's own digest shows the sessions and the past versions.
     hash.mix(view.digest());
     for key in keys.chain(TRANSACTION_KEYS).chain([UNREAD]) {

@@ -1,4 +1,4 @@
-//! A watch delivers exactly the model's changes, in order. Only a committed trim ends a watch.
+//! A watch delivers exactly the model's changes, in order. Only a committed trim or lost history ends a watch.
 //!
 //! The checker keeps its own position, so it notices the mistakes of the watcher's cursor too.
 
@@ -40,7 +40,7 @@ impl Delivery {
     }
 
     pub fn on_compacted(&self, model: &Model, past: &Past) -> Verdict {
-        let oldest = past.oldest(model.revision());
+        let oldest = past.oldest_on_all_nodes(model.revision());
         ensure("only a trim ends a watch", self.rest.from.is_some_and(|from| from <= oldest), || {
             format!("{:?} was refused, but the history has all changes after {oldest}", self.rest)
         })

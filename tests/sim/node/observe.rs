@@ -68,6 +68,7 @@ impl World {
             }
         }
         if applied != seen.applied {
+            self.checks.past.on_state(&self.checks.model, replica)?;
             if let Some(rights) = &self.checks.rights {
                 rights.on_applied(id, applied, replica.store().view().revision())?;
             }

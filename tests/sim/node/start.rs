@@ -132,6 +132,7 @@ impl World {
         if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::LABELS_LEVEL {
             replica = replica.placing_leader((seed % 3) as u32);
         }
+        self.checks.past.on_state(&self.checks.model, &replica)?;
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
