@@ -135,7 +135,8 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
 /// Damages the last snapshot of a node, so that the node needs the one before and the log after it.
 fn damage_last_snapshot(data_dir: &Path) {
     let files = fs::read_dir(data_dir.join("snapshot")).expect("the node has snapshots");
-    let last = files.map(|file| file.expect("the folder is readable").path()).max().expect("it has a snapshot");
+    let paths = files.map(|file| file.expect("the folder is readable").path());
+    let last = paths.filter(|path| path.extension() == Some("snap".as_ref())).max().expect("it has a snapshot");
     let file = OpenOptions::new().write(true).open(last).expect("the snapshot is writable");
     file.write_all_at(b"damage", 3 * 4096 + 100).expect("it is written");
 }

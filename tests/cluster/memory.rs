@@ -197,7 +197,8 @@ fn a_start_with_a_large_damaged_snapshot_uses_the_older_one() {
     }
     cluster.kill(1);
     let files = cluster.data_dir(1).join("snapshot").read_dir().unwrap();
-    let newest = files.map(|file| file.unwrap().path()).max().unwrap();
+    let paths = files.map(|file| file.unwrap().path());
+    let newest = paths.filter(|path| path.extension() == Some("snap".as_ref())).max().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
     assert!(bytes.len() > 16 << 20);
     bytes[10 << 20] ^= 1;
