@@ -90,7 +90,10 @@ struct Written {
 
 impl SnapshotJob {
     pub(super) fn new(snapshots: &Snapshots, about: SnapshotAbout, mut frozen: Frozen) -> SnapshotJob {
-        let history = frozen.take_history();
+        let mut history = frozen.take_history();
+        if let Some(history) = &mut history {
+            HistoryWriter::release_written(&snapshots.history.lock(), history);
+        }
         let is_repair = history.is_some() && snapshots.newest() == Some(about.last);
         SnapshotJob {
             disk: Arc::clone(&snapshots.disk),

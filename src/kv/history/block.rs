@@ -109,14 +109,12 @@ pub struct FrozenHistory {
     versions: PastVersions,
     oldest: Revision,
     revision: Revision,
-    /// The next block begins at this position, and has this `after`.
-    position: usize,
     after: Revision,
 }
 
 impl FrozenHistory {
     pub(crate) fn new(versions: PastVersions, oldest: Revision, revision: Revision) -> FrozenHistory {
-        FrozenHistory { versions, oldest, revision, position: 0, after: oldest }
+        FrozenHistory { versions, oldest, revision, after: oldest }
     }
 
     /// All versions were replaced after this revision.
@@ -129,16 +127,21 @@ impl FrozenHistory {
         self.revision
     }
 
-    /// Leaves out the versions that were replaced up to `revision`.
+    /// The next block begins after this revision.
+    pub fn after(&self) -> Revision {
+        self.after
+    }
+
+    /// Leaves out the versions that were replaced up to `revision`. A trim of the store can then free their memory.
     pub fn skip_until(&mut self, revision: Revision) {
         let skipped = self.versions.partition_point(|version| version.replacement().revision <= revision);
-        self.position = self.position.max(skipped);
+        self.versions.drop_front(skipped);
         self.after = self.after.max(revision);
     }
 
     /// Also frees as many versions as the block has. [`FrozenHistory::free_some`] frees the rest.
     pub fn next_block(&mut self) -> Option<Vec<u8>> {
-        let (block, span) = self.block_at(self.position)?;
+        let (block, span) = self.block_at(0)?;
         self.after = span.until;
         self.versions.drop_front(span.versions);
         Some(block)

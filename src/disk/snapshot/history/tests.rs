@@ -80,10 +80,16 @@ impl Node {
     }
 
     fn snapshot(&mut self) -> io::Result<()> {
+        self.snapshot_with(|_| {})
+    }
+
+    /// `meanwhile` runs before the first step.
+    fn snapshot_with(&mut self, meanwhile: impl FnOnce(&mut HistoryFiles)) -> io::Result<()> {
         let frozen = self.store.freeze();
         let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
         let snapshots = &mut self.log.snapshots;
         let mut job = snapshots.begin(SnapshotAbout::of(&frozen, self.last, LEAN_STORAGE_LEVEL, 0, members), frozen);
+        meanwhile(&mut snapshots.history.lock());
         loop {
             let step = job.step()?;
             if let SnapshotStep::Done(snapshot) = step
@@ -399,4 +405,14 @@ fn a_sender_with_an_unreadable_history_still_sends_the_current_data() {
     let mut other = Node::with_files(0);
     other.install(&mut sender, |_| ());
     assert_eq!(other.history(), (0, 30));
+}
+
+#[test]
+fn a_snapshot_holds_no_written_versions_so_a_file_that_is_lost_meanwhile_needs_a_repair() {
+    let mut node = Node::with_files(3);
+    let first = node.files()[0];
+    node.put(10, 16).snapshot_with(|files| files.set_state(FileState::Damaged, |file, _| file == first)).unwrap();
+    assert!(node.log.snapshots.needs_history_repair());
+    node.snapshot().unwrap();
+    assert_eq!(node.restarted().history(), (0, 40));
 }

@@ -64,16 +64,25 @@ fn unfinished_name(file: &HistoryFile) -> String {
 }
 
 impl HistoryWriter {
+    /// Drops the versions that `files` hold already. Otherwise no trim would free memory while the snapshot's records are written.
+    pub fn release_written(files: &HistoryFiles, history: &mut FrozenHistory) {
+        // The writer may replace the last file.
+        if let Some(last) = files.reusable(history.oldest(), history.revision()).last() {
+            history.skip_until(last.after);
+        }
+    }
+
     /// The log must be durable up to the state of `history`. It then has all trims, and the directory has the new format.
     pub fn begin(disk: Arc<dyn Disk>, files: &mut HistoryFiles, mut history: FrozenHistory) -> HistoryWriter {
         files.trim(history.oldest());
         let reused = files.reusable(history.oldest(), history.revision());
-        if let Some(last) = reused.last() {
-            history.skip_until(last.until);
-        }
+        let written_until = reused.last().map_or(history.oldest(), |last| last.until);
+        // A file with released versions was damaged or removed meanwhile. A repair writes them from a new copy.
+        let is_given_up = written_until < history.after();
+        history.skip_until(written_until);
         HistoryWriter {
             disk,
-            next_block: history.next_block(),
+            next_block: if is_given_up { None } else { history.next_block() },
             history,
             reused,
             added: Vec::new(),
@@ -81,7 +90,7 @@ impl HistoryWriter {
             open: None,
             read_back: None,
             is_repair: files.needs_repair(),
-            is_given_up: false,
+            is_given_up,
             bytes_done: 0,
             chunk: Vec::new(),
             copy: AlignedBuffer::default(),
