@@ -33,8 +33,8 @@ pub struct Description<'a> {
     level: u32,
     /// The memory of the request without its subject.
     overhead_bytes: usize,
-    /// A get names a revision. It may decompress a chain of large values, so it counts as a scan.
-    gets_past_value: bool,
+    /// A get names a revision. It may decompress a chain of large values.
+    pub gets_past_value: bool,
 }
 
 /// Which node handles a request, and how.
@@ -262,8 +262,9 @@ impl<'a> Description<'a> {
             Subject::Routine(routine) => {
                 !routine.demands().writes && routine.demands().keys() > TRANSACTION_KEYS_MAX / TURN_SCANS_MAX
             }
-            Subject::Value(_) | Subject::Key(_) => self.gets_past_value,
             Subject::NoKey
+            | Subject::Value(_)
+            | Subject::Key(_)
             | Subject::Prefix(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
@@ -325,7 +326,7 @@ impl<'a> Description<'a> {
     #[inline]
     pub fn turn_share(self) -> usize {
         // `Polls` bounds the work for waiting polls.
-        if self.scans() && self.wait().is_none() {
+        if self.gets_past_value || (self.scans() && self.wait().is_none()) {
             return TURN_REQUESTS_MAX / TURN_SCANS_MAX;
         }
         match self.subject {

@@ -125,6 +125,7 @@ fn read_some<'a>(
     let mut keys = 0;
     for request in reads {
         let Some(reply) = view.answer(request, leader) else { break };
+        keys += decompression_bytes(request, &reply) / TURN_READ_COST_BYTES;
         replies.push(reply);
         let reads_range = request.describe().scans() || matches!(request.describe().subject, Subject::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
@@ -133,6 +134,12 @@ fn read_some<'a>(
         }
     }
     (!replies.is_empty()).then_some(())
+}
+
+/// An estimate of the work for the chain of deltas behind a past value.
+fn decompression_bytes(request: &Request, reply: &Reply) -> usize {
+    const WORK_PER_BYTE: usize = 4;
+    if request.describe().gets_past_value { WORK_PER_BYTE * reply_cost_bytes(reply) } else { 0 }
 }
 
 fn parts(request: &Request) -> usize {
@@ -144,6 +151,6 @@ pub(super) fn work_bytes(request: &Request, reply: &Reply) -> usize {
     if request.describe().scans() {
         reply_cost_bytes(reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX)
     } else {
-        TURN_READ_COST_BYTES * parts(request)
+        TURN_READ_COST_BYTES * parts(request) + decompression_bytes(request, reply)
     }
 }

@@ -353,3 +353,10 @@ fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resum
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));
 }
+
+#[test]
+fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10_000);
+    ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
+    assert_eq!(requests(&mut dispatcher).len(), 32);
+}

@@ -9,6 +9,9 @@ use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, Memory, PendingRequest, RequestQueue};
 
+/// A decompressed value takes memory of its own before the connection has learnt the size of its answers.
+const PAST_GETS_MAX: usize = 32;
+
 impl RequestQueue {
     pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
         if self.output.len() >= self.limits.encoded_bytes_target {
@@ -96,6 +99,9 @@ impl RequestQueue {
         let is_here = if_not_leading == IfNotLeading::Read;
         // A scan can be much work with a small answer, so the room for answers does not limit scans.
         if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.describe().scans()) {
+            return false;
+        }
+        if self.reads_in_flight >= PAST_GETS_MAX && request.describe().gets_past_value {
             return false;
         }
         let answers_bytes = match self.pacing {

@@ -9,6 +9,8 @@ use crate::limits::TURN_CLIENT_BYTES_MAX;
 
 /// The work for one key that a request names.
 const KEY_COST_BYTES: usize = 256;
+/// The typical work for a version that may be compressed.
+const PAST_GET_COST_BYTES: usize = 4096;
 /// The work for one page of a scan.
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
 /// A run knows only an upper bound of its keys, which is far too high for most ranges.
@@ -40,6 +42,7 @@ impl Demand {
         let work_bytes = match description.subject {
             Subject::Run(run) => KEY_COST_BYTES * run.keys_max().clamp(run.len(), RUN_KEYS_PER_WRITE_MAX * run.len()),
             Subject::List { limit: 0, .. } => SCAN_COST_BYTES,
+            _ if description.gets_past_value => PAST_GET_COST_BYTES,
             _ if description.scans() => SCAN_COST_BYTES,
             Subject::List { limit, .. } => {
                 KEY_COST_BYTES + SCAN_COST_BYTES * limit.min(SCAN_VISITS_MAX) / SCAN_VISITS_MAX
