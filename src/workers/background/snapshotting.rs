@@ -285,8 +285,10 @@ impl Snapshotter {
             exits.to_consensus(ConsensusEvent::SnapshotDue);
         }
         self.step_job(now, exits)?;
-        if self.snapshots.needs_history_repair() {
-            self.replace_at.get_or_insert(now + REPLACE_RETRY);
+        if self.snapshots.needs_history_repair() && self.replace_at.is_none() {
+            // Under a quota, the spare segments may hold the room that the history lacks.
+            self.snapshots.obsolete.remove_spares();
+            self.replace_at = Some(now + REPLACE_RETRY);
         }
         if self.snapshots.drop_obsolete_history().map_err(unremoved)? {
             self.free_at = Some(now);
