@@ -348,7 +348,7 @@ impl Snapshotter {
     fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         self.end();
         if !self.snapshots.needs_history_repair() {
-            log::info!(target: LOG_TARGET, "the history files are repaired");
+            log::info!(target: LOG_TARGET, "the history files match the history in memory again");
             exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
         }
         if !self.snapshots.has_damaged() && !self.snapshots.has_lost_one() {
