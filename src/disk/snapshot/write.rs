@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftkv_api::OperationProgress;
-use raftkv_base::LogIndex;
 use raftkv_base::limits::FREED_NODES_MAX;
-use raftkv_kv::{Frozen, FrozenHistory};
+use raftkv_base::{EntryId, LogIndex, Revision};
+use raftkv_kv::Frozen;
 
 use super::chunks::ChunkMaker;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
-use super::history::{HistoryFiles, HistoryStep, HistoryWriter};
+use super::history::{HistoryFiles, HistoryStep, HistoryWriter, PendingHistory};
 use super::read::{Check, ChunkReader};
 use super::{SNAPSHOT_DIR, Snapshot, Snapshots, create_folder, sync_names, write_head};
 use crate::disk::{Disk, DiskFile, may_write_again};
@@ -33,7 +33,7 @@ use crate::sector::AlignedBuffer;
 #[derive(Debug, PartialEq, Eq)]
 pub enum SnapshotStep {
     More,
-    /// The log is not durable up to the snapshot's last entry. Go on a little later.
+    /// The log is not durable up to the snapshot's last entry, or the job waits for trims. Go on a little later.
     Waits,
     /// The snapshot is durable.
     Done(Snapshot),
@@ -50,7 +50,9 @@ pub struct SnapshotJob {
     about: SnapshotAbout,
     history_files: Arc<Mutex<HistoryFiles>>,
     /// `None`: the snapshot's own file holds the history, or the stage has taken it.
-    history: Option<FrozenHistory>,
+    history: Option<PendingHistory>,
+    /// See [`SnapshotJob::allow_waiting`].
+    waiting_bytes_max: u64,
     /// The size of the snapshot before this one.
     expected_bytes: u64,
     stage: Stage,
@@ -68,6 +70,7 @@ enum Stage {
     Free(Frozen, Written),
     Place(Written),
     Check(Snapshot, Check),
+    AwaitTrims(Snapshot),
     /// Frees the records, which a repair of the history does not need.
     BeginRepair(Frozen),
     /// A repair has no new snapshot.
@@ -99,7 +102,8 @@ impl SnapshotJob {
             disk: Arc::clone(&snapshots.disk),
             map: Arc::clone(&snapshots.map),
             history_files: Arc::clone(&snapshots.history),
-            history,
+            history: history.map(PendingHistory::new),
+            waiting_bytes_max: 0,
             about,
             stage: if is_repair { Stage::BeginRepair(frozen) } else { Stage::Begin(frozen) },
             is_unfinished: is_repair,
@@ -111,6 +115,18 @@ impl SnapshotJob {
 
     pub fn about(&self) -> &SnapshotAbout {
         &self.about
+    }
+
+    /// The state after the entry `applied` has no history before the revision `trimmed`.
+    pub fn on_trimmed(&mut self, applied: EntryId, trimmed: Revision) {
+        if let Some(history) = &mut self.history {
+            history.on_trimmed(&self.map, applied, trimmed);
+        }
+    }
+
+    /// The job may wait for trims until the log has grown by `log_bytes`.
+    pub fn allow_waiting(&mut self, log_bytes: u64) {
+        self.waiting_bytes_max = log_bytes;
     }
 
     /// Whether nobody needs the file yet. After an error, the node can then go on, and take another snapshot later.
@@ -130,6 +146,7 @@ impl SnapshotJob {
             }
             Stage::Place(written) => return self.place(written),
             Stage::Check(snapshot, check) => return self.check(snapshot, check),
+            Stage::AwaitTrims(snapshot) => return self.await_trims(snapshot),
             Stage::BeginRepair(mut frozen) => {
                 if frozen.free_some(FREED_NODES_MAX) {
                     return self.begin_history(None);
@@ -150,6 +167,7 @@ impl SnapshotJob {
             Stage::Begin(_) | Stage::BeginRepair(_) | Stage::Over => 0,
             Stage::Write(Writer { written, .. }) | Stage::Free(_, written) | Stage::Place(written) => written.bytes,
             Stage::Check(snapshot, check) => snapshot.bytes + check.bytes_read(),
+            Stage::AwaitTrims(snapshot) => 2 * snapshot.bytes,
             Stage::History(snapshot, writer) => snapshot.map_or(0, |snapshot| 2 * snapshot.bytes) + writer.bytes_done(),
         };
         let grown = self.map.lock().bytes_written() - self.log_bytes;
@@ -164,7 +182,7 @@ impl SnapshotJob {
             Stage::Write(writer) => OperationProgress::percent(writer.chunks.records(), self.about.records) / 2,
             Stage::Free(..) | Stage::Place(_) => 50,
             Stage::Check(snapshot, check) => 50 + OperationProgress::percent(check.bytes_read(), snapshot.bytes) / 2,
-            Stage::History(..) => 99,
+            Stage::AwaitTrims(_) | Stage::History(..) => 99,
             Stage::Over => 100,
         }
     }
@@ -174,7 +192,7 @@ impl SnapshotJob {
         match std::mem::replace(&mut self.stage, Stage::Over) {
             Stage::Begin(frozen) | Stage::BeginRepair(frozen) | Stage::Free(frozen, _) => Some(frozen),
             Stage::Write(Writer { chunks, .. }) => Some(chunks.into_state()),
-            Stage::Place(_) | Stage::Check(..) | Stage::History(..) | Stage::Over => None,
+            Stage::Place(_) | Stage::Check(..) | Stage::AwaitTrims(_) | Stage::History(..) | Stage::Over => None,
         }
     }
 
@@ -229,12 +247,22 @@ impl SnapshotJob {
                 Ok(SnapshotStep::More)
             }
             Some(false) => Ok(SnapshotStep::StateIsDamaged),
-            Some(true) => self.begin_history(Some(snapshot)),
+            Some(true) => self.await_trims(snapshot),
         }
+    }
+
+    fn await_trims(&mut self, snapshot: Snapshot) -> io::Result<SnapshotStep> {
+        let grown = self.map.lock().bytes_written() - self.log_bytes;
+        if grown < self.waiting_bytes_max && self.history.as_mut().is_some_and(|history| history.try_pause(&self.map)) {
+            self.stage = Stage::AwaitTrims(snapshot);
+            return Ok(SnapshotStep::Waits);
+        }
+        self.begin_history(Some(snapshot))
     }
 
     fn begin_history(&mut self, snapshot: Option<Snapshot>) -> io::Result<SnapshotStep> {
         let Some(history) = self.history.take() else { return self.publish(snapshot) };
+        let history = history.finish(&self.map);
         let writer = HistoryWriter::begin(Arc::clone(&self.disk), &mut self.history_files.lock(), history);
         self.stage = Stage::History(snapshot, Box::new(writer));
         Ok(SnapshotStep::More)

@@ -139,6 +139,12 @@ impl FrozenHistory {
         self.after = self.after.max(revision);
     }
 
+    /// Applies a later trim of the store.
+    pub fn trim(&mut self, oldest: Revision) {
+        self.oldest = oldest.clamp(self.oldest, self.revision);
+        self.skip_until(self.oldest);
+    }
+
     /// Also frees as many versions as the block has. [`FrozenHistory::free_some`] frees the rest.
     pub fn next_block(&mut self) -> Option<Vec<u8>> {
         let (block, span) = self.block_at(0)?;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::{OperationProgress, Outcome, StoredData};
-use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Role, Space, Term};
+use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Revision, Role, Space, Term};
 use raftkv_kv::{LoadedState, Store};
 use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
 use raftkv_shared::SharedState;
@@ -266,6 +266,12 @@ impl Replica {
 
     pub fn view(&self) -> raftkv_raft::RaftView {
         self.cluster.raft().view()
+    }
+
+    /// The last applied entry, and the revision up to which its state is trimmed. `None`: the state is incomplete or wrong.
+    pub fn applied_trim(&self) -> Option<(EntryId, Revision)> {
+        let applied = crate::snapshots::freeze::last_of_sound_state(&self.cluster, &self.state)?;
+        Some((applied, self.state.store().view().trimmed_revision()))
     }
 
     /// The last applied entry.

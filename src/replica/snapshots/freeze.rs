@@ -37,18 +37,19 @@ pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<Fr
     freeze_with(cluster, state, Store::freeze_for_log)
 }
 
-fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
-    if cluster.level() < SNAPSHOTS_LEVEL
-        || cluster.raft().diverged().is_some()
-        || cluster.raft().lacks_state()
-        || !state.is_settled()
-    {
+/// The last applied entry. `None`: the state is incomplete or wrong.
+pub fn last_of_sound_state(cluster: &ClusterState, state: &StateMachine) -> Option<EntryId> {
+    if cluster.raft().diverged().is_some() || cluster.raft().lacks_state() || !state.is_settled() {
         return None;
     }
-    let records = freeze(&state.store());
     let index = state.applied();
-    let last = EntryId { index, term: cluster.raft().term_at(index)? };
-    let members = cluster.raft().members_at(index)?;
+    Some(EntryId { index, term: cluster.raft().term_at(index)? })
+}
+
+fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
+    let last = last_of_sound_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
+    let records = freeze(&state.store());
+    let members = cluster.raft().members_at(last.index)?;
     let about = SnapshotAbout::of(&records, last, cluster.level(), state.applied_time_ms(), members);
     Some(FrozenState { about, records })
 }

@@ -167,10 +167,19 @@ impl HistoryTrimmer {
 
     fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {
         if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
-            && let Some(problem) = self.problem(cluster, state, budget)
+            && let Some(problem) = lost_history(state).or_else(|| self.problem(cluster, state, budget))
         {
             log::warn!(target: LOG_TARGET, "{problem}");
             self.warned_at = Some(now);
         }
     }
+}
+
+/// The leader has applied all earlier trims, so it has lost the versions that it still lacks.
+fn lost_history(state: &StateMachine) -> Option<String> {
+    let store = state.store();
+    let oldest = store.view().oldest_revision();
+    (oldest > store.view().trimmed_revision()).then(|| {
+        format!("this node has lost the history before revision {oldest}; as the leader, it trims the cluster's history to that revision")
+    })
 }

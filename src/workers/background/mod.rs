@@ -33,7 +33,7 @@ use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, SpaceShortage};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Revision, SpaceShortage};
 use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
@@ -93,6 +93,11 @@ pub enum BackgroundEvent {
     WriteSnapshot(Box<FrozenState>),
     /// Another node waits for the end of this node's snapshot.
     SnapshotAwaited,
+    /// During a snapshot: the state after the entry `applied` has no history before the revision `trimmed`.
+    HistoryTrimmed {
+        applied: EntryId,
+        trimmed: Revision,
+    },
     /// The frozen copies of the state take much memory.
     CopiesCostly,
     /// Remove the log up to `last`, and the snapshots that end before it.
@@ -240,6 +245,7 @@ impl Background {
             BackgroundEvent::SnapshotWanted { at_least } => self.snapshotter.on_wanted(now, at_least, exits)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotter.begin(now, *state),
             BackgroundEvent::SnapshotAwaited => self.snapshotter.limit_pause_factor(AWAITED_PAUSE_FACTOR),
+            BackgroundEvent::HistoryTrimmed { applied, trimmed } => self.snapshotter.on_trimmed(applied, trimmed),
             BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
             BackgroundEvent::DropLog { last } => self.snapshotter.drop_before(now, last)?,
             BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::LEAN_STORAGE_LEVEL;
-use raftkv_base::{EntryId, LogIndex, Moment, brief, mebibytes};
+use raftkv_base::limits::{LEAN_STORAGE_LEVEL, SNAPSHOT_LOG_BYTES};
+use raftkv_base::{EntryId, LogIndex, Moment, Revision, brief, mebibytes};
 use raftkv_disk::{Pace, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotRead};
@@ -109,6 +109,12 @@ impl Snapshotter {
     /// How far the snapshot in progress is.
     pub fn percent(&self) -> Option<u32> {
         self.job.as_ref().map(SnapshotJob::percent)
+    }
+
+    pub fn on_trimmed(&mut self, applied: EntryId, trimmed: Revision) {
+        if let Some(job) = &mut self.job {
+            job.on_trimmed(applied, trimmed);
+        }
     }
 
     /// Hurries the snapshot in progress.
@@ -300,6 +306,8 @@ impl Snapshotter {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = Instant::now();
         let last = job.about().last;
+        let is_urgent = self.wanted.is_some() || self.replace_at.is_some() || self.pause_factor == 0;
+        job.allow_waiting(self.log_bytes_min.filter(|_| !is_urgent).map_or(0, waiting_bytes_max));
         let step = match job.step() {
             Ok(step) => step,
             Err(error) if job.is_unfinished() && holds(Guard::SnapshotGivenUp) => {
@@ -412,6 +420,11 @@ impl Snapshotter {
         self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, pause_factor));
         Ok(())
     }
+}
+
+/// The growth of the log for which a snapshot may wait for trims. It should still end within two of the shortest intervals.
+fn waiting_bytes_max(log_bytes_min: u64) -> u64 {
+    log_bytes_min.min(SNAPSHOT_LOG_BYTES) / 8 * 13
 }
 
 fn unremoved(error: io::Error) -> End {

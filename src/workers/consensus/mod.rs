@@ -21,7 +21,7 @@ use std::time::Duration;
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::limits::TURN_REQUESTS_MAX;
-use raftkv_base::{Entry, Moment, NodeId, PersistSeq, SpaceShortage};
+use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Revision, SpaceShortage};
 use raftkv_disk::LoadedState;
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
@@ -122,6 +122,8 @@ pub struct Consensus {
     observers: Option<(IncidentDetector, Tracer)>,
     /// `None`: the history stays plain.
     compression: Option<CompressionPacer>,
+    /// The last trim of which the snapshot in progress has learnt. `None`: there is no such snapshot.
+    reported_trim: Option<Revision>,
     is_volatile: bool,
 }
 
@@ -151,6 +153,7 @@ impl Consensus {
             meter: ConsensusMeter::default(),
             observers: None,
             compression: None,
+            reported_trim: None,
             is_volatile: false,
         }
     }
@@ -226,6 +229,9 @@ impl Consensus {
         }
         let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
+        if has_tick {
+            self.report_trim(exits);
+        }
         if let (Some(pacer), AfterTurn::Another) = (&mut self.compression, &after) {
             if !has_tick {
                 pacer.after_turn();
@@ -255,7 +261,10 @@ impl Consensus {
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
             ConsensusEvent::LogGrown(growth) => self.replica.on_log_grown(now, growth, &mut self.effects),
-            ConsensusEvent::SnapshotWriting(is_writing) => self.replica.on_writing(now, is_writing, &mut self.effects),
+            ConsensusEvent::SnapshotWriting(is_writing) => {
+                self.reported_trim = is_writing.then_some(Revision::ZERO);
+                self.replica.on_writing(now, is_writing, &mut self.effects)
+            }
             ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
             ConsensusEvent::Answered { request, result } => {
                 self.replica.on_answered(request, result, &mut self.effects);

@@ -9,6 +9,17 @@ use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
 
 impl Consensus {
+    /// A snapshot in progress need not write the versions that are trimmed meanwhile.
+    pub(super) fn report_trim(&mut self, exits: &mut impl EventSink) {
+        if let Some(reported) = &mut self.reported_trim
+            && let Some((applied, trimmed)) = self.replica.applied_trim()
+            && trimmed > *reported
+        {
+            *reported = trimmed;
+            exits.to_background(BackgroundEvent::HistoryTrimmed { applied, trimmed });
+        }
+    }
+
     /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
     pub(super) fn pass_on(&mut self, exits: &mut impl EventSink) {
         let effects = &mut self.effects;

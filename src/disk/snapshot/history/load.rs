@@ -18,11 +18,12 @@ pub struct LoadedHistory {
 }
 
 impl LoadedHistory {
-    /// Sentences for the operator about damage, and about the versions that the loaded `store` lacks.
+    /// Sentences for the operator about damage, and about the versions that the loaded `store` lacks. Without damage, those
+    /// versions were usually trimmed during the snapshot.
     pub fn warnings(&self, store: &Store) -> Vec<String> {
         let damaged = self.damage.iter().map(|damage| format!("the history is damaged: {}", damage.place_and_what()));
         let (trimmed, oldest) = (store.view().trimmed_revision(), store.view().oldest_revision());
-        let lost = (oldest > trimmed).then(|| {
+        let lost = (oldest > trimmed && !self.damage.is_empty()).then(|| {
             format!(
                 "this node's history begins at revision {oldest}, and that of its snapshot at revision {trimmed}: unless the \
                  cluster has trimmed the revisions between them since, this node has lost them; the current data are complete"

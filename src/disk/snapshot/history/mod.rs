@@ -17,11 +17,13 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `pending` | leaves out the versions that are trimmed during a snapshot |
 //! | `write` | writes the new files for a snapshot, in steps |
 //! | `read` | reads and checks the blocks of a file |
 //! | `load` | adds the blocks to a state that is being loaded |
 
 mod load;
+mod pending;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -32,6 +34,7 @@ use std::io;
 
 pub(super) use load::HistoryLoading;
 pub use load::LoadedHistory;
+pub(super) use pending::PendingHistory;
 use raftkv_base::{EntryId, Revision};
 pub use read::ExaminedHistory;
 pub(super) use read::{HistoryReader, check_block, read_blocks};

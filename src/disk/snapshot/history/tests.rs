@@ -254,7 +254,11 @@ fn damage_at_a_start_costs_only_the_history_up_to_the_damaged_file() {
                 ((file.until.0, 30), node.store.view().digest())
             );
             let warnings = started.log.report.warnings.join("\n");
-            assert!(warnings.contains(&format!("begins at revision {}", file.until)), "{warnings}");
+            assert_eq!(
+                warnings.contains(&format!("begins at revision {}", file.until)),
+                !found.is_sound(),
+                "{warnings}"
+            );
             assert_eq!(warnings.contains(&file.name()), !found.is_sound(), "{warnings}");
             started.put(10, 16).snapshot().unwrap();
             assert_eq!((started.scrub(), started.restarted().history()), (vec![], (file.until.0, 40)));
@@ -415,4 +419,26 @@ fn a_snapshot_holds_no_written_versions_so_a_file_that_is_lost_meanwhile_needs_a
     assert!(node.log.snapshots.needs_history_repair());
     node.snapshot().unwrap();
     assert_eq!(node.restarted().history(), (0, 40));
+}
+
+#[test]
+fn a_snapshot_leaves_out_the_versions_whose_trim_is_durable_and_waits_only_a_short_time_for_others() {
+    for (trimmed, is_durable, oldest) in [(15, true, 15), (22, true, 20), (15, false, 0)] {
+        let mut node = Node::with_files(1);
+        let frozen = node.put(10, 16).store.freeze();
+        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
+        let about = SnapshotAbout::of(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
+        let mut job = node.log.snapshots.begin(about, frozen);
+        job.allow_waiting(u64::MAX);
+        assert!((0..100).any(|_| job.step().unwrap() == SnapshotStep::Waits));
+        job.on_trimmed(EntryId { index: node.last.index.next(), ..node.last }, Revision(trimmed));
+        if is_durable {
+            node.append_entry();
+        }
+        assert!((0..100).any(|_| matches!(job.step().unwrap(), SnapshotStep::Done(_))));
+        node.log.snapshots.drop_obsolete_history().unwrap();
+        assert_eq!(node.spans().first().map_or(20, |(after, _)| *after), oldest);
+        let started = node.restarted();
+        assert_eq!((started.history(), started.log.report.warnings.len()), ((oldest, 20), 0));
+    }
 }
