@@ -22,7 +22,7 @@ fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String>
     (wanted > budget.max(HistoryBudget::default().bytes_max)).then(|| {
         let way_out = if settings.data_bytes_max.is_some() { "a larger --data-mib" } else { "more memory" };
         format!(
-            "--history-mib {} fits only if the past versions compress well, because the data and the history share {}; \
+            "--history-mib {} fits only if the past versions compress well, because the data and the history share at most {}; \
              otherwise give each node {way_out}",
             wanted / MIB,
             mebibytes(budget)

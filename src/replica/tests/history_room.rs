@@ -10,7 +10,7 @@ use crate::{HistoryBudget, MemoryUse};
 
 const DATA_LIMIT: u64 = 100_000;
 const SHARE: u64 = 15_000;
-const BUDGET: u64 = DATA_LIMIT + SHARE;
+const BUDGET: u64 = 130_000;
 
 fn flood(rig: &mut Rig) {
     for _ in 0..3 {
@@ -174,15 +174,20 @@ fn the_history_gives_way_before_the_disk_is_full() {
 }
 
 #[test]
-fn short_memory_costs_a_part_of_a_long_history_and_no_put() {
+fn short_memory_costs_a_long_history_before_it_costs_a_put() {
     let mut rig = full_leader();
     let see = |rig: &mut Rig, resident| {
-        rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident, limit: 200_000 }, effects))
+        rig.turn(|replica, now, effects| {
+            replica.on_resident(now, MemoryUse { resident, limit: 10_000_000_000 }, effects)
+        })
     };
-    see(&mut rig, 184_000);
+    see(&mut rig, 8_500_014_000);
     assert_trims_to(&mut rig, BUDGET - 14_000);
+    let _copy = rig.shared.served.store().freeze();
+    see(&mut rig, 9_000_050_000);
+    assert_trims_to(&mut rig, SHARE);
     assert!(is_added(&mut rig, 0));
-    see(&mut rig, 190_000);
+    see(&mut rig, 9_500_000_000);
     assert_trims_to(&mut rig, 0);
     assert!(!is_added(&mut rig, 1));
 }

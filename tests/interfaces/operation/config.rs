@@ -278,7 +278,7 @@ fn doubtful_options_are_named_before_a_node_starts() {
         ("--http-advertise a.test:8", 0, "no effect without --http"),
         ("--http-connections-max 9", 0, "no effect without --http"),
         ("--http-connections-max 0", 10, "use 1 to 1000000"),
-        ("--memory-mib 512 --history-mib 400", 0, "the data and the history share 294"),
+        ("--memory-mib 512 --history-mib 400", 0, "the data and the history share at most 332"),
         ("--data-mib 100 --history-mib 200", 0, "give each node a larger --data-mib"),
     ] {
         site.expect(&format!("raftkv config check --id 1 {options}"), status, part);

@@ -150,9 +150,10 @@ impl DataBudget {
     /// unless the process would be killed before it has closed them. The same holds for a history that is about to give way.
     fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
         match self.memory {
-            Some(memory) if has_copies || memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
-            Some(_) if defragmenter.expects_memory_back() => Space::Plenty,
-            Some(memory) if memory.without(self.history.surplus_bytes()).is_short() => Space::Low,
+            Some(memory) if memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
+            Some(memory) if !memory.without(self.history.surplus_bytes()).is_short() => Space::Plenty,
+            Some(_) if has_copies => Space::Exhausted,
+            Some(_) if !defragmenter.expects_memory_back() => Space::Low,
             _ => Space::Plenty,
         }
     }

@@ -2,25 +2,22 @@
 
 use raftkv_api::incident::StorageCapacity;
 use raftkv_base::Moment;
-use raftkv_base::limits::HISTORY_DATA_PERCENT;
 
 use crate::defragmenter::RETURN_DELAY;
 use crate::writes::budget::MemoryUse;
 
 /// The budget for the data and the history, in percent of the limit on the data. By default, that is 78 % of the memory.
 const SHARED_BUDGET_PERCENT: u64 = 130;
-/// Below this limit on the data, a node needs more of its memory for buffers. Its budget adds only [`HISTORY_DATA_PERCENT`].
-const SMALL_DATA_LIMIT_BYTES: u64 = 1024 * 1024 * 1024;
 /// The history keeps the process below this share of its memory, in percent. Refusals begin at `MEMORY_SHORT_PERCENT`.
 const MEMORY_TARGET_PERCENT: u64 = 85;
+/// It also leaves this much memory free. A flood of writes needs it until trims take effect, however small the node is.
+const MEMORY_HEADROOM_BYTES: u64 = 256 * 1024 * 1024;
 /// The free disk space that the history leaves for the log.
 const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The memory that the data and the stored history share on a node with this limit on the data.
 pub fn shared_budget_bytes(data_bytes_max: u64) -> u64 {
-    let is_small = data_bytes_max < SMALL_DATA_LIMIT_BYTES;
-    let percent = if is_small { 100 + HISTORY_DATA_PERCENT } else { SHARED_BUDGET_PERCENT };
-    (data_bytes_max / 100).saturating_mul(percent)
+    (data_bytes_max / 100).saturating_mul(SHARED_BUDGET_PERCENT)
 }
 
 /// The limits that follow from the samples of the memory and of the disk.
@@ -41,7 +38,9 @@ impl MeasuredCapacity {
             self.peak = (used_bytes, now);
         }
         let overhead_bytes = memory.resident.saturating_sub(self.peak.0);
-        self.memory_bytes = Some((memory.limit / 100 * MEMORY_TARGET_PERCENT).saturating_sub(overhead_bytes));
+        let target_bytes =
+            (memory.limit / 100 * MEMORY_TARGET_PERCENT).min(memory.limit.saturating_sub(MEMORY_HEADROOM_BYTES));
+        self.memory_bytes = Some(target_bytes.saturating_sub(overhead_bytes));
     }
 
     /// A trim frees disk space only after later snapshots. So the data and the history must fit into the free space once more.
@@ -74,10 +73,10 @@ mod tests {
     #[test]
     fn freed_memory_counts_as_overhead_only_after_the_allocator_could_have_returned_it() {
         let mut measured = MeasuredCapacity::default();
-        let capacities = [(0, 700), (1, 670), (2, 670)].map(|(step, used_bytes)| {
+        let capacities = [(0, 700), (1, 670), (2, 670)].map(|(step, used_mib)| {
             let now = Moment::ZERO + RETURN_DELAY / 2 * step;
-            measured.on_resident(now, MemoryUse { resident: 880, limit: 1000 }, used_bytes);
-            measured.within(None).bytes
+            measured.on_resident(now, MemoryUse { resident: 774 << 20, limit: 1000 << 20 }, used_mib << 20);
+            measured.within(None).bytes >> 20
         });
         assert_eq!(capacities, [670, 670, 640]);
     }
