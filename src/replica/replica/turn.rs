@@ -59,7 +59,7 @@ impl Replica {
                 self.placement.on_fitness_report(&self.cluster, now, from, &report)
             }
             FromNet::Told { from, note: PeerNote::HistoryReport(report) } => {
-                self.budget.history_mut().on_report(&self.state, from, &report)
+                self.budget.history_mut().on_report(&self.state, now, from, &report)
             }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),

@@ -128,6 +128,22 @@ fn a_member_that_compresses_worse_limits_the_history_also_while_it_is_down() {
 }
 
 #[test]
+fn the_full_disk_of_a_silent_member_stops_counting_but_its_memory_does_not() {
+    let mut rig = full_leader();
+    report(&mut rig, |report| report.capacity.bytes = BUDGET / 2);
+    report(&mut rig, |report| {
+        report.capacity = StorageCapacity { bytes: 0, is_limited_by_disk: true };
+        report.wanted_oldest = Revision(u64::MAX);
+    });
+    for bytes_max in [SHARE, BUDGET / 2] {
+        rig.now = rig.now + Duration::from_secs(30);
+        commit(&mut rig);
+        flood(&mut rig);
+        assert_trims_to(&mut rig, bytes_max);
+    }
+}
+
+#[test]
 fn a_lagging_member_gets_the_trim_that_it_asks_for_and_no_more() {
     let mut rig = full_leader();
     let wanted = Revision(rig.replica.store().view().oldest_revision().0 + 10);

@@ -31,6 +31,8 @@ use crate::writes::budget::{DataBudget, MemoryUse};
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The same while this node needs a trim.
 const URGENT_REPORT_INTERVAL: Duration = Duration::from_millis(20);
+/// After this time, a shortage in a member's last report no longer counts. A trim can't help a member that is down.
+const REPORT_LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct HistoryRoom {
@@ -45,7 +47,11 @@ pub struct HistoryRoom {
 
 #[derive(Clone, Copy, Debug)]
 struct PeerHistory {
-    capacity: StorageCapacity,
+    received_at: Moment,
+    /// `None`: the report has expired.
+    capacity: Option<StorageCapacity>,
+    /// The largest capacity that the peer's memory has had. The peer could not load more when it returns.
+    memory_bytes_max: Option<u64>,
     wanted_oldest: Revision,
     /// The peer's memory for the same versions, in percent of this node's. At least 100.
     cost_percent: u64,
@@ -71,11 +77,23 @@ impl HistoryRoom {
         self.measured.on_disk_free(free_bytes);
     }
 
-    pub fn on_report(&mut self, state: &StateMachine, peer: NodeId, report: &HistoryReport) {
+    pub fn on_report(&mut self, state: &StateMachine, now: Moment, peer: NodeId, report: &HistoryReport) {
         let compared = state.store().view().history().and_then(|own| cost_percent(own, report));
-        let cost_percent = compared.or(self.peers.get(&peer).map(|known| known.cost_percent)).unwrap_or(100);
+        let known = self.peers.get(&peer);
+        let cost_percent = compared.or(known.map(|known| known.cost_percent)).unwrap_or(100);
         let HistoryReport { capacity, wanted_oldest, .. } = *report;
-        self.peers.insert(peer, PeerHistory { capacity, wanted_oldest, cost_percent });
+        let memory_bytes = (!capacity.is_limited_by_disk).then_some(capacity.bytes);
+        let memory_bytes_max = memory_bytes.max(known.and_then(|known| known.memory_bytes_max));
+        let capacity = Some(capacity);
+        self.peers
+            .insert(peer, PeerHistory { received_at: now, capacity, memory_bytes_max, wanted_oldest, cost_percent });
+    }
+
+    fn expire_reports(&mut self, now: Moment) {
+        for peer in self.peers.values_mut().filter(|peer| now.since(peer.received_at) >= REPORT_LIFETIME) {
+            peer.capacity = None;
+            peer.wanted_oldest = Revision::ZERO;
+        }
     }
 
     pub fn surplus_bytes(&self) -> u64 {
@@ -131,6 +149,7 @@ impl DataBudget {
 
         let members = cluster.raft().view().members;
         self.history.peers.retain(|id, _| members.get(*id).is_some());
+        self.history.expire_reports(now);
         if self.has_memory() {
             let rooms = members.all().filter_map(|member| self.room_of(cluster, member.id, view.bytes()));
             self.history.least = rooms.min_by_key(|room| room.bytes);
@@ -162,14 +181,17 @@ impl DataBudget {
 
     /// `None`: this node knows no limit of the member `node`.
     fn room_of(&self, cluster: &ClusterState, node: NodeId, data_bytes: u64) -> Option<MemberRoom> {
-        let (capacity, cost_percent) = if node == cluster.id() {
-            (self.own_capacity(cluster), 100)
-        } else if let Some(peer) = self.history.peers.get(&node) {
-            (peer.capacity, peer.cost_percent)
+        let peer = self.history.peers.get(&node);
+        let capacity = if node == cluster.id() {
+            self.own_capacity(cluster)
+        } else if let Some(reported) = peer.and_then(|peer| peer.capacity) {
+            reported
         } else {
-            let announced = self.announced.get(&node).copied().filter(|max| *max > 0)?;
-            (StorageCapacity { bytes: shared_budget_bytes(announced), is_limited_by_disk: false }, 100)
+            let announced = self.announced.get(&node).copied().filter(|max| *max > 0);
+            let limits = [announced.map(shared_budget_bytes), peer.and_then(|peer| peer.memory_bytes_max)];
+            StorageCapacity { bytes: limits.into_iter().flatten().min()?, is_limited_by_disk: false }
         };
+        let cost_percent = peer.map_or(100, |peer| peer.cost_percent);
         let bytes = scale(capacity.bytes.saturating_sub(data_bytes), 100, cost_percent);
         Some(MemberRoom { node, bytes, is_limited_by_disk: capacity.is_limited_by_disk })
     }
