@@ -414,6 +414,7 @@ impl Replica {
         let mut problems = self.health.problems(&self.cluster, &self.budget, &self.access, now);
         problems.extend(self.budget.data_problem(&self.state));
         problems.extend(self.trimmer.problem(&self.cluster, &self.state, &self.budget));
+        problems.extend(self.trimmer.loss_problem());
         problems.extend(self.snapshots.install_problem(&self.cluster));
         problems.extend(self.snapshots.join_problem(&self.cluster));
         let status = self.health.status(&self.cluster, &self.state, now, self.membership.cluster_label(), problems);

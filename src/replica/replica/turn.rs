@@ -194,6 +194,8 @@ impl Replica {
         locked.store = store;
         self.access.on_rules_changed(&self.state, locked.store.view().access());
         self.state.shared().watch_index.lock().end_all_waits();
+        drop(locked);
+        self.trimmer.on_state_loaded(&self.state, now);
     }
 
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
@@ -206,6 +208,7 @@ impl Replica {
         self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&self.cluster, &self.state, now, effects);
+        self.trimmer.check_for_loss(&self.cluster, &self.state, now);
         self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);

@@ -12,7 +12,7 @@ const DATA_LIMIT: u64 = 100_000;
 const SHARE: u64 = 15_000;
 const BUDGET: u64 = 130_000;
 
-fn flood(rig: &mut Rig) {
+pub(super) fn flood(rig: &mut Rig) {
     for _ in 0..3 {
         rig.ask(Request::Writes(vec![Operation::Put { key: "k".into(), value: "v".into() }; 1000]));
     }
@@ -20,7 +20,7 @@ fn flood(rig: &mut Rig) {
 }
 
 /// The history exceeds the budget, and the leader has had no tick since.
-fn flooded_leader(level: u32) -> Rig {
+pub(super) fn flooded_leader(level: u32) -> Rig {
     let mut rig = leader_at(level);
     rig.replica = rig.replica.limited(Some(DATA_LIMIT));
     flood(&mut rig);
@@ -42,7 +42,7 @@ fn assert_trims_to(rig: &mut Rig, bytes_max: u64) {
 }
 
 /// Node 5 reports the leader's own figures, after `change`.
-fn report(rig: &mut Rig, change: impl FnOnce(&mut HistoryReport)) {
+pub(super) fn report(rig: &mut Rig, change: impl FnOnce(&mut HistoryReport)) {
     let store = rig.replica.store();
     let history = store.view().history().unwrap();
     let mut report = HistoryReport {

@@ -7,10 +7,12 @@
 //! | `expiry` | when keys and leases end |
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
+//! | `lost_history` | whether this node lacks a part of it |
 
 mod calendar;
 mod cluster_clock;
 pub(crate) mod expiry;
+mod lost_history;
 mod outage;
 pub(crate) mod trimming;
 

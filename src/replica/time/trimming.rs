@@ -5,6 +5,9 @@
 //! dropped while a member is short of memory.
 //!
 //! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that room, at any age.
+//!
+//! A leader may have lost versions that other members still hold (`lost_history`). It can't tell their size. So it trims them
+//! only together with later versions, when they have certainly expired, or when a member needs the room.
 
 use std::time::Duration;
 
@@ -12,13 +15,15 @@ use raftkv_api::{CommandKind, HistorySize};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
 use raftkv_base::{Moment, Revision, Term, mebibytes};
-use raftkv_kv::HistoryLimits;
+use raftkv_kv::limits::TRIM_VERSIONS_MAX;
+use raftkv_kv::{HistoryLimits, View};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::limits::{DATA_WARNING_PERCENT, TICK_TRIMS_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
+use crate::time::lost_history::HistoryGap;
 use crate::writes::budget::DataBudget;
 
 /// Users' log filters rely on this name.
@@ -53,11 +58,32 @@ pub struct HistoryTrimmer {
     /// The log had no room for the last trim.
     was_refused: bool,
     warned_at: Option<Moment>,
+    gap: Option<HistoryGap>,
 }
 
 impl HistoryTrimmer {
     pub fn set_limits(&mut self, limits: HistoryBudget) {
         self.limits = limits;
+    }
+
+    pub fn on_state_loaded(&mut self, state: &StateMachine, now: Moment) {
+        self.gap = HistoryGap::of_loaded(state, now);
+    }
+
+    /// Runs with every tick, in every role.
+    pub fn check_for_loss(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) {
+        let Some(gap) = self.gap.as_mut().filter(|_| state.is_settled()) else { return };
+        if cluster.raft().lacks_state() || gap.is_trimmed(state.store().view()) {
+            self.gap = None;
+        } else if gap.try_confirm(cluster, state, now)
+            && let Some(problem) = gap.problem()
+        {
+            log::warn!(target: LOG_TARGET, "node {}: {problem}", cluster.id());
+        }
+    }
+
+    pub fn loss_problem(&self) -> Option<String> {
+        self.gap?.problem()
     }
 
     /// Gives a refused trim the next room in the log. Otherwise clients could take all room between two ticks, for ever.
@@ -93,7 +119,7 @@ impl HistoryTrimmer {
         self.maybe_warn(cluster, state, budget, now);
         let (term, _) = cluster.raft().term_and_leader();
         for _ in 0..TICK_TRIMS_MAX {
-            let Some(oldest) = self.next_trim(state, time, budget, term) else { return };
+            let Some(oldest) = self.next_trim(cluster, state, time, budget) else { return };
             #[cfg(feature = "mutants")]
             if crate::mutants::trim_without_entry(state, oldest) {
                 return;
@@ -123,18 +149,52 @@ impl HistoryTrimmer {
         budget.history_share_bytes().unwrap_or(self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT))
     }
 
-    fn next_trim(&self, state: &StateMachine, time: &ClusterTime, budget: &DataBudget, term: Term) -> Option<Revision> {
-        let HistoryTrimmer { limits: HistoryBudget { age_max, .. }, proposed: (proposed_in, proposed), .. } = *self;
-        let expired_ms = time.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
-        let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
+    fn next_trim(
+        &self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        time: &ClusterTime,
+        budget: &DataBudget,
+    ) -> Option<Revision> {
         let store = state.store();
-        let (view, history) = (store.view(), store.view().history()?);
-        let for_options = history.trim_for(HistoryLimits::plain(self.wanted_bytes(budget)), expired_ms, proposed);
-        let for_room = budget.history().next_trim(history, self.share_bytes(budget), proposed);
+        let view = store.view();
+        let (proposed_in, proposed) = self.proposed;
+        let proposed = if proposed_in == cluster.raft().term_and_leader().0 { proposed } else { Revision::ZERO };
+        let trimmed = proposed.max(view.trimmed_revision());
+        let due = self.due_trim(cluster, view, time, budget, trimmed)?;
+        if view.oldest_revision() > trimmed {
+            // This node can't count the versions that the others must drop, so it counts revisions.
+            return Some(due.min(Revision(trimmed.0.saturating_add(TRIM_VERSIONS_MAX as u64))));
+        }
+        Some(due)
+    }
+
+    /// Applied and proposed trims go up to `trimmed`.
+    fn due_trim(
+        &self,
+        cluster: &ClusterState,
+        view: View<'_>,
+        time: &ClusterTime,
+        budget: &DataBudget,
+        trimmed: Revision,
+    ) -> Option<Revision> {
+        let history = view.history()?;
+        let expired_ms = time.now_ms().saturating_sub(self.limits.age_max.as_millis().try_into().unwrap_or(u64::MAX));
+        let oldest = trimmed.max(history.oldest());
+        let mut for_options = history.trim_for(HistoryLimits::plain(self.wanted_bytes(budget)), expired_ms, oldest);
+        let mut for_room = budget.history().next_trim(history, self.share_bytes(budget), oldest);
+        if oldest > trimmed {
+            let has_expired = self.gap.is_some_and(|gap| gap.is_before(expired_ms));
+            for_options = for_options.or(has_expired.then_some(oldest));
+            let is_alone = cluster.raft().view().members.all().all(|member| member.id == cluster.id());
+            let wanted =
+                if is_alone || !budget.has_memory() { Some(oldest) } else { budget.history().wanted_after(trimmed) };
+            for_room = for_room.or(wanted.map(|wanted| wanted.min(oldest)));
+        }
         let usual = for_options.max(for_room)?;
         let held = view.held_from(time.now_ms());
         let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
-        let if_new = |oldest: Revision| (oldest > proposed.max(view.trimmed_revision())).then_some(oldest);
+        let if_new = |oldest: Revision| (oldest > trimmed).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
         }
@@ -167,19 +227,10 @@ impl HistoryTrimmer {
 
     fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {
         if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
-            && let Some(problem) = lost_history(state).or_else(|| self.problem(cluster, state, budget))
+            && let Some(problem) = self.problem(cluster, state, budget)
         {
             log::warn!(target: LOG_TARGET, "{problem}");
             self.warned_at = Some(now);
         }
     }
-}
-
-/// The leader has applied all earlier trims, so it has lost the versions that it still lacks.
-fn lost_history(state: &StateMachine) -> Option<String> {
-    let store = state.store();
-    let oldest = store.view().oldest_revision();
-    (oldest > store.view().trimmed_revision()).then(|| {
-        format!("this node has lost the history before revision {oldest}; as the leader, it trims the cluster's history to that revision")
-    })
 }

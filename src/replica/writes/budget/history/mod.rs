@@ -100,15 +100,19 @@ impl HistoryRoom {
         self.surplus_bytes
     }
 
-    /// The next trim of a history that exceeds both `share_bytes` and a member's room. Earlier proposals trim up to `proposed`.
+    /// The next trim of a history that exceeds both `share_bytes` and a member's room. The versions up to `proposed` don't count.
     pub fn next_trim(&self, history: &History, share_bytes: u64, proposed: Revision) -> Option<Revision> {
         let for_share = history.trim_for(HistoryLimits::plain(share_bytes), 0, proposed)?;
         let Some(least) = self.least else { return Some(for_share) };
         let estimated =
             history.trim_for(HistoryLimits { plain_bytes: u64::MAX, stored_bytes: least.bytes }, 0, proposed);
-        let wanted = self.peers.values().map(|peer| peer.wanted_oldest).max();
-        let for_room = estimated.max(wanted.filter(|wanted| *wanted > proposed.max(history.oldest())))?;
+        let for_room = estimated.max(self.wanted_after(proposed))?;
         Some(for_room.min(for_share))
+    }
+
+    /// The largest trim that a peer asks for, if it goes beyond `trimmed`.
+    pub fn wanted_after(&self, trimmed: Revision) -> Option<Revision> {
+        self.peers.values().map(|peer| peer.wanted_oldest).max().filter(|wanted| *wanted > trimmed)
     }
 
     /// The sizes of `history`, and the stored size at which [`HistoryRoom::next_trim`] begins to trim it.
