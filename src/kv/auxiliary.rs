@@ -28,7 +28,8 @@
 //! staged part of a list   | 21 | caller | id of the list | cluster time, in ms | key | key | ... |
 //!
 //! from `LEAN_STORAGE_LEVEL` on, in place of the past versions:
-//! extent of the history   | 22 | oldest revision | total before u64 | total u64 |    adds the total to the digest; left out while that is 0
+//! extent of the history   | 22 | oldest revision | revision of the last replacement | total before u64 | total u64 |
+//!                                                                                    adds the total to the digest; left out while that is 0
 //! entry of its index      | 23 | revision | key |                                    not in the digest
 //! block, after all other items, or in a file of its own   | 24 |                     see `history/block`
 //! ```
@@ -188,7 +189,7 @@ impl AuxiliaryState {
         offer: &mut dyn FnMut(&[u8]) -> Option<()>,
     ) -> Option<()> {
         if !cursor.has_extent && extent.total != Digest::default() {
-            let mut item = ShortItem::of(HISTORY_EXTENT, &[extent.oldest.0]);
+            let mut item = ShortItem::of(HISTORY_EXTENT, &[extent.oldest.0, extent.last_replacement.0]);
             offer(item.raw(&extent.total_before.to_bytes()).raw(&extent.total.to_bytes()).bytes())?;
             cursor.has_extent = true;
         }
@@ -422,6 +423,7 @@ impl AuxiliaryItem<'_> {
             }
             HISTORY_EXTENT => AuxiliaryItem::Extent(HistoryExtent {
                 oldest: from.revision()?,
+                last_replacement: from.revision()?,
                 total_before: Digest::from_bytes(from.array()?),
                 total: Digest::from_bytes(from.array()?),
             }),

@@ -163,8 +163,9 @@ impl StoreBuilder {
                 history.push(parts, digest::hash(parts), replacement, || maker.restore(parts));
             }
             AuxiliaryItem::Extent(extent) => {
-                require(*level >= LEAN_STORAGE_LEVEL && extent.oldest <= *revision && self.history_loader.is_none())?;
-                self.history_loader = Some(Box::new(HistoryLoader::begin(history, extent, *revision)));
+                require(*level >= LEAN_STORAGE_LEVEL && self.history_loader.is_none())?;
+                require((extent.oldest..=*revision).contains(&extent.last_replacement))?;
+                self.history_loader = Some(Box::new(HistoryLoader::begin(history, extent)));
             }
             AuxiliaryItem::IndexEntry(replaced, key) => {
                 self.history_loader.as_mut().ok_or(BadRecord::Auxiliary)?.add_index_entry((key.into(), replaced));

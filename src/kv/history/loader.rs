@@ -17,6 +17,8 @@ use crate::digest::Digest;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HistoryExtent {
     pub oldest: Revision,
+    /// Later revisions have only created keys, so reads from this revision on need no past version. It is not before `oldest`.
+    pub last_replacement: Revision,
     /// The running totals before the first version, and after the last one.
     pub total_before: Digest,
     pub total: Digest,
@@ -27,16 +29,14 @@ pub(crate) type IndexEntry = (Box<[u8]>, Revision);
 
 #[derive(Debug)]
 pub(crate) struct HistoryLoader {
-    /// Both belong to the whole state.
-    revision: Revision,
-    total: Digest,
+    extent: HistoryExtent,
     index_entries: Vec<IndexEntry>,
 }
 
 impl HistoryLoader {
-    pub fn begin(history: &mut History, extent: HistoryExtent, revision: Revision) -> HistoryLoader {
+    pub fn begin(history: &mut History, extent: HistoryExtent) -> HistoryLoader {
         history.restart_after(extent.oldest, extent.total_before);
-        HistoryLoader { revision, total: extent.total, index_entries: Vec::new() }
+        HistoryLoader { extent, index_entries: Vec::new() }
     }
 
     pub fn add_index_entry(&mut self, entry: IndexEntry) {
@@ -54,7 +54,7 @@ impl HistoryLoader {
         let mut compressed_records = buffer.finish();
         for BlockVersion { replacement, parts, encoding, hash, total_before } in block.versions {
             let compressed = encoding.and_then(|_| compressed_records.next());
-            if replacement.revision > self.revision || history.versions.digest() == self.total {
+            if replacement.revision > self.extent.last_replacement || history.versions.digest() == self.extent.total {
                 return;
             }
             if total_before != history.versions.digest() && history.may_follow(replacement.revision, parts.key) {
@@ -71,8 +71,8 @@ impl HistoryLoader {
     }
 
     pub fn finish(self, history: &mut History) {
-        if history.versions.digest() != self.total {
-            history.restart_after(self.revision, self.total);
+        if history.versions.digest() != self.extent.total {
+            history.restart_after(self.extent.last_replacement, self.extent.total);
         }
         let mut lost = self.index_entries;
         lost.retain(|(_, revision)| history.trimmed < *revision && *revision <= history.oldest);

@@ -71,6 +71,9 @@ impl Store {
         let in_blocks = self.history.as_ref().filter(|_| self.level >= LEAN_STORAGE_LEVEL);
         let extent = in_blocks.map(|history| HistoryExtent {
             oldest: history.oldest(),
+            last_replacement: versions
+                .last()
+                .map_or(history.oldest(), |last| last.replacement().revision.max(history.oldest())),
             total_before: versions.total_before(0),
             total: versions.digest(),
         });

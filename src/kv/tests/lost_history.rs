@@ -125,3 +125,32 @@ fn a_store_without_its_history_applies_like_the_others() {
         }
     }
 }
+
+#[test]
+fn the_creations_after_the_last_replacement_need_no_block() {
+    let mut store = written(1);
+    let last_replacement = store.view().revision();
+    for key in ["a", "b", "c"] {
+        store.apply(&put(key, "new"));
+    }
+    let loaded = loaded_with(&store, []);
+    assert_eq!(loaded.view().oldest_revision(), last_replacement);
+    assert_eq!(loaded.view().changes_from(last_replacement.next(), &[]).count(), 3);
+}
+
+#[test]
+fn a_copy_that_skips_a_later_trim_keeps_each_untrimmed_revision() {
+    let mut store = store();
+    store.on_level(LEAN_STORAGE_LEVEL);
+    for key in ["a", "a", "b", "c", "b", "d", "e", "f"] {
+        store.apply(&put(key, "value"));
+    }
+    for oldest in (1..=8).map(Revision) {
+        let mut history = store.freeze().take_history().unwrap();
+        history.trim(oldest);
+        let mut loaded = load(&store, &Vec::from_iter(std::iter::from_fn(|| history.next_block())));
+        loaded.apply(&CommandKind::Trim { oldest }.into());
+        assert_eq!(loaded.view().oldest_revision(), oldest);
+        assert_eq!(pages(&loaded, &Scan::default(), oldest), pages(&store, &Scan::default(), oldest));
+    }
+}
