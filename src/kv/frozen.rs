@@ -100,8 +100,10 @@ impl Frozen {
     }
 
     /// Takes the history's blocks out of the auxiliary items. The digest stays. `None`: the state's level has no blocks.
+    ///
+    /// Call it before the records are taken or freed, because the newest past versions are compressed against them.
     pub fn take_history(&mut self) -> Option<FrozenHistory> {
-        self.auxiliary.blocks.take()
+        Some(self.auxiliary.blocks.take()?.compressing_tail(&self.records))
     }
 
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.

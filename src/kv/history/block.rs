@@ -12,17 +12,19 @@
 //!
 //! A compressed version travels as it is: see `compression`. Its encoding has the hash for the totals, and XXH3 guards its bytes.
 
-use raftkv_api::RecordParts;
 use raftkv_api::packing::{Pack, Unpacker};
+use raftkv_api::{Record, RecordParts};
 use raftkv_base::Revision;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::compression::buffer::Encoding;
+use super::compression::tail::PlainTail;
 use super::{PastVersions, Replacement};
 use crate::auxiliary::{self, COMPRESSED_VERSION, HISTORY_BLOCK};
 use crate::builder::BadRecord;
 use crate::digest::{self, Digest};
 use crate::stored::StoredRecord;
+use crate::tree::Tree;
 
 /// Only a block with a single version is larger. Four blocks fit one chunk of a snapshot.
 const BLOCK_BYTES: usize = 63 * 1024;
@@ -110,11 +112,18 @@ pub struct FrozenHistory {
     oldest: Revision,
     revision: Revision,
     after: Revision,
+    /// `None`: the blocks take each version as it is.
+    tail: Option<Box<PlainTail>>,
 }
 
 impl FrozenHistory {
     pub(crate) fn new(versions: PastVersions, oldest: Revision, revision: Revision) -> FrozenHistory {
-        FrozenHistory { versions, oldest, revision, after: oldest }
+        FrozenHistory { versions, oldest, revision, after: oldest, tail: None }
+    }
+
+    /// Lets [`FrozenHistory::next_block`] compress the plain tail. `current` has the records of the same state.
+    pub(crate) fn compressing_tail(self, current: &Tree<Record>) -> FrozenHistory {
+        FrozenHistory { tail: PlainTail::of(&self.versions, current).map(Box::new), ..self }
     }
 
     /// All versions were replaced after this revision.
@@ -135,7 +144,7 @@ impl FrozenHistory {
     /// Leaves out the versions that were replaced up to `revision`. A trim of the store can then free their memory.
     pub fn skip_until(&mut self, revision: Revision) {
         let skipped = self.versions.partition_point(|version| version.replacement().revision <= revision);
-        self.versions.drop_front(skipped);
+        self.drop_front(skipped);
         self.after = self.after.max(revision);
     }
 
@@ -147,16 +156,26 @@ impl FrozenHistory {
 
     /// Also frees as many versions as the block has. [`FrozenHistory::free_some`] frees the rest.
     pub fn next_block(&mut self) -> Option<Vec<u8>> {
+        if let Some(tail) = &mut self.tail {
+            tail.compress_front(&mut self.versions, BLOCK_BYTES);
+        }
         let (block, span) = self.block_at(0)?;
         self.after = span.until;
-        self.versions.drop_front(span.versions);
+        self.drop_front(span.versions);
         Some(block)
     }
 
     /// Frees at most `count` versions. Returns true if none is left. Take no further blocks after it.
     pub fn free_some(&mut self, count: usize) -> bool {
-        self.versions.drop_front(count);
+        self.drop_front(count);
         self.versions.is_empty()
+    }
+
+    fn drop_front(&mut self, count: usize) {
+        self.versions.drop_front(count);
+        if let Some(tail) = &mut self.tail {
+            tail.drop_before(self.versions.offset_of(0));
+        }
     }
 
     pub(crate) fn block_at(&self, position: usize) -> Option<(Vec<u8>, HistorySpan)> {

@@ -82,6 +82,7 @@ fn compression_changes_no_answer_through_trims_restarts_and_defragmentations() {
                     let mut pass = Defragmentation::default();
                     (0..5).for_each(|_| store.defragment(&mut pass));
                 }
+                2 => store = lost_history::load(&store, &lost_history::blocks(&store)),
                 _ => compress_some(&mut store, random),
             }
             if step % 50 == 0 {
@@ -136,6 +137,50 @@ fn a_short_history_waits_for_the_age_and_a_long_one_keeps_only_its_tail_plain() 
         compress_due(&mut store, policy, now_s);
         assert_eq!(count_compressed(&store), compressed);
     }
+}
+
+#[test]
+fn the_blocks_of_many_snapshots_and_a_restart_take_no_more_than_the_stored_size() {
+    let policy =
+        CompressionPolicy { short_history_bytes: 0, plain_tail_bytes: 150_000, ..CompressionPolicy::default() };
+    let (mut store, mut plain) = (lean_store(), lean_store());
+    let mut blocks = Vec::new();
+    for _ in 0..6 {
+        let written_until = store.view().revision();
+        for key in 0..15 {
+            put_versions(&mut store, &key.to_string(), 6000, 2);
+            put_versions(&mut plain, &key.to_string(), 6000, 2);
+        }
+        put_versions(&mut store, "hot", 6000, 15);
+        put_versions(&mut plain, "hot", 6000, 15);
+        compress_due(&mut store, policy, 0);
+        let mut history = store.freeze().take_history().unwrap();
+        history.skip_until(written_until);
+        blocks.extend(std::iter::from_fn(|| history.next_block()));
+    }
+    let loaded = lost_history::load(&store, &blocks);
+    compress_all(&mut store);
+    let stored_bytes = store.view().history().unwrap().stored_bytes();
+    assert_eq!(loaded.view().history().unwrap().stored_bytes(), stored_bytes);
+    assert!(blocks.concat().len() < stored_bytes as usize);
+    assert_same_past(&loaded, &plain);
+}
+
+#[test]
+fn a_copy_compresses_its_tail_across_blocks_and_trims_but_only_if_the_store_compresses() {
+    let mut store = lean_store();
+    put_versions(&mut store, "k", 1024, 2);
+    assert_eq!(count_compressed(&lost_history::load(&store, &lost_history::blocks(&store))), 0);
+    compress_all(&mut store);
+    let random = &mut Random::new(1);
+    for _ in 0..50 {
+        store.apply(&put("k", noise(random, 4000).repeat(3)));
+    }
+    let mut history = store.freeze().take_history().unwrap();
+    history.trim(Revision(12));
+    let blocks = Vec::from_iter(std::iter::from_fn(|| history.next_block()));
+    assert!(blocks.len() > 2);
+    assert_eq!(count_compressed(&lost_history::load(&store, &blocks)), 40);
 }
 
 #[test]

@@ -62,6 +62,12 @@ impl CompressionPolicy {
 #[derive(Debug)]
 pub struct HistoryCompressor {
     policy: CompressionPolicy,
+    records: RecordCompressor,
+}
+
+/// Compresses single records, and backs off from those that don't shrink.
+#[derive(Debug, Default)]
+pub(super) struct RecordCompressor {
     encoder: Encoder,
     back_offs: BackOffTable,
 }
@@ -87,7 +93,7 @@ fn untried_versions(view: View<'_>) -> Option<&PastVersions> {
 
 impl HistoryCompressor {
     pub fn new(policy: CompressionPolicy) -> HistoryCompressor {
-        HistoryCompressor { policy, encoder: Encoder::default(), back_offs: BackOffTable::default() }
+        HistoryCompressor { policy, records: RecordCompressor::default() }
     }
 
     pub fn policy(&self) -> CompressionPolicy {
@@ -143,24 +149,38 @@ impl HistoryCompressor {
         replacement: Replacement,
         work_bytes: &mut usize,
     ) -> Option<(Encoding, &[u8])> {
-        let value_bytes = record.value().len();
+        self.records.compress(record.parts(), || {
+            let mut visits = 0;
+            let base = find_base(view, record, replacement, &mut visits);
+            *work_bytes += record.value().len() + visits * VISIT_BYTES;
+            base
+        })
+    }
+}
+
+impl RecordCompressor {
+    /// Calls `base` only if it tries the record. `None`: the record stays plain.
+    pub fn compress<'a>(
+        &mut self,
+        record: RecordParts<'_>,
+        base: impl FnOnce() -> Option<PlainRecord<'a>>,
+    ) -> Option<(Encoding, &[u8])> {
+        let value_bytes = record.value.len();
         if value_bytes < COMPRESSED_VALUE_BYTES_MIN {
             return None;
         }
-        let back_off = self.back_offs.of_key(record.key());
+        let back_off = self.back_offs.of_key(record.key);
         if back_off.take_skip() {
             return None;
         }
-        let mut visits = 0;
-        let base = find_base(view, record, replacement, &mut visits);
-        *work_bytes += value_bytes + visits * VISIT_BYTES;
+        let base = base();
         let base_value = base.as_ref().map(|base| base.parts().value).unwrap_or_default();
-        let Some(compressed) = self.encoder.compress(record.value(), base_value) else {
+        let Some(compressed) = self.encoder.compress(record.value, base_value) else {
             back_off.on_failure();
             return None;
         };
         back_off.on_success();
-        Some((Encoding { value_bytes, is_delta: base.is_some(), hash: digest::hash(record.parts()) }, compressed))
+        Some((Encoding { value_bytes, is_delta: base.is_some(), hash: digest::hash(record) }, compressed))
     }
 }
 

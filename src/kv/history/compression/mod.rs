@@ -16,6 +16,7 @@
 //! | `buffer` | the compressed versions in memory |
 //! | `chain` | the bound on a chain; reads a compressed version |
 //! | `compressor` | chooses the next versions, and compresses them in steps |
+//! | `tail` | compresses the remaining versions of a frozen copy, for the history files |
 //! | `back_off` | skips values that are unlikely to shrink |
 //! | `savings` | counts the saved memory |
 
@@ -25,6 +26,7 @@ pub(crate) mod chain;
 mod codec;
 pub(crate) mod compressor;
 pub(super) mod savings;
+pub(super) mod tail;
 
 /// Shorter values stay plain. Their slot, key and numbers would take most of the gain.
 pub(super) const COMPRESSED_VALUE_BYTES_MIN: usize = 1024;
