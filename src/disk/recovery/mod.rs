@@ -1,9 +1,10 @@
-//! Recovers the log at start, on the caller's thread. Further threads load a large snapshot meanwhile.
+//! Recovers the log at start, on the caller's thread. Further threads load a large snapshot and its history meanwhile (`ahead`).
 //!
 //! Recovery first reads and checks everything (`walk`, `replay`, `slots`). If it finds damage that can't be repaired,
 //! the start ends there, and nothing on disk has changed. Then `settle` makes the checked data durable again. It
 //! overwrites in place, so a full disk does not keep a node from starting.
 
+mod ahead;
 mod create;
 mod names;
 mod progress;
@@ -15,6 +16,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use ahead::load_during;
 pub(super) use create::check_never_used;
 use create::create;
 pub(super) use names::Names;
@@ -35,7 +37,7 @@ use super::scan::{Corruption, rest_is_zero};
 use super::sector::Stamp;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, segment_name};
 use super::slots::{SlotsFound, TERM_FILE, TermSlots};
-use super::snapshot::{FoundSnapshots, LoadedState, Loading};
+use super::snapshot::{FoundSnapshots, LoadedState, Loading, LoadingStep};
 use super::wal::WalSettings;
 use super::walk::{LogEnd, Walk, WalkStep};
 use super::window::Window;
@@ -158,26 +160,34 @@ impl Found {
         let mut snapshots = FoundSnapshots::list(&**disk, cluster)?;
         let slots = SlotsFound::read(&**disk)?;
         let mark = Mark::read(&**disk)?;
-        let mut ahead = snapshots.load_ahead(&**disk);
+        let history = snapshots.history.live();
+        let newest = snapshots.load_ahead(&**disk).map(|loading| loading.with_history(disk, &history));
         let progress = &mut Progress::new(report, settings.segment_bytes);
-        let (names, scanned) = snapshots.find_log(|snapshots| {
-            let names = Names::list(&**disk, snapshots.first_segment())?;
-            let (Some(segments), Some(slots)) = (names.segments(), &slots) else { return Ok((names, None)) };
-            progress.begin(segments, snapshots.bytes_to_load());
-            let (_, origin) = snapshots.origin();
-            let scanned = ScannedLog::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
-            Ok((names, Some(scanned)))
-        })?;
+        let (mut ahead, found) = load_during(newest, || {
+            snapshots.find_log(|snapshots| {
+                let names = Names::list(&**disk, snapshots.first_segment())?;
+                let (Some(segments), Some(slots)) = (names.segments(), &slots) else { return Ok((names, None)) };
+                progress.begin(segments, snapshots.bytes_to_load());
+                let (_, origin) = snapshots.origin();
+                let scanned = ScannedLog::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
+                Ok((names, Some(scanned)))
+            })
+        });
+        let (names, scanned) = found?;
         let log = match (scanned, &slots) {
             (Some(mut scanned), Some(slots)) => {
                 scanned.check(slots, cluster, &snapshots)?;
-                let history = snapshots.history.live();
                 let load = |name: &str, last| {
-                    let loading = match ahead.take().filter(|ahead| ahead.is_of(name)) {
-                        Some(loading) => loading,
-                        None => Loading::begin(&**disk, name.to_string(), last)?.on_all_cores(),
+                    let loading = match ahead.take() {
+                        Some(LoadingStep::Done(state, loaded)) if state.about.last == last => {
+                            return Ok((*state, loaded));
+                        }
+                        Some(LoadingStep::More(loading)) if loading.is_of(name) => *loading,
+                        _ => {
+                            Loading::begin(&**disk, name.to_string(), last)?.on_all_cores().with_history(disk, &history)
+                        }
                     };
-                    loading.with_history(disk, &history).finish(&mut |read| progress.on_snapshot(read))
+                    loading.finish(&mut |read| progress.on_snapshot(read))
                 };
                 let state = scanned.load(&mut snapshots, load)?.map(|loaded| snapshots.on_loaded(loaded));
                 Some((scanned, state))
