@@ -43,8 +43,8 @@ use crate::limits::SEGMENTS_READY;
 
 /// A log with more full segments always keeps [`SEGMENTS_READY`] segments ready.
 const SHORT_LOG_SEGMENTS_MAX: u64 = 4;
-/// After a job was too slow, a short log keeps [`SEGMENTS_READY`] segments ready until it has used this many.
-const SEGMENTS_AFTER_HURRY: u64 = 16;
+/// After the wal has waited for a segment, a short log keeps [`SEGMENTS_READY`] segments ready until it has used this many.
+const SEGMENTS_AFTER_WAIT: u64 = 16;
 
 pub(super) struct SegmentAllocator {
     disk: Arc<dyn Disk>,
@@ -62,8 +62,8 @@ pub(super) struct SegmentAllocator {
     spares: Arc<SpareSegments>,
     /// How many segments should be ready while the disk has room.
     ready_wanted: usize,
-    /// The segment that was active when a job was last too slow.
-    hurried_in: Option<u64>,
+    /// The segment that was active when the wal last waited for the next one.
+    waited_in: Option<u64>,
     /// The active segment has changed, and the background thread has got no job since.
     owes_job: bool,
 }
@@ -91,7 +91,7 @@ impl SegmentAllocator {
             is_waiting: false,
             spares,
             ready_wanted: SEGMENTS_READY,
-            hurried_in: None,
+            waited_in: None,
             owes_job: false,
         }
     }
@@ -128,7 +128,7 @@ impl SegmentAllocator {
     }
 
     fn is_one_ready_enough(&self) -> bool {
-        self.hurried_in.is_none_or(|hurried| self.active.sequence > hurried + SEGMENTS_AFTER_HURRY)
+        self.waited_in.is_none_or(|waited| self.active.sequence > waited + SEGMENTS_AFTER_WAIT)
             && self.spares.full_segments() <= SHORT_LOG_SEGMENTS_MAX
             && self.spares.are_kept()
     }
@@ -193,7 +193,7 @@ impl SegmentAllocator {
     /// Prepares the next segment here. If the background job is already preparing it, the wal waits for that job
     /// instead.
     fn make_segment(&mut self, sequence: u64) -> io::Result<Segment> {
-        self.hurried_in = Some(self.active.sequence);
+        self.waited_in = Some(self.active.sequence);
         if let Some(preparation) = self.preparation.take()
             && let TakenOver::Made = preparation.take_over()
         {
@@ -218,7 +218,6 @@ impl SegmentAllocator {
             && let Some(preparation) = &self.preparation
         {
             preparation.hurry();
-            self.hurried_in = Some(self.active.sequence);
         }
         job
     }
@@ -232,7 +231,8 @@ impl SegmentAllocator {
             return None;
         }
         let owes_job = std::mem::take(&mut self.owes_job);
-        if self.ready.len() >= self.ready_wanted && !self.is_short() {
+        // A spare takes its space anyway, and an early check need not hurry.
+        if self.ready.len() >= self.ready_wanted && !self.is_short() && self.spares.is_empty() {
             // Each job also makes the background thread look whether a snapshot is due. This one prepares nothing.
             return owes_job.then(|| self.job(Arc::new(SegmentPreparation::placeholder())));
         }
