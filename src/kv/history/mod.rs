@@ -412,10 +412,6 @@ impl History {
     /// The next trim towards a history within `limits`, without versions that were replaced before the cluster time
     /// `expired_ms`. Earlier proposals trim up to `proposed`. `None`: these suffice.
     pub fn trim_for(&self, limits: HistoryLimits, expired_ms: u64, proposed: Revision) -> Option<Revision> {
-        // This node can't tell the size or the age of the versions that it has lost.
-        if self.oldest > self.trimmed.max(proposed) {
-            return Some(self.oldest.min(Revision(self.trimmed.max(proposed).0 + TRIM_VERSIONS_MAX as u64)));
-        }
         let exceeds = |revision: Revision, counts @ (versions, creations), limits: HistoryLimits| {
             let replaced_s = self.versions.get(versions).map(|version| version.replacement().time_s);
             let created_s = self.creations.get(creations).map(|creation| creation.time_s);

@@ -108,7 +108,7 @@ fn a_store_without_its_history_applies_like_the_others() {
     let mut whole = written(1);
     let mut damaged = loaded_with(&whole, []);
     let unlimited = HistoryLimits::plain(u64::MAX);
-    assert_eq!(damaged.view().history().unwrap().trim_for(unlimited, 0, Revision::ZERO), Some(whole.view().revision()));
+    assert_eq!(damaged.view().history().unwrap().trim_for(unlimited, 0, Revision::ZERO), None);
     for revision in (1..70).map(Revision) {
         let unchanged = RoutineCondition::Unchanged { key: "gone".into(), since: revision };
         let instructions = [
