@@ -78,7 +78,7 @@ impl HistoryTrimmer {
         } else if gap.try_confirm(cluster, state, now)
             && let Some(problem) = gap.problem()
         {
-            log::warn!(target: LOG_TARGET, "node {}: {problem}", cluster.id());
+            log::warn!(target: LOG_TARGET, "{problem}");
         }
     }
 
