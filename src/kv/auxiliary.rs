@@ -89,6 +89,7 @@ pub(super) struct AuxiliaryState {
     pub versions: PastVersions,
     /// `None`: each past version is an item.
     pub extent: Option<HistoryExtent>,
+    /// The index of the versions before `versions`.
     pub lost_index: Arc<Vec<IndexEntry>>,
     pub blocks: Option<FrozenHistory>,
     pub labels: Labels,
@@ -126,6 +127,18 @@ pub struct AuxiliaryCursor {
 }
 
 impl AuxiliaryState {
+    /// See [`Frozen::extract_index`](crate::Frozen::extract_index).
+    pub fn extract_index(&mut self, count: usize) -> bool {
+        if self.extent.is_none() {
+            return true;
+        }
+        let indexed = self.versions.iter_from(0).take(count).filter(|version| version.replacement().is_indexed);
+        let entries = indexed.map(|version| (version.record().key().into(), version.replacement().revision));
+        Arc::make_mut(&mut self.lost_index).extend(entries);
+        self.versions.drop_front(count);
+        self.versions.is_empty()
+    }
+
     /// Offers the items from `cursor` on to `take`. Returns `None` when `take` declines an item.
     pub fn offer(&self, cursor: &mut AuxiliaryCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
         let mut offer = |item: &[u8]| take(item).then_some(());

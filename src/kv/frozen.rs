@@ -106,6 +106,12 @@ impl Frozen {
         Some(self.auxiliary.blocks.take()?.compressing_tail(&self.records))
     }
 
+    /// Replaces at most `count` past versions by their entries in the index, so that a trim of the store can free them. Returns true
+    /// when it is done. The auxiliary items stay the same, but no cursor may have begun to read them.
+    pub fn extract_index(&mut self, count: usize) -> bool {
+        self.auxiliary.extract_index(count)
+    }
+
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.
     /// The first call takes all records away from the copy: it is empty from then on.
     pub fn free_some(&mut self, nodes: usize) -> bool {

@@ -200,7 +200,13 @@ impl SnapshotJob {
         format!("{SNAPSHOT_DIR}/{:016x}.snap.new", self.about.last.index.0)
     }
 
-    fn begin(&mut self, frozen: Frozen) -> io::Result<()> {
+    fn begin(&mut self, mut frozen: Frozen) -> io::Result<()> {
+        /// The past versions that one step visits.
+        const VERSIONS_MAX: usize = 64 * 1024;
+        if !frozen.extract_index(VERSIONS_MAX) {
+            self.stage = Stage::Begin(frozen);
+            return Ok(());
+        }
         self.is_unfinished = true;
         create_folder(&*self.disk)?;
         let file = self.with_room(0, || self.disk.create(&self.unfinished_name()))?;

@@ -12,6 +12,8 @@
 //!
 //! A compressed version travels as it is: see `compression`. Its encoding has the hash for the totals, and XXH3 guards its bytes.
 
+use std::sync::Arc;
+
 use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::Revision;
@@ -114,11 +116,13 @@ pub struct FrozenHistory {
     after: Revision,
     /// `None`: the blocks take each version as it is.
     tail: Option<Box<PlainTail>>,
+    /// See [`Store::has_copies`](crate::Store::has_copies). A defragmentation would duplicate these versions.
+    _counted: Arc<()>,
 }
 
 impl FrozenHistory {
-    pub(crate) fn new(versions: PastVersions, oldest: Revision, revision: Revision) -> FrozenHistory {
-        FrozenHistory { versions, oldest, revision, after: oldest, tail: None }
+    pub(crate) fn new(versions: PastVersions, oldest: Revision, revision: Revision, counted: Arc<()>) -> FrozenHistory {
+        FrozenHistory { versions, oldest, revision, after: oldest, tail: None, _counted: counted }
     }
 
     /// Lets [`FrozenHistory::next_block`] compress the plain tail. `current` has the records of the same state.

@@ -77,7 +77,9 @@ impl Store {
             total_before: versions.total_before(0),
             total: versions.digest(),
         });
-        let blocks = in_blocks.map(|history| FrozenHistory::new(history.freeze(), history.oldest(), self.revision));
+        let blocks = in_blocks.map(|history| {
+            FrozenHistory::new(history.freeze(), history.oldest(), self.revision, Arc::clone(&self.copies))
+        });
         let lost_index = in_blocks.map(History::lost_index).unwrap_or_default();
         AuxiliaryState {
             counters,

@@ -154,3 +154,26 @@ fn a_copy_that_skips_a_later_trim_keeps_each_untrimmed_revision() {
         assert_eq!(pages(&loaded, &Scan::default(), oldest), pages(&store, &Scan::default(), oldest));
     }
 }
+
+#[test]
+fn a_copy_has_the_same_items_after_its_index_is_extracted() {
+    let mut store = Store::new();
+    store.on_level(LEAN_STORAGE_LEVEL);
+    for _ in 0..100 {
+        store.apply(&raftkv_api::Operation::Put { key: "k".into(), value: "v".into() }.into());
+    }
+    let items = |frozen: &crate::Frozen| {
+        let mut items = Vec::new();
+        frozen.auxiliary_items(&mut Default::default(), |item| {
+            items.push(item.to_vec());
+            true
+        });
+        items
+    };
+    let mut frozen = store.freeze();
+    while !frozen.extract_index(7) {}
+    assert_eq!(items(&frozen), items(&store.freeze()));
+    let _history = frozen.take_history();
+    drop(frozen);
+    assert!(store.has_copies());
+}
