@@ -64,6 +64,8 @@ pub struct Snapshotter {
     job: Option<SnapshotJob>,
     /// The longest pause after a step of the job, as a multiple of the time of that step.
     pause_factor: u32,
+    /// Another node needs the next snapshot.
+    is_needed_by_peer: bool,
     /// Consensus knows that there is a job.
     is_job_told: bool,
     /// The time at which the job began.
@@ -90,6 +92,7 @@ impl Snapshotter {
             pace,
             job: None,
             pause_factor: PAUSE_FACTOR,
+            is_needed_by_peer: false,
             is_job_told: false,
             begun: Moment::ZERO,
             due_at: None,
@@ -306,7 +309,8 @@ impl Snapshotter {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = Instant::now();
         let last = job.about().last;
-        let is_urgent = self.wanted.is_some() || self.replace_at.is_some() || self.pause_factor == 0;
+        let is_urgent =
+            self.is_needed_by_peer || self.wanted.is_some() || self.replace_at.is_some() || self.pause_factor == 0;
         job.allow_waiting(self.log_bytes_min.filter(|_| !is_urgent).map_or(0, waiting_bytes_max));
         let step = match job.step() {
             Ok(step) => step,
@@ -390,6 +394,7 @@ impl Snapshotter {
         if self.snapshots.needs_history_repair() {
             self.replace_at.get_or_insert(Moment::ZERO);
         }
+        self.is_needed_by_peer |= matches!(read, Ok(None));
         match read {
             Ok(Some(part)) => {
                 exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotRead { to: wanted.to, part }));
@@ -401,6 +406,7 @@ impl Snapshotter {
     }
 
     fn end(&mut self) {
+        self.is_needed_by_peer = false;
         (self.job, self.due_at) = (None, None);
     }
 

@@ -19,25 +19,26 @@ pub(in crate::snapshot) struct PendingHistory {
     history: FrozenHistory,
     /// The oldest revision at the time of the freeze.
     first_oldest: Revision,
-    /// An applied entry that may not be durable here yet, and the revision up to which its state is trimmed.
-    next_trim: Option<(EntryId, Revision)>,
+    /// At most two applied entries that are not durable here yet, each with the revision up to which its state is trimmed.
+    next_trims: Vec<(EntryId, Revision)>,
     pauses: u64,
     idle_pauses: u64,
 }
 
 impl PendingHistory {
     pub fn new(history: FrozenHistory) -> PendingHistory {
-        PendingHistory { first_oldest: history.oldest(), history, next_trim: None, pauses: 0, idle_pauses: 0 }
+        PendingHistory { first_oldest: history.oldest(), history, next_trims: Vec::new(), pauses: 0, idle_pauses: 0 }
     }
 
     pub fn on_trimmed(&mut self, map: &Mutex<LogMap>, applied: EntryId, trimmed: Revision) {
+        // The oldest trim stays. Otherwise a lagging disk would never reach one.
+        self.next_trims.truncate(1);
+        self.next_trims.push((applied, trimmed));
         self.take_durable_trim(map);
-        // If newer trims replaced it, a lagging disk would never reach one.
-        self.next_trim.get_or_insert((applied, trimmed));
     }
 
     fn take_durable_trim(&mut self, map: &Mutex<LogMap>) {
-        if let Some((_, trimmed)) = self.next_trim.take_if(|(applied, _)| map.lock().holds(*applied)) {
+        for (_, trimmed) in self.next_trims.extract_if(.., |(applied, _)| map.lock().holds(*applied)) {
             self.history.trim(trimmed);
             self.idle_pauses = 0;
         }

@@ -442,3 +442,23 @@ fn a_snapshot_leaves_out_the_versions_whose_trim_is_durable_and_waits_only_a_sho
         assert_eq!((started.history(), started.log.report.warnings.len()), ((oldest, 20), 0));
     }
 }
+
+#[test]
+fn a_snapshot_waits_for_fast_trims_but_not_for_slow_trims_or_beyond_its_bound_on_the_log() {
+    for (steps_per_revision, log_bytes, oldest) in
+        [(1, u64::MAX, 500..501), (10, u64::MAX, 0..10), (1, 200_000, 30..80)]
+    {
+        let mut node = Node::start(MemoryDisk::new());
+        let frozen = node.put(500, 16).store.freeze();
+        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
+        let about = SnapshotAbout::of(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
+        let mut job = node.log.snapshots.begin(about, frozen);
+        job.allow_waiting(log_bytes);
+        assert!((0..1000).any(|step| {
+            job.on_trimmed(node.append_entry().last, Revision(step / steps_per_revision));
+            matches!(job.step().unwrap(), SnapshotStep::Done(_))
+        }));
+        let written_after = node.spans().first().map_or(500, |(after, _)| *after);
+        assert!(oldest.contains(&written_after), "{written_after} is not in {oldest:?}");
+    }
+}
