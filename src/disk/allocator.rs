@@ -20,7 +20,8 @@
 //! must wait too. The background thread keeps trying to prepare a segment. Its first success ends the shortage.
 //!
 //! A short log that reuses segments keeps only one segment ready, because a second one would be a fifth of its files. Spares and
-//! the free space are its reserve. It keeps two again if the disk is getting full, or if a job was too slow.
+//! the free space are its reserve. It keeps two if it has a spare, if the disk is getting full, or after the wal has waited. A quota
+//! does not show in the free space, and can leave deletes only half a segment.
 //!
 //! A start needs no room, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
 //! leave some room for it.

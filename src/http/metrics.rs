@@ -202,10 +202,14 @@ impl Exposition {
             "Size of the past versions without compression.",
             history.map(|size| size.plain_bytes),
         );
-        self.one("log_bytes", "Size of the log.", stored.log_bytes);
+        self.one("log_bytes", "Size of the log, with its prepared and spare segments.", stored.log_bytes);
         self.one("disk_free_bytes", "Free space on the disk of the data.", stored.disk_free);
         self.one("disk_size_bytes", "Size of that disk.", stored.disk_total);
-        self.one("snapshot_bytes", "Size of the newest snapshot.", stored.snapshot.map(|snapshot| snapshot.bytes));
+        self.one(
+            "snapshot_bytes",
+            "Size of the newest snapshot, with its history files.",
+            stored.snapshot.map(|snapshot| snapshot.bytes),
+        );
         self.one(
             "snapshot_timestamp_seconds",
             "Date of the newest snapshot.",

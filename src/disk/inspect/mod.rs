@@ -207,7 +207,8 @@ impl Inspection {
         self.damage.extend(self.history.iter().filter_map(|examined| examined.damage.clone()));
         self.damage.extend(self.snapshots.iter().filter_map(|snapshot| snapshot.history_damage.clone()));
         if self.damage.len() > count_before {
-            self.notes.push("a start loses the history up to its damage, and no current data".to_string());
+            self.notes
+                .push("a start loses the history up to the end of the damaged file, and no current data".to_string());
         }
         // A gap is no proof of damage, because a crash can leave files of trimmed revisions behind.
         let mut covered_until = None;

@@ -130,7 +130,7 @@ impl NodeHealth {
         problems.extend(refused.map(|why| format!("it can't write a snapshot, so its log grows: {why}")));
         if self.snapshot_is_damaged {
             problems.push(
-                "a snapshot on its disk is damaged: the node replaces it by a new one, at the latest 30 s after the next \
+                "a snapshot on its disk is damaged, or its history: the node replaces it by a new one, at the latest 30 s after the next \
                  write, if the disk has room"
                     .to_string(),
             );

@@ -43,6 +43,15 @@ fn a_wal_without_a_ready_segment_takes_a_spare_and_then_keeps_two_ready() {
 }
 
 #[test]
+fn a_short_log_prepares_its_spare_before_it_needs_another_segment() {
+    let mut log = TestLog::after_rounds(MemoryDisk::new().attach(), 4);
+    let bytes = log_bytes(&*log.disk).unwrap();
+    assert_eq!(log.spares().len(), 1);
+    log.prepare().unwrap();
+    assert_eq!((log.spares().len(), log_bytes(&*log.disk).unwrap()), (0, bytes));
+}
+
+#[test]
 fn an_older_format_reuses_nothing() {
     let mut log = TestLog::at_level(MemoryDisk::new().attach(), LEAN_STORAGE_LEVEL - 1);
     (0..4).for_each(|_| log.round(1).unwrap());
@@ -85,16 +94,17 @@ fn a_second_snapshot_a_filling_disk_and_a_refused_write_each_free_the_spares() {
     }
 }
 
-/// A log with one spare in real files. `None`: the file system is too full for spares.
-fn real_log(folder: &tempfile::TempDir) -> Option<TestLog> {
+/// A log with one spare in real files.
+fn real_log(folder: &tempfile::TempDir) -> TestLog {
     let disk = Arc::new(RealDisk::open(folder.path()).unwrap());
-    (disk.free_bytes().unwrap() > 2 * SLOW_FREEING_ROOM_BYTES_MIN).then(|| TestLog::after_rounds(disk, 2))
+    assert!(disk.free_bytes().unwrap() > SLOW_FREEING_ROOM_BYTES_MIN, "the file system is too full for spares");
+    TestLog::after_rounds(disk, 2)
 }
 
 #[test]
 fn a_file_with_a_second_link_keeps_its_content() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(mut log) = real_log(&folder) else { return };
+    let mut log = real_log(&folder);
     let copies = [(log.spares().remove(0), "a"), (segment_name(2), "b")].map(|(name, copy)| {
         let copy = folder.path().join(copy);
         std::fs::hard_link(folder.path().join(name), &copy).unwrap();
@@ -108,7 +118,7 @@ fn a_file_with_a_second_link_keeps_its_content() {
 #[test]
 fn a_check_that_hurries_leaves_no_damage() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(mut log) = real_log(&folder) else { return };
+    let mut log = real_log(&folder);
     log.disk.open(&log.spares()[0]).unwrap().write_at(SEGMENT_BYTES - 6, b"damage").unwrap();
     (0..4).for_each(|_| log.append(8).unwrap());
     let mut job = log.opened.wal.wants_segment().unwrap();
