@@ -122,8 +122,14 @@ fn follow(keys: KeyRange, leader: LeasedRecord, from: Revision) -> StepResult {
             if next < view.first_watchable() {
                 return LeaderEvent::End(view.revision());
             }
-            if signal.revision.is_none_or(|revision| next > revision) {
+            // Without an answer, this node's own history must tell. The node that refused the poll may have lost `next`.
+            let known = signal.revision.unwrap_or(view.revision());
+            if next > known {
                 return LeaderEvent::None(next);
+            }
+            let current = view.version_at(key.key(), view.revision(), &mut 0);
+            if current.is_some_and(|version| version.record.mod_revision() < next) {
+                return LeaderEvent::None(known.next());
             }
             match view.version_at(key.key(), next, &mut 0) {
                 None => LeaderEvent::End(next),

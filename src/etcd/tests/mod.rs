@@ -155,3 +155,19 @@ fn a_plain_get_has_the_answer_of_a_range_with_its_key() {
         assert_eq!(get.kvs.len(), usize::from(key != "d"));
     }
 }
+
+#[test]
+fn an_observer_passes_revisions_that_only_the_leader_has_lost() {
+    let mut node = node_with_lease();
+    let campaign = CampaignRequest { name: "vote".into(), lease: LEASE, value: "first".into() };
+    let CampaignResponse { leader, .. } = node.call("/v3electionpb.Election/Campaign", &campaign);
+    let mut caller = node.begin("/v3electionpb.Election/Observe", &LeaderRequest { name: "vote".into() });
+    assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "first");
+    node.meanwhile(|node| {
+        node.call::<()>("/v3electionpb.Election/Proclaim", &ProclaimRequest { leader, value: "second".into() });
+        node.call::<()>("/etcdserverpb.KV/Put", &PutRequest { key: "a".into(), ..Default::default() });
+        node.lost_before = node.known_revision().next();
+    });
+    node.run(&mut caller);
+    assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "second");
+}

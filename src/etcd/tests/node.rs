@@ -32,6 +32,8 @@ pub struct Follower {
     pub is_readable: bool,
     /// Writes get their results, but confirmations time out.
     pub is_stalled: bool,
+    /// Polls go to a leader that has lost the history before this revision.
+    pub lost_before: Revision,
     /// Writes wait in `queued`, each with its deadline.
     pub is_overloaded: bool,
     pub queued: Vec<(Request, Option<Moment>)>,
@@ -65,6 +67,7 @@ impl Follower {
             leaderless_since: None,
             is_readable: true,
             is_stalled: false,
+            lost_before: Revision::ZERO,
             is_overloaded: false,
             queued: Vec::new(),
             visits: 0,
@@ -140,6 +143,9 @@ impl Follower {
         let Some(Request::Changes(poll)) = &self.poll else { return None };
         let revision = self.own.view().revision();
         let answer = match self.own.view().changes(poll, &mut 0) {
+            _ if poll.watch.from.is_some_and(|from| from < self.lost_before) => {
+                Err(Error::new(ErrorCode::RevisionCompacted, "lost"))
+            }
             Ok(page) if page.next > revision && !poll.wait.is_zero() => return None,
             Ok(page) => Ok(Outcome::Changes { revision, page: Box::new(page) }),
             Err(error) => Err(Error::new(ErrorCode::RevisionCompacted, error.to_string())),
