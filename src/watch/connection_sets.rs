@@ -47,8 +47,8 @@ struct OpenSet {
     judging: (u64, Option<i64>),
     /// The watches that the history has left behind. They end before the next search.
     compacted: Vec<i64>,
-    /// The last revision with a value that a search could not decompress.
-    last_damaged: Revision,
+    /// The last revision that a search has skipped, because the history lacked it or a value was damaged.
+    last_skipped: Revision,
     /// The last page has ended within a revision.
     is_unfinished: bool,
 }
@@ -103,7 +103,7 @@ impl ConnectionSets {
             additions: Vec::new().into_iter(),
             judging: (0, None),
             compacted: Vec::new(),
-            last_damaged: Revision::ZERO,
+            last_skipped: Revision::ZERO,
             is_unfinished: false,
         };
         self.open.insert(origin.address, open);
@@ -274,6 +274,10 @@ impl OpenSet {
         });
         let found = found.unwrap_or_default();
         self.compacted = found.compacted;
+        if !self.compacted.is_empty() {
+            // A refill may lower the oldest revision before these watches end.
+            self.last_skipped = self.last_skipped.max(first.prev());
+        }
         if !damaged.is_empty() {
             self.end_damaged(damaged, &mut page);
         }
@@ -300,7 +304,7 @@ impl OpenSet {
         });
         for (id, revision) in damaged {
             self.compacted.push(id.cast_signed());
-            self.last_damaged = self.last_damaged.max(revision);
+            self.last_skipped = self.last_skipped.max(revision);
         }
     }
 
@@ -326,7 +330,7 @@ impl OpenSet {
     fn end_some_compacted(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
         let (ids, first) = (
             self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX)),
-            view.oldest_revision().max(self.last_damaged).next(),
+            view.oldest_revision().max(self.last_skipped).next(),
         );
         for &id in &ids {
             // The client may have replaced the watch meanwhile.

@@ -440,3 +440,30 @@ fn a_damaged_value_ends_its_watches_without_a_gap_and_spares_the_others() {
     }
     assert_eq!((served, ended), (vec![2], vec![(1, ErrorCode::RevisionCompacted)]));
 }
+
+#[test]
+fn a_watch_that_has_missed_lost_revisions_ends_although_they_come_back() {
+    let mut rig = Rig::new();
+    rig.shared.served.write().store.on_level(LEAN_STORAGE_LEVEL);
+    (0..2).for_each(|_| rig.put("k"));
+    let mut frozen = rig.shared.served.store().freeze();
+    frozen.take_history();
+    let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(LEAN_STORAGE_LEVEL, 0);
+    frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());
+    frozen.auxiliary_items(&mut Default::default(), |item| builder.push_item(item).is_ok());
+    let whole = std::mem::replace(&mut rig.shared.served.write().store, builder.finish());
+
+    let add = vec![(1, Watch::key("k").from_revision(Revision(1)))];
+    rig.submit(1, Request::WatchSet(Box::new(WatchSetCall { add, ..WatchSetCall::default() })));
+    let result = Ok(Outcome::WatchSet { revision: Revision(3), page: Box::default() });
+    assert!(rig.engine.takes_reply(&origin(1), &Reply { result, leader: None }));
+    let count_ended = |rig: &mut Rig, number| {
+        let (_, reply) = rig.serve(UNLIMITED).remove(0);
+        let Ok(Outcome::WatchSet { page, .. }) = reply.result else { panic!("{reply:?}") };
+        rig.submit(1, Request::WatchSet(Box::new(WatchSetCall { number, ..WatchSetCall::default() })));
+        page.ended.len()
+    };
+    assert_eq!([1, 2].map(|number| count_ended(&mut rig, number)), [0, 0]);
+    rig.shared.served.write().store = whole;
+    assert_eq!(count_ended(&mut rig, 3), 1);
+}
