@@ -1,6 +1,7 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
 //! Other notes let the nodes take turns with their snapshots, compare their fitness to lead, and report their room for the history.
+//! A node also fetches lost history with notes.
 
 use std::time::Duration;
 
@@ -110,6 +111,15 @@ pub struct HistoryReport {
     pub wanted_oldest: Revision,
 }
 
+/// A place among the past versions. It is the same on all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryCursor {
+    /// The place follows all versions that were replaced up to this revision.
+    pub after: Revision,
+    /// It also follows this many later versions.
+    pub skipped: u64,
+}
+
 /// A message between nodes that never changes the state. A lost note costs an explanation, or lets two snapshots overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerNote {
@@ -128,4 +138,8 @@ pub enum PeerNote {
     FitnessReport(Box<FitnessReport>),
     /// The sender repeats this note, so a lost one only delays a trim.
     HistoryReport(Box<HistoryReport>),
+    /// The sender has lost history, and asks for the block at `cursor`.
+    HistoryWanted { sent: Moment, cursor: HistoryCursor },
+    /// The answer. `block` is empty if the sender can't give it.
+    HistoryBlock { sent: Moment, cursor: HistoryCursor, block: Vec<u8> },
 }

@@ -84,6 +84,7 @@ pub use history::block::{FrozenHistory, HistoryBlock, HistorySpan};
 pub use history::compression::buffer::CompressedRecord;
 pub use history::compression::chain::DeltaChain;
 pub use history::compression::compressor::{CompressedBatch, CompressionPolicy, HistoryCompressor};
+pub use history::refill::{BlockRefusal, HistoryRefill, RefillProgress};
 pub use history::{History, HistoryLimits, KeyChange};
 pub use result::{CommandResult, SessionRefusal, TransactionError};
 pub use routine::RoutineError;

@@ -1560,6 +1560,20 @@ pub struct Incidents {
     /// In place of incidents.
     #[prost(message, optional, tag = "6")]
     pub history_report: ::core::option::Option<HistoryReport>,
+    /// In place of incidents.
+    #[prost(message, optional, tag = "7")]
+    pub history_fetch: ::core::option::Option<HistoryFetch>,
+}
+/// A request for a block of the history, or its answer. src/api/incident.rs describes the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryFetch {
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    #[prost(uint64, tag = "2")]
+    pub skipped: u64,
+    /// Absent in a request.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub block: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The history that the sender holds, and its room. src/api/incident.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

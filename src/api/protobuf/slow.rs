@@ -10,7 +10,7 @@ use super::fitness::{fitness_report_from_proto, fitness_report_to_proto};
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
-use crate::incident::{HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
+use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 pub(super) fn nanos(time: Duration) -> u64 {
@@ -134,6 +134,19 @@ fn history_report_from_proto(sent: Moment, report: proto::HistoryReport) -> Hist
     }
 }
 
+fn history_fetch_to_proto(sent: Moment, cursor: HistoryCursor, block: Option<Vec<u8>>) -> Note {
+    let fetch = proto::HistoryFetch { after: cursor.after.0, skipped: cursor.skipped, block: block.map(Into::into) };
+    Note::Incidents(proto::Incidents { sent_ns: sent.0, history_fetch: Some(fetch), ..Default::default() })
+}
+
+fn history_fetch_from_proto(sent: Moment, fetch: proto::HistoryFetch) -> PeerNote {
+    let cursor = HistoryCursor { after: Revision(fetch.after), skipped: fetch.skipped };
+    match fetch.block {
+        Some(block) => PeerNote::HistoryBlock { sent, cursor, block: block.into() },
+        None => PeerNote::HistoryWanted { sent, cursor },
+    }
+}
+
 pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
     let incident = |&Incident { kind, from, to, figure }: &Incident| proto::Incident {
         kind: kind as u32,
@@ -160,6 +173,8 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
             history_report: Some(history_report_to_proto(report)),
             ..Default::default()
         }),
+        PeerNote::HistoryWanted { sent, cursor } => history_fetch_to_proto(*sent, *cursor, None),
+        PeerNote::HistoryBlock { sent, cursor, block } => history_fetch_to_proto(*sent, *cursor, Some(block.clone())),
         PeerNote::Trace { id } => Note::Trace(*id),
         PeerNote::Snapshot { sent, phase } => {
             let snapshot = Some(proto::SnapshotPhase {
@@ -186,6 +201,9 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         }
         Note::Incidents(proto::Incidents { sent_ns, history_report: Some(report), .. }) => {
             PeerNote::HistoryReport(Box::new(history_report_from_proto(Moment(sent_ns), report)))
+        }
+        Note::Incidents(proto::Incidents { sent_ns, history_fetch: Some(fetch), .. }) => {
+            history_fetch_from_proto(Moment(sent_ns), fetch)
         }
         Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
             PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }

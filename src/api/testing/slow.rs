@@ -6,7 +6,7 @@ use raftkv_base::{LogIndex, Moment, Random, Revision, Term};
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
 use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
-use crate::incident::{HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
+use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
@@ -93,7 +93,8 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         to: Moment(number(random)),
         figure: number(random),
     };
-    match random.below(9) {
+    let cursor = |random: &mut Random| HistoryCursor { after: Revision(number(random)), skipped: number(random) };
+    match random.below(11) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -112,6 +113,12 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
             stored_bytes: number(random),
             wanted_oldest: Revision(number(random)),
         })),
+        8 => PeerNote::HistoryWanted { sent: Moment(number(random)), cursor: cursor(random) },
+        9 => PeerNote::HistoryBlock {
+            sent: Moment::ZERO,
+            cursor: cursor(random),
+            block: vec![7; random.below(3) as usize],
+        },
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

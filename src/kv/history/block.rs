@@ -19,7 +19,7 @@ use raftkv_api::{Record, RecordParts};
 use raftkv_base::Revision;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::compression::buffer::Encoding;
+use super::compression::buffer::{BufferBuilder, CompressedRecord, Encoding};
 use super::compression::tail::PlainTail;
 use super::{PastVersions, Replacement};
 use crate::auxiliary::{self, COMPRESSED_VERSION, HISTORY_BLOCK};
@@ -44,6 +44,7 @@ pub struct HistorySpan {
 /// A decoded and checked block.
 pub struct HistoryBlock<'a> {
     pub(super) after: Revision,
+    pub(super) total_before: Digest,
     pub(super) versions: Vec<BlockVersion<'a>>,
 }
 
@@ -62,7 +63,7 @@ impl<'a> HistoryBlock<'a> {
     }
 
     pub fn check(item: &[u8]) -> Result<HistorySpan, BadRecord> {
-        let HistoryBlock { after, versions } = HistoryBlock::unpack(item).ok_or(BadRecord::Auxiliary)?;
+        let HistoryBlock { after, versions, .. } = HistoryBlock::unpack(item).ok_or(BadRecord::Auxiliary)?;
         let until = versions.last().ok_or(BadRecord::Auxiliary)?.replacement.revision;
         Ok(HistorySpan { after, until, versions: versions.len() })
     }
@@ -71,7 +72,8 @@ impl<'a> HistoryBlock<'a> {
         let (content, total_after) = item.strip_prefix(&[HISTORY_BLOCK])?.split_last_chunk()?;
         let mut from = Unpacker(content);
         let after = from.revision()?;
-        let mut total = Digest::from_bytes(from.array()?);
+        let total_before = Digest::from_bytes(from.array()?);
+        let mut total = total_before;
         let mut versions = Vec::new();
         let mut last_place: (Revision, &[u8]) = (after, &[]);
         while !from.0.is_empty() {
@@ -83,7 +85,18 @@ impl<'a> HistoryBlock<'a> {
             versions.push(BlockVersion { replacement, parts, encoding, hash, total_before: total });
             total = total.plus(auxiliary::version_digest(replacement, hash));
         }
-        (total == Digest::from_bytes(*total_after)).then_some(HistoryBlock { after, versions })
+        (total == Digest::from_bytes(*total_after)).then_some(HistoryBlock { after, total_before, versions })
+    }
+
+    /// One record for each version with an encoding.
+    pub(super) fn compressed_records(&self) -> impl Iterator<Item = CompressedRecord> + use<> {
+        let mut buffer = BufferBuilder::default();
+        for version in &self.versions {
+            if let Some(encoding) = version.encoding {
+                buffer.push(encoding, version.parts);
+            }
+        }
+        buffer.finish()
     }
 }
 
@@ -184,25 +197,30 @@ impl FrozenHistory {
 
     pub(crate) fn block_at(&self, position: usize) -> Option<(Vec<u8>, HistorySpan)> {
         self.versions.get(position)?;
-        let previous = position.checked_sub(1).and_then(|previous| self.versions.get(previous));
-        let after = previous.map_or(self.after, |version| self.after.max(version.replacement().revision));
-        let mut span = HistorySpan { after, until: after, versions: 0 };
-        let mut block = Vec::with_capacity(BLOCK_BYTES + 32);
-        block.tag(HISTORY_BLOCK).number(after.0).raw(&self.versions.total_before(position).to_bytes());
-        let mut item = Vec::new();
-        for version in self.versions.iter_from(position) {
-            auxiliary::pack_version(version.replacement(), version.record().stored_parts(), &mut item);
-            if let StoredRecord::Compressed(record) = version.record() {
-                add_encoding(record.unpack().0, &mut item);
-            }
-            if span.versions > 0 && block.len() + item.len() > BLOCK_BYTES {
-                break;
-            }
-            block.sized(&item);
-            span.until = version.replacement().revision;
-            span.versions += 1;
-        }
-        block.raw(&self.versions.total_before(position + span.versions).to_bytes());
-        Some((block, span))
+        Some(pack_block(&self.versions, self.after, position))
     }
+}
+
+/// The block that begins at `position`. Its versions were replaced after the revision `after`.
+pub(super) fn pack_block(versions: &PastVersions, after: Revision, position: usize) -> (Vec<u8>, HistorySpan) {
+    let previous = position.checked_sub(1).and_then(|previous| versions.get(previous));
+    let after = previous.map_or(after, |version| after.max(version.replacement().revision));
+    let mut span = HistorySpan { after, until: after, versions: 0 };
+    let mut block = Vec::with_capacity(BLOCK_BYTES + 32);
+    block.tag(HISTORY_BLOCK).number(after.0).raw(&versions.total_before(position).to_bytes());
+    let mut item = Vec::new();
+    for version in versions.iter_from(position) {
+        auxiliary::pack_version(version.replacement(), version.record().stored_parts(), &mut item);
+        if let StoredRecord::Compressed(record) = version.record() {
+            add_encoding(record.unpack().0, &mut item);
+        }
+        if span.versions > 0 && block.len() + item.len() > BLOCK_BYTES {
+            break;
+        }
+        block.sized(&item);
+        span.until = version.replacement().revision;
+        span.versions += 1;
+    }
+    block.raw(&versions.total_before(position + span.versions).to_bytes());
+    (block, span)
 }

@@ -9,7 +9,6 @@ use raftkv_api::RecordMaker;
 use raftkv_base::Revision;
 
 use super::block::{BlockVersion, HistoryBlock};
-use super::compression::buffer::BufferBuilder;
 use super::{History, PastVersions};
 use crate::digest::Digest;
 
@@ -45,13 +44,7 @@ impl HistoryLoader {
 
     pub fn add_block(&self, history: &mut History, block: HistoryBlock<'_>, maker: &mut RecordMaker) {
         let mut previous = block.after;
-        let mut buffer = BufferBuilder::default();
-        for version in &block.versions {
-            if let Some(encoding) = version.encoding {
-                buffer.push(encoding, version.parts);
-            }
-        }
-        let mut compressed_records = buffer.finish();
+        let mut compressed_records = block.compressed_records();
         for BlockVersion { replacement, parts, encoding, hash, total_before } in block.versions {
             let compressed = encoding.and_then(|_| compressed_records.next());
             if replacement.revision > self.extent.last_replacement || history.versions.digest() == self.extent.total {

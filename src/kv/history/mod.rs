@@ -24,6 +24,7 @@
 //!
 //! From `LEAN_STORAGE_LEVEL` on, a node may lose the oldest versions to damage on its disk (`loader`). So `apply` must not depend on
 //! any past version, nor on [`History::oldest`]. The digest keeps the trimmed versions, and snapshots keep the index.
+//! `refill` gets such versions back from another node.
 
 pub(super) mod block;
 mod blocks;
@@ -32,6 +33,7 @@ pub(super) mod labels;
 pub(super) mod loader;
 mod lookup;
 mod moving;
+pub(super) mod refill;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -202,6 +202,17 @@ impl PastVersions {
         self.slots.push_back(VersionSlot { replacement, before, address: self.blocks.end(), content });
     }
 
+    /// Appends a version of another queue. The running `total` after it saves hashing its value.
+    pub fn push_copy(&mut self, version: PastVersion<'_>, total: Digest) {
+        let replacement = version.replacement();
+        match version.record() {
+            StoredRecord::Copied(parts) => self.push(parts, 0, replacement, || unreachable!("each queue copies it")),
+            StoredRecord::Shared(record) => self.push(record.parts(), 0, replacement, || record.clone()),
+            StoredRecord::Compressed(record) => self.push_compressed(record.clone(), replacement),
+        }
+        self.sums.digest = total.plus(self.digest_origin());
+    }
+
     /// Counts a version without its slot. Returns the sums before it.
     #[inline(always)]
     fn add_to_sums(

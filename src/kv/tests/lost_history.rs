@@ -1,11 +1,15 @@
 //! A store that has loaded only some blocks of its history.
 
+use raftkv_api::incident::HistoryCursor;
 use raftkv_api::{Instruction, Routine, RoutineCondition};
 use raftkv_base::Random;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 
 use super::*;
-use crate::{HistoryBlock, HistoryLimits, RevisionError};
+use crate::{
+    BlockRefusal, CompressionPolicy, HistoryBlock, HistoryCompressor, HistoryLimits, HistoryRefill, RefillProgress,
+    RevisionError,
+};
 
 const KEYS: u64 = 12;
 
@@ -176,4 +180,96 @@ fn a_copy_has_the_same_items_after_its_index_is_extracted() {
     let _history = frozen.take_history();
     drop(frozen);
     assert!(store.has_copies());
+}
+
+/// Calls `meanwhile` for both stores after each step, with the number of the step.
+fn refill(
+    damaged: &mut Store,
+    peer: &mut Store,
+    mut meanwhile: impl FnMut(&mut Store, u64),
+) -> Result<(), BlockRefusal> {
+    let mut refill = HistoryRefill::new(damaged.view());
+    for step in 0..1000 {
+        let mut block = None;
+        match refill.step(damaged.view(), 9) {
+            RefillProgress::NeedsBlock(cursor) => block = peer.view().history_block(cursor),
+            RefillProgress::Working => {}
+            RefillProgress::Ready => damaged.take_refilled(&mut refill),
+            RefillProgress::Ended => return Ok(()),
+        }
+        meanwhile(damaged, step);
+        meanwhile(peer, step);
+        if let Some(block) = block {
+            refill.add_block(damaged.view(), &block)?;
+        }
+    }
+    panic!("the refill does not end");
+}
+
+fn assert_same_history(one: &Store, other: &Store) {
+    let oldest = other.view().oldest_revision();
+    let summary = |store: &Store| {
+        let view = store.view();
+        let changes =
+            view.changes_from(oldest.next(), &[]).map(|change| (change.revision, change.key.to_vec(), change.is_put));
+        (view.oldest_revision(), view.digest(), view.history().unwrap().bytes(), Vec::from_iter(changes))
+    };
+    assert_eq!(summary(one), summary(other));
+    for at in (oldest.0..=other.view().revision().0).step_by(3).map(Revision) {
+        assert_eq!(pages(one, &Scan::default(), at), pages(other, &Scan::default(), at), "at {at}");
+    }
+}
+
+#[test]
+fn a_refill_restores_the_history_beside_writes_trims_and_compression() {
+    for seed in 0..9 {
+        let mut whole = written(seed);
+        let mut damaged = load(&whole, blocks(&whole).iter().skip([1, 3, 99][seed as usize / 3]));
+        let mut compressor = HistoryCompressor::new(CompressionPolicy::default());
+        let random = &mut Random::new(seed);
+        let meanwhile = |store: &mut Store, step: u64| {
+            write(store, &mut Random::new(step), 1);
+            store.apply(&CommandKind::Trim { oldest: Revision((step * [0, 1, 30][seed as usize % 3]).min(40)) }.into());
+            if random.below(3) == 0
+                && let Some(batch) = compressor.step(store.view(), u64::MAX)
+            {
+                store.take_compressed(batch);
+            }
+        };
+        refill(&mut damaged, &mut whole, meanwhile).unwrap();
+        assert_same_history(&damaged, &whole);
+        assert_same_history(&reloaded(&damaged), &whole);
+    }
+}
+
+#[test]
+fn a_refill_finds_the_creations_of_keys_that_change_meanwhile() {
+    let mut whole = store();
+    whole.on_level(LEAN_STORAGE_LEVEL);
+    for key in (0..50).chain([0]) {
+        whole.apply(&put(key.to_string(), "first"));
+    }
+    let mut damaged = load(&whole, []);
+    let meanwhile = |store: &mut Store, step: u64| {
+        store.apply(&put((step * 17 % 60).to_string(), "later"));
+    };
+    refill(&mut damaged, &mut whole, meanwhile).unwrap();
+    assert_same_history(&damaged, &whole);
+}
+
+#[test]
+fn a_refill_refuses_another_history() {
+    let mut damaged = load(&written(1), []);
+    let mut other = written(2);
+    write(&mut other, &mut Random::new(9), 5);
+    assert_eq!(refill(&mut damaged, &mut other, |_, _| {}), Err(BlockRefusal::OtherHistory));
+    assert_eq!(damaged.view().oldest_revision(), damaged.view().revision());
+}
+
+#[test]
+fn a_store_gives_no_block_outside_its_history() {
+    let store = written(1);
+    for (after, skipped) in [(1, 0), (u64::MAX, 0), (2, 1000), (9, u64::MAX)] {
+        assert_eq!(store.view().history_block(HistoryCursor { after: Revision(after), skipped }), None);
+    }
 }

@@ -42,6 +42,7 @@ use crate::state_machine::StateMachine;
 use crate::state_machine::replay::StartupReplay;
 use crate::time::ClusterTime;
 use crate::time::expiry::ExpiryScheduler;
+use crate::time::refilling::HistoryRefiller;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
 use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
@@ -106,6 +107,7 @@ pub struct Replica {
     snapshots: SnapshotScheduler,
     expiry: ExpiryScheduler,
     trimmer: HistoryTrimmer,
+    refiller: HistoryRefiller,
     budget: DataBudget,
     defragmenter: Defragmenter,
     health: NodeHealth,
@@ -140,6 +142,7 @@ impl Replica {
             snapshots: SnapshotScheduler::default(),
             expiry: ExpiryScheduler::default(),
             trimmer: HistoryTrimmer::default(),
+            refiller: HistoryRefiller::default(),
             budget: DataBudget::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),

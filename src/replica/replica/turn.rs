@@ -24,6 +24,7 @@ use crate::replica::Replica;
 use crate::reply;
 use crate::script_work::ScriptResult;
 use crate::snapshots::catching_up::LogGrowth;
+use crate::time::refilling::history_block_note;
 use crate::watches::signal_watch_engines;
 use crate::writes::budget::MemoryUse;
 
@@ -60,6 +61,15 @@ impl Replica {
             }
             FromNet::Told { from, note: PeerNote::HistoryReport(report) } => {
                 self.budget.history_mut().on_report(&self.state, now, from, &report)
+            }
+            FromNet::Told { from, note: PeerNote::HistoryWanted { cursor, .. } } => {
+                let note = history_block_note(&self.cluster, &self.state, now, cursor);
+                effects.net.push(ToNet::Tell { to: Some(from), note });
+            }
+            FromNet::Told { from, note: PeerNote::HistoryBlock { cursor, block, .. } } => {
+                if self.refiller.on_block(from, cursor, block) {
+                    self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
+                }
             }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
@@ -196,6 +206,7 @@ impl Replica {
         self.state.shared().watch_index.lock().end_all_waits();
         drop(locked);
         self.trimmer.on_state_loaded(&self.state, now);
+        self.refiller.on_state_replaced();
     }
 
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
@@ -209,6 +220,10 @@ impl Replica {
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&self.cluster, &self.state, now, effects);
         self.trimmer.check_for_loss(&self.cluster, &self.state, now);
+        if self.trimmer.has_loss() {
+            self.refiller.maybe_begin(&self.state, now);
+        }
+        self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
         self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
@@ -291,6 +306,7 @@ impl Replica {
     /// Another node's snapshot replaces the state.
     fn discard_state(&mut self, effects: &mut Effects) {
         self.snapshots.on_adopted();
+        self.refiller.on_state_replaced();
         effects.replaced = Some(self.state.take_data());
     }
 

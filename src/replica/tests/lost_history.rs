@@ -1,7 +1,9 @@
 //! A node whose loaded state lacks past versions.
 
+use raftkv_api::incident::PeerNote;
 use raftkv_api::protobuf::encode_envelope;
 use raftkv_api::{Command, CommandKind, Envelope, Instruction};
+use raftkv_base::NodeId;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_kv::{AuxiliaryCursor, LoadedState, SnapshotAbout, StoreBuilder};
 
@@ -88,4 +90,60 @@ fn a_follower_shows_a_loss_only_if_the_committed_log_does_not_trim_the_gap() {
         rig.append(2, 3, (last + 1, 3), vec![entry(last + 2, 3, EntryKind::Commands, trim)], last + 2);
         assert_eq!(shows_loss(&mut rig), is_lost);
     }
+}
+
+fn fetch_note(effects: Effects) -> Option<(NodeId, PeerNote)> {
+    effects.net.into_iter().find_map(|event| match event {
+        ToNet::Tell { to, note: note @ (PeerNote::HistoryWanted { .. } | PeerNote::HistoryBlock { .. }) } => {
+            Some((to?, note))
+        }
+        _ => None,
+    })
+}
+
+/// A node that has just confirmed its loss, and its first request.
+fn asking_node(data_limit: Option<u64>) -> (Rig, (NodeId, PeerNote)) {
+    let mut rig = leader_without_history();
+    rig.replica = rig.replica.limited(data_limit);
+    rig.ask(put());
+    commit(&mut rig);
+    let request = fetch_note(rig.tick()).unwrap();
+    (rig, request)
+}
+
+/// Lets `peer` answer until `rig` sends no further request.
+fn fetch_from(rig: &mut Rig, mut peer: Rig, first: (NodeId, PeerNote)) {
+    let mut request = Some(first);
+    while let Some((asked, note)) = request {
+        let (_, note) = fetch_note(peer.on_net(FromNet::Told { from: node(2), note })).unwrap();
+        request = fetch_note(rig.on_net(FromNet::Told { from: asked, note }));
+    }
+}
+
+fn request_after(rig: &mut Rig, time: Duration) -> Option<(NodeId, PeerNote)> {
+    rig.now = rig.now + time;
+    fetch_note(rig.tick())
+}
+
+#[test]
+fn a_node_asks_its_peers_in_turn_until_it_has_its_history_back() {
+    let (mut rig, (silent, _)) = asking_node(None);
+    assert_eq!(request_after(&mut rig, Duration::from_secs(2)), None);
+    let second = request_after(&mut rig, Duration::from_millis(50)).unwrap();
+    assert_ne!(second.0, silent);
+    fetch_from(&mut rig, leader_without_history(), second);
+    let third = request_after(&mut rig, Duration::from_millis(50)).unwrap();
+    assert!(shows_loss(&mut rig));
+    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), third);
+    assert!((0..5).any(|_| rig.tick().snapshot_wanted.is_some()));
+    assert_eq!(rig.replica.store().view().oldest_revision(), Revision::ZERO);
+    assert!(!shows_loss(&mut rig));
+}
+
+#[test]
+fn a_node_without_room_cancels_its_refill() {
+    let (mut rig, request) = asking_node(Some(100_000));
+    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), request);
+    assert!((0..9).all(|_| request_after(&mut rig, Duration::from_secs(1)).is_none()));
+    assert!(shows_loss(&mut rig));
 }

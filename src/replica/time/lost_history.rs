@@ -39,11 +39,16 @@ impl HistoryGap {
             time_ms: state.applied_time_ms(),
             phase: Phase::Loaded { last: state.applied(), at: now },
         };
-        (!gap.is_trimmed(store.view())).then_some(gap)
+        (!gap.is_closed(store.view())).then_some(gap)
     }
 
-    pub fn is_trimmed(&self, view: View<'_>) -> bool {
-        view.trimmed_revision() >= self.oldest
+    /// A trim or a refill closes the gap.
+    pub fn is_closed(&self, view: View<'_>) -> bool {
+        view.trimmed_revision() >= self.oldest.min(view.oldest_revision())
+    }
+
+    pub fn is_lost(&self) -> bool {
+        self.phase == Phase::Lost
     }
 
     /// Whether all missing versions were replaced before the cluster time `time_ms`.
@@ -68,10 +73,10 @@ impl HistoryGap {
     }
 
     pub fn problem(&self) -> Option<String> {
-        (self.phase == Phase::Lost).then(|| {
+        self.is_lost().then(|| {
             format!(
                 "it has lost the history before revision {}, and answers revision_compacted for it: the current data are \
-                 complete, and this ends when the cluster trims those revisions",
+                 complete, and this ends when it has fetched those revisions from another member, or the cluster trims them",
                 self.oldest
             )
         })

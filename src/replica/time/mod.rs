@@ -8,12 +8,14 @@
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
 //! | `lost_history` | whether this node lacks a part of it |
+//! | `refilling` | fetches that part from the peers |
 
 mod calendar;
 mod cluster_clock;
 pub(crate) mod expiry;
 mod lost_history;
 mod outage;
+pub(crate) mod refilling;
 pub(crate) mod trimming;
 
 use std::sync::Arc;

@@ -73,13 +73,17 @@ impl HistoryTrimmer {
     /// Runs with every tick, in every role.
     pub fn check_for_loss(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) {
         let Some(gap) = self.gap.as_mut().filter(|_| state.is_settled()) else { return };
-        if cluster.raft().lacks_state() || gap.is_trimmed(state.store().view()) {
+        if cluster.raft().lacks_state() || gap.is_closed(state.store().view()) {
             self.gap = None;
         } else if gap.try_confirm(cluster, state, now)
             && let Some(problem) = gap.problem()
         {
             log::warn!(target: LOG_TARGET, "{problem}");
         }
+    }
+
+    pub fn has_loss(&self) -> bool {
+        self.gap.is_some_and(|gap| gap.is_lost())
     }
 
     pub fn loss_problem(&self) -> Option<String> {

@@ -121,9 +121,18 @@ impl Peers {
             | PeerNote::Snapshot { .. }
             | PeerNote::SpaceAlarm { .. }
             | PeerNote::HistoryReport(_)
+            | PeerNote::HistoryWanted { .. }
             | PeerNote::FitnessReport(_) => Urgency::Control,
-            PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
+            PeerNote::Trace { .. } | PeerNote::Traced { .. } | PeerNote::HistoryBlock { .. } => Urgency::Data,
         };
+        // A block must not bring down a link. The peer asks again.
+        let queued = to.and_then(|to| self.links.get(&to)).map_or(0, |link| link.queue.bytes());
+        if let PeerNote::HistoryBlock { block, .. } = &note
+            && queued > 0
+            && queued + block.len() > self.limits.link_queue_bytes_max / 2
+        {
+            return;
+        }
         let frame = PeerFrame::Note(note);
         let receivers =
             self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));

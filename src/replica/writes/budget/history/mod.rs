@@ -175,6 +175,11 @@ impl DataBudget {
         effects.net.push(ToNet::Tell { to: None, note: PeerNote::HistoryReport(Box::new(report)) });
     }
 
+    /// Whether this node can hold `added_bytes` beside its data and its history.
+    pub fn has_room_for_history(&self, cluster: &ClusterState, state: &StateMachine, added_bytes: u64) -> bool {
+        self.has_memory() && state.data_and_history_bytes() + added_bytes <= self.own_capacity(cluster).bytes
+    }
+
     fn own_capacity(&self, cluster: &ClusterState) -> StorageCapacity {
         // A used-up quota does not show in the free space.
         if cluster.shortage().is_some_and(|shortage| shortage.is_full) {
