@@ -357,6 +357,13 @@ fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resum
 #[test]
 fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
     let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10_000);
-    ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
-    assert_eq!(requests(&mut dispatcher).len(), 32);
+    let client = ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
+    let mut connections = Connections { ordered: Some(client), ..Connections::default() };
+    // The first answers tell the connection that its values are small.
+    for (origin, _) in requests(&mut dispatcher) {
+        dispatcher.on_reply(&origin, Reply { result: Ok(value_at(1)), leader: None }, &mut connections);
+    }
+    let mut pending = Vec::new();
+    dispatcher.advance(&mut connections.ordered.unwrap(), &mut pending).unwrap();
+    assert_eq!(pending.len(), 32);
 }
