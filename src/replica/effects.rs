@@ -87,6 +87,8 @@ pub struct Effects {
     pub is_snapshot_awaited: bool,
     /// The frozen copies of the state take much memory.
     pub are_copies_costly: bool,
+    /// The history has got lost versions back, which its files lack.
+    pub is_history_refilled: bool,
     /// The old state, which a snapshot of another node replaces.
     pub replaced: Option<Frozen>,
     /// The new members of the cluster, from an applied entry.

@@ -202,6 +202,11 @@ impl Snapshots {
         self.history.lock().needs_repair()
     }
 
+    /// The state has versions that the files lack. The next job writes the whole history.
+    pub fn rewrite_history(&self) {
+        self.history.lock().on_refilled();
+    }
+
     /// Passes the history files that nobody needs to [`Snapshots::obsolete`]. Returns whether there were any.
     pub fn drop_obsolete_history(&mut self) -> io::Result<bool> {
         let files = self.history.lock().take_obsolete(|last| self.sound().any(|kept| kept.last() == last));

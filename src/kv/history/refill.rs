@@ -36,6 +36,8 @@ pub struct HistoryRefill {
     copied_creations: usize,
     added_bytes: u64,
     maker: RecordMaker,
+    /// Set once the refill shares records with the store. See [`Store::has_copies`].
+    counted: Option<Arc<()>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -78,6 +80,7 @@ impl HistoryRefill {
             copied_versions: 0,
             copied_creations: 0,
             added_bytes: 0,
+            counted: None,
             maker: RecordMaker::default(),
         }
     }
@@ -127,6 +130,7 @@ impl HistoryRefill {
             self.note_creation_of_last();
         }
         if self.rebuilt.versions.digest() == own.versions.total_before(0) {
+            self.counted = Some(Arc::clone(&view.store.copies));
             self.phase = Phase::Scanning(Vec::new());
         } else if lost < block.versions.len() {
             self.cancel();

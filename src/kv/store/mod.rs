@@ -78,7 +78,7 @@ pub struct Store {
     /// See [`Store::apply_until`]. It is no part of the state.
     pub(super) last_revision: Option<Revision>,
     /// Each frozen copy of this state has a clone.
-    copies: Arc<()>,
+    pub(super) copies: Arc<()>,
 }
 
 impl Store {

@@ -135,7 +135,7 @@ fn a_node_asks_its_peers_in_turn_until_it_has_its_history_back() {
     let third = request_after(&mut rig, Duration::from_millis(50)).unwrap();
     assert!(shows_loss(&mut rig));
     fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), third);
-    assert!((0..5).any(|_| rig.tick().snapshot_wanted.is_some()));
+    assert!((0..5).any(|_| rig.tick().is_history_refilled));
     assert_eq!(rig.replica.store().view().oldest_revision(), Revision::ZERO);
     assert!(!shows_loss(&mut rig));
 }

@@ -84,8 +84,7 @@ impl HistoryRefiller {
             RefillProgress::Ready => {
                 state.shared().served.write().store.take_refilled(refill);
                 log::info!("has fetched the lost history from the other members");
-                // A snapshot writes the history files again.
-                effects.snapshot_wanted = effects.snapshot_wanted.max(Some(state.applied()));
+                effects.is_history_refilled = true;
             }
             RefillProgress::Ended => self.refill = None,
         }

@@ -100,6 +100,8 @@ pub enum BackgroundEvent {
     },
     /// The frozen copies of the state take much memory.
     CopiesCostly,
+    /// Write the history files again.
+    HistoryRefilled,
     /// Remove the log up to `last`, and the snapshots that end before it.
     DropLog {
         last: EntryId,
@@ -246,6 +248,7 @@ impl Background {
             BackgroundEvent::WriteSnapshot(state) => self.snapshotter.begin(now, *state),
             BackgroundEvent::SnapshotAwaited => self.snapshotter.limit_pause_factor(AWAITED_PAUSE_FACTOR),
             BackgroundEvent::HistoryTrimmed { applied, trimmed } => self.snapshotter.on_trimmed(applied, trimmed),
+            BackgroundEvent::HistoryRefilled => self.snapshotter.on_history_refilled(),
             BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
             BackgroundEvent::DropLog { last } => self.snapshotter.drop_before(now, last)?,
             BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),

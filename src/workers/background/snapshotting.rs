@@ -66,6 +66,8 @@ pub struct Snapshotter {
     pause_factor: u32,
     /// Another node needs the next snapshot.
     is_needed_by_peer: bool,
+    /// The history was refilled after the job in progress had frozen it.
+    is_job_outdated: bool,
     /// Consensus knows that there is a job.
     is_job_told: bool,
     /// The time at which the job began.
@@ -93,6 +95,7 @@ impl Snapshotter {
             job: None,
             pause_factor: PAUSE_FACTOR,
             is_needed_by_peer: false,
+            is_job_outdated: false,
             is_job_told: false,
             begun: Moment::ZERO,
             due_at: None,
@@ -117,6 +120,14 @@ impl Snapshotter {
     pub fn on_trimmed(&mut self, applied: EntryId, trimmed: Revision) {
         if let Some(job) = &mut self.job {
             job.on_trimmed(applied, trimmed);
+        }
+    }
+
+    pub fn on_history_refilled(&mut self) {
+        self.is_job_outdated = self.job.is_some();
+        if self.job.is_none() {
+            self.snapshots.rewrite_history();
+            self.replace_at = Some(Moment::ZERO);
         }
     }
 
@@ -294,6 +305,9 @@ impl Snapshotter {
             exits.to_consensus(ConsensusEvent::SnapshotDue);
         }
         self.step_job(now, exits)?;
+        if self.is_job_outdated {
+            self.on_history_refilled();
+        }
         if self.snapshots.needs_history_repair() && self.replace_at.is_none() {
             // Under a quota, the spare segments may hold the room that the history lacks.
             self.snapshots.obsolete.remove_spares();

@@ -81,6 +81,9 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
     if std::mem::take(&mut effects.is_snapshot_awaited) {
         exits.to_background(BackgroundEvent::SnapshotAwaited);
     }
+    if std::mem::take(&mut effects.is_history_refilled) {
+        exits.to_background(BackgroundEvent::HistoryRefilled);
+    }
     if std::mem::take(&mut effects.are_copies_costly) {
         exits.to_background(BackgroundEvent::CopiesCostly);
     }

@@ -175,6 +175,12 @@ impl HistoryFiles {
         self.set_state(FileState::Unverified, |_, state| state == FileState::Verified);
     }
 
+    /// The name of the first file does not show whether it has all versions of its first revision, so no file is reused.
+    pub fn on_refilled(&mut self) {
+        self.set_state(FileState::Unverified, |_, state| state == FileState::Verified);
+        self.is_incomplete = true;
+    }
+
     fn set_state(&mut self, new: FileState, is_selected: impl Fn(HistoryFile, FileState) -> bool) {
         for (file, state) in &mut self.files {
             if is_selected(*file, *state) {

@@ -462,3 +462,17 @@ fn a_snapshot_waits_for_fast_trims_but_not_for_slow_trims_or_beyond_its_bound_on
         assert!(oldest.contains(&written_after), "{written_after} is not in {oldest:?}");
     }
 }
+
+#[test]
+fn a_refilled_history_is_written_again_without_a_new_entry() {
+    let whole = Node::with_files(3);
+    let disk = whole.disk.fork();
+    disk.attach().remove(&whole.files()[0].name()).unwrap();
+    let mut node = Node::start(disk);
+    assert_eq!(node.history(), (10, 30));
+    node.store = whole.store;
+    node.log.snapshots.rewrite_history();
+    assert!(node.log.snapshots.needs_history_repair());
+    node.snapshot().unwrap();
+    assert_eq!(node.restarted().history(), (0, 30));
+}
