@@ -58,7 +58,7 @@ pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 pub const ENVELOPE_VERSION_MAX: u32 = KEY_LISTS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 14;
+pub const PEER_PROTOCOL_LEVEL: u32 = 15;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;

@@ -124,10 +124,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 14", 1);
+    cluster.await_log(1, "feature level 15", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 12 ("), "{identity}");
+    assert!(identity.contains("\nformat: 13 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -461,6 +461,21 @@ fn directories_of_format_12_open_with_the_staged_parts_of_their_lists() {
     open_from_either_snapshot(nodes, [7, 8], |cluster| {
         let keys: Vec<Bytes> = cluster.client().list_all("", None, None).flat_map(|page| page.unwrap().keys).collect();
         assert_eq!(keys, ["kept", "unfinished"]);
+    });
+}
+
+/// The history has deltas, a plain version and a delete. Node 3 has received its older snapshot. The segment of node 1 is reused;
+/// only 32 sectors of its earlier life are kept here.
+#[test]
+fn directories_of_format_13_open_with_their_history_files_and_a_reused_segment() {
+    const FIRST: u64 = 1367;
+    let nodes =
+        [(1, include_str!("../golden/format-13/node1.txt")), (3, include_str!("../golden/format-13/node3.txt"))];
+    open_from_either_snapshot(nodes, [1377, 1378], |cluster| {
+        for (revision, version) in (FIRST..).zip([1, 2, 3, 3, 4, 5, 6, 7]) {
+            let found = cluster.client().get_at("doc", Revision(revision)).unwrap().expect("the key has existed");
+            assert_eq!(&found.value[..], format!("version {version}{}", ", the same text".repeat(70)).as_bytes());
+        }
     });
 }
 

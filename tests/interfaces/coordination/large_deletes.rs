@@ -13,7 +13,7 @@ const KEYS: usize = 9000;
 
 #[test]
 fn each_kind_of_watch_passes_a_delete_that_exceeds_a_page_and_the_history() {
-    let site = Site::prepare(1).start(&["--data-mib", "8"]);
+    let site = Site::prepare(1).start(&["--data-mib", "8", "--history-mib", "1"]);
     site.succeed(&format!("seq -f 'PUT k/%g {}' {KEYS} | raftkv import", "v".repeat(200)));
     let mut client = site.cluster.client();
     let before = client.put("mark", "v").unwrap();
