@@ -127,6 +127,11 @@ impl Checks {
             EntryKind::Commands => {
                 let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
                 if let Some(rights) = &mut self.rights {
+                    for command in &envelope.commands {
+                        if let CommandKind::Trim { oldest } = command.kind {
+                            self.past.on_trim(self.model.revision(), oldest);
+                        }
+                    }
                     return rights.on_committed(index, &envelope.commands).map(|()| kind);
                 }
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
