@@ -14,8 +14,6 @@ use crate::machine;
 use crate::size::{SETTLING, await_quiet};
 use crate::table::{Spread, number};
 
-/// The largest history that the options allow, for a week.
-pub const NODE_ARGUMENTS: [&str; 2] = ["--history-mib=16384", "--history-seconds=604800"];
 const RESTARTS: usize = 3;
 const CHECKED_VERSIONS_MAX: usize = 2000;
 
@@ -40,6 +38,13 @@ pub fn measure(node: &mut MeasuredNode, pods: &RecordedPods, arguments: &Argumen
     rows.add_size("resident memory after a restart, peak", node.process_figure(machine::resident_peak_bytes)?);
     rows.add("versions that were read back intact", number(checked as f64));
     Ok(())
+}
+
+/// Keeps the whole history for a week. Older programs refuse more than 16 GiB, so the size follows the load.
+pub fn node_arguments(arguments: &Arguments) -> [String; 2] {
+    const VERSION_BYTES_MAX: usize = 32 * 1024;
+    let history_mib = (arguments.count * arguments.versions * VERSION_BYTES_MAX).div_ceil(MIB);
+    [format!("--history-mib={history_mib}"), "--history-seconds=604800".to_string()]
 }
 
 /// Returns the revision of each write.

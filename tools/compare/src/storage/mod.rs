@@ -124,7 +124,7 @@ fn measure(
     let data_bytes = arguments.steady_mib * MIB;
     match case {
         Case::History => {
-            let mut node = start(&history::NODE_ARGUMENTS.map(String::from))?;
+            let mut node = start(&history::node_arguments(arguments))?;
             history::measure(&mut node, pods(), arguments, rows)
         }
         Case::SteadyPods => steady::pods(&mut start(&[])?, pods(), data_bytes, rows),
