@@ -22,6 +22,7 @@ pub mod stage;
 #[cfg(feature = "steps")]
 pub mod steps;
 pub mod text;
+pub mod url;
 pub mod words;
 
 pub use address::{is_dialable, is_same_address};
