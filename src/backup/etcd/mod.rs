@@ -10,6 +10,7 @@
 //! | file | content |
 //! |---|---|
 //! | `bolt` | the pages and buckets of the file |
+//! | `buckets` | the raw content of small buckets, for other crates |
 //! | `schema` | the meaning of etcd's buckets |
 //! | `sort` | the external sort |
 //! | `users` | users and roles |
@@ -18,6 +19,7 @@
 //! The image has no history and no members.
 
 mod bolt;
+mod buckets;
 mod schema;
 mod snapshot_file;
 mod sort;
@@ -29,6 +31,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
+pub use buckets::EtcdDatabase;
 use raftkv_api::packing::Pack;
 use raftkv_auth::Access;
 use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};

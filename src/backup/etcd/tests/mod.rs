@@ -73,6 +73,16 @@ fn a_new_etcd_has_no_keys_and_revision_1() {
 }
 
 #[test]
+fn any_bucket_can_be_read_and_a_missing_bucket_is_empty() {
+    let mut etcd = Etcd::new();
+    (1..=20).for_each(|id| etcd.set("members", &[id], &[id; 50]));
+    let file = etcd.file();
+    let mut database = EtcdDatabase::open(Cursor::new(&file), file.len() as u64).unwrap();
+    assert_eq!(database.read_bucket("members").unwrap(), etcd.buckets["members"]);
+    assert!(database.read_bucket("alarm").unwrap().is_empty());
+}
+
+#[test]
 fn an_inline_bucket_is_read() {
     let mut etcd = Etcd::new();
     etcd.put(b"a", b"1", 0);
