@@ -8,7 +8,7 @@ use raftkv_base::NodeId;
 use raftkv_base::limits::TLS_RELOAD_INTERVAL;
 
 use super::files::PemFiles;
-use super::{CertificateError, TlsFiles, TlsSession, Trust};
+use super::{CertificateError, Counterpart, TlsFiles, TlsSession, Trust};
 
 /// Most reports about single blocks of the files. A system's bundle of authorities could fill each status otherwise.
 const BLOCK_PROBLEMS_MAX: usize = 16;
@@ -59,6 +59,12 @@ impl Certificates {
     /// The time at which the certificate or one of its authorities expires.
     pub fn expires(&self) -> SystemTime {
         self.trust().expires
+    }
+
+    /// `None`: the files serve both clients and peers.
+    #[doc(hidden)]
+    pub fn counterpart(&self) -> Option<Counterpart> {
+        self.0.files.rules.as_ref().map(|rules| rules.counterpart)
     }
 
     /// Begins a client's session with the node at `HOST:PORT`.
@@ -117,8 +123,13 @@ impl Certificates {
 
 fn about_expiry(trust: &Trust, now: SystemTime) -> Option<String> {
     let lifetimes = trust.authorities().own_lifetimes().enumerate();
+    let lifetimes = lifetimes.chain(trust.dialing_lifetime.map(|lifetime| (0, lifetime)));
     let warnings = lifetimes.filter_map(|(depth, lifetime)| Some((lifetime.end, depth, lifetime.warning(now)?)));
     let (_, depth, when) = warnings.min()?;
+    if let Some(counterpart) = trust.counterpart().filter(|_| depth == 0) {
+        let side = if counterpart.is_peer() { "peers" } else { "clients" };
+        return Some(format!("its certificate for {side} {when}: renew it (raftkv manual tls)"));
+    }
     Some(match depth {
         0 => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
         _ => format!("the authority of its certificate {when}: change the authority (raftkv manual tls)"),

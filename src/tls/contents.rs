@@ -13,7 +13,7 @@ use std::fmt::{self, Display};
 use std::path::PathBuf;
 
 use super::CertificateError;
-use super::files::{PemFile, PemFiles};
+use super::files::{OwnFiles, PemFile, PemFiles};
 use super::pem::{Block, BlockKind};
 
 /// The start of a block, for messages.
@@ -46,6 +46,9 @@ pub(super) struct Contents {
     pub chain: Vec<Item>,
     /// `None` with an empty chain.
     pub key: Option<Item>,
+    /// Empty, unless the node has a separate certificate for dialing.
+    pub dialing_chain: Vec<Item>,
+    pub dialing_key: Option<Item>,
     pub node_authorities: Vec<Item>,
     pub client_authorities: Vec<Item>,
     pub lists: Vec<Item>,
@@ -60,25 +63,32 @@ impl Contents {
             all.extend(items.iter().cloned());
             Ok::<Vec<Item>, CertificateError>(items.into_iter().filter(|item| item.block.kind == kind).collect())
         };
-        let (chain, key) = match &files.own {
-            Some(own) => {
-                (take(&own.certificate, BlockKind::Certificate)?, Some(take(&own.key, BlockKind::Key)?.remove(0)))
-            }
-            None => (Vec::new(), None),
+        let mut take_own = |own: &Option<OwnFiles>| -> Result<_, CertificateError> {
+            let Some(own) = own else { return Ok((Vec::new(), None)) };
+            Ok((take(&own.certificate, BlockKind::Certificate)?, Some(take(&own.key, BlockKind::Key)?.remove(0))))
         };
-        let node_authorities = take(&files.authority, BlockKind::Certificate)?;
+        let (chain, key) = take_own(&files.own)?;
+        let (dialing_chain, dialing_key) = take_own(&files.dialing)?;
+        let node_authorities = files.authority.as_ref().map(|file| take(file, BlockKind::Certificate));
+        let node_authorities = node_authorities.transpose()?.unwrap_or_default();
         let client_authorities = files.client_authority.as_ref().map(|file| take(file, BlockKind::Certificate));
         let client_authorities = client_authorities.transpose()?.unwrap_or_default();
         if let Some(file) = &files.revocations {
-            take(file, BlockKind::List)?;
+            match file.der_list().filter(|_| files.rules.is_some()) {
+                Some(block) => {
+                    all.push(Item { place: BlockPlace { path: file.path.clone(), line: block.line }, block })
+                }
+                None => _ = take(file, BlockKind::List)?,
+            }
         }
         all.sort_by(|one, other| (&one.place.path, one.place.line).cmp(&(&other.place.path, other.place.line)));
         all.dedup_by(|one, other| one.place == other.place && one.block.der == other.block.der);
         let (lists, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|item| item.block.kind == BlockKind::List);
-        let used = || chain.iter().chain(&key).chain(&node_authorities).chain(&client_authorities);
+        let own = || chain.iter().chain(&key).chain(&dialing_chain).chain(&dialing_key);
+        let used = || own().chain(&node_authorities).chain(&client_authorities);
         let unused = others.iter().filter(|item| used().all(|used| used.block.der != item.block.der));
         let unused = unused.filter_map(about_unused).collect();
-        Ok(Contents { chain, key, node_authorities, client_authorities, lists, unused })
+        Ok(Contents { chain, key, dialing_chain, dialing_key, node_authorities, client_authorities, lists, unused })
     }
 }
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use raftkv_base::guard::{Guard, holds};
 
-use super::pem::{Block, pem_blocks, pem_text};
+use super::TlsRules;
+use super::pem::{Block, BlockKind, pem_blocks, pem_text};
 use crate::limits::TLS_FILE_BYTES_MAX;
 
 /// Why certificates can't be used. The sentence names the file.
@@ -37,6 +38,8 @@ pub struct TlsFiles {
     /// The optional files may appear here later.
     #[doc(hidden)]
     pub directory: Option<PathBuf>,
+    /// `None`: the files serve both clients and peers.
+    pub(super) rules: Option<Box<TlsRules>>,
 }
 
 impl TlsFiles {
@@ -48,7 +51,14 @@ impl TlsFiles {
             client_authority: None,
             revocations: None,
             directory: None,
+            rules: None,
         }
+    }
+
+    /// With rules, the path of the authority may be empty, and the revocation list may be in DER.
+    #[doc(hidden)]
+    pub fn with_rules(self, rules: TlsRules) -> TlsFiles {
+        TlsFiles { rules: Some(Box::new(rules)), ..self }
     }
 
     /// For a client that shows no certificate, and logs in instead. Only a node in [`TlsMode::Login`](crate::TlsMode::Login) accepts it.
@@ -86,12 +96,14 @@ impl TlsFiles {
         }
         let clients_in_use = in_use.and_then(|files| files.client_authority.as_ref());
         let lists_in_use = in_use.and_then(|files| files.revocations.as_ref());
-        let read_own =
-            || Ok(OwnFiles { certificate: PemFile::read(&self.certificate)?, key: PemFile::read(&self.key)? });
+        let dialing = self.rules.as_ref().and_then(|rules| rules.dialing.as_ref());
+        let has_authority = self.rules.is_none() || !self.authority.as_os_str().is_empty();
         let has_own = [&self.certificate, &self.key].iter().any(|path| !path.as_os_str().is_empty());
         Ok(PemFiles {
-            own: has_own.then(read_own).transpose()?,
-            authority: PemFile::read(&self.authority)?,
+            own: has_own.then(|| OwnFiles::read(&self.certificate, &self.key)).transpose()?,
+            dialing: dialing.map(|(certificate, key)| OwnFiles::read(certificate, key)).transpose()?,
+            rules: self.rules.as_deref().cloned(),
+            authority: has_authority.then(|| PemFile::read(&self.authority)).transpose()?,
             client_authority: optional(&self.client_authority, &["client-ca.pem"], clients_in_use)?,
             revocations: optional(&self.revocations, &["crl.pem", "ca.crl"], lists_in_use)?,
         })
@@ -124,7 +136,10 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
 pub(super) struct PemFiles {
     /// `None`: a client that logs in without a certificate.
     pub own: Option<OwnFiles>,
-    pub authority: PemFile,
+    /// See [`TlsRules::dialing`].
+    pub dialing: Option<OwnFiles>,
+    pub rules: Option<TlsRules>,
+    pub authority: Option<PemFile>,
     pub client_authority: Option<PemFile>,
     pub revocations: Option<PemFile>,
 }
@@ -139,6 +154,12 @@ impl PemFiles {
 pub(super) struct OwnFiles {
     pub certificate: PemFile,
     pub key: PemFile,
+}
+
+impl OwnFiles {
+    fn read(certificate: &Path, key: &Path) -> Result<OwnFiles, CertificateError> {
+        Ok(OwnFiles { certificate: PemFile::read(certificate)?, key: PemFile::read(key)? })
+    }
 }
 
 #[derive(PartialEq)]
@@ -161,6 +182,17 @@ impl PemFile {
 
     pub fn blocks(&self) -> Result<Vec<Block>, CertificateError> {
         pem_blocks(&pem_text(&self.content)).map_err(|damage| self.error(damage))
+    }
+
+    /// `Some` if the whole file is one revocation list in DER.
+    pub fn der_list(&self) -> Option<Block> {
+        let (rest, _) = x509_parser::parse_x509_crl(&self.content).ok()?;
+        rest.is_empty().then(|| Block {
+            kind: BlockKind::List,
+            line: 1,
+            text: String::new(),
+            der: self.content.clone(),
+        })
     }
 
     pub fn error(&self, why: impl Display) -> CertificateError {

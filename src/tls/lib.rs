@@ -13,24 +13,35 @@
 //! | `x509`, `lifetime` | the facts of a certificate or a revocation list |
 //! | `revocations` | assigns each list to its authority |
 //! | `authorities` | decides which authorities still count |
+//! | `names` | compares the names in a certificate |
+//! | `rules`, `protocols` | the rules of a node with separate files for clients and peers; its versions and cipher suites |
 //! | `verifier` | checks the chain of the other side |
 //! | `trust` | one reading of the files: the settings for rustls, and the checks of certificates |
 //! | `certificates` | the current reading, which all ports of a process share |
 //! | `session` | encrypts one connection, and behaves like its socket |
+//! | `client_hello` | selects the rules for an accepted connection |
+//! | `peer_stream` | a blocking connection between peers |
 //! | `reasons` | sentences for the errors of rustls |
 //! | `limits` | the limits of this crate |
 
 mod authorities;
 mod certificates;
+mod client_hello;
 mod contents;
 mod files;
 mod lifetime;
 #[doc(hidden)]
 pub mod limits;
+mod names;
+mod peer_stream;
 mod pem;
+mod protocols;
 mod reasons;
 mod revocations;
+mod rules;
 mod session;
+#[cfg(test)]
+mod tests;
 mod trust;
 mod verifier;
 mod x509;
@@ -39,10 +50,15 @@ pub use certificates::Certificates;
 pub use files::{CertificateError, TlsFiles};
 #[doc(hidden)]
 pub use {
+    client_hello::{ClaimedRole, ClientHelloReader},
     files::check_file_name,
+    names::{AllowedNames, NODE_DOMAIN, PeerName, node_name},
+    peer_stream::PeerStream,
     pem::{Block, BlockKind, pem_blocks, pem_text},
+    protocols::{Protocols, TlsVersion},
+    rules::{Counterpart, TlsRules},
     session::TlsSession,
-    trust::{AUTHORITY_NAME, Anonymous, NODE_DOMAIN, Trust, node_name},
+    trust::{AUTHORITY_NAME, Anonymous, Trust},
     x509::RevocationList,
 };
 

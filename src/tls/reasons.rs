@@ -21,8 +21,10 @@ pub fn reason(error: &Error) -> String {
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             "it does not trust the authority of this side's certificate".into()
         }
+        // Operators and their tools search logs for the words in parentheses, here and for the allowed names.
         Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
-            "it refuses this side's certificate; its own message names the cause".into()
+            "it refuses this side's certificate; its own message names the cause (remote error: tls: bad certificate)"
+                .into()
         }
         Error::AlertReceived(Alert::CertificateRequired) => {
             "it needs a certificate from this side; only a node with --tls-mode login does not".into()
@@ -45,6 +47,7 @@ fn of_fault(fault: &Fault) -> String {
         Fault::UnknownRevocationStatus => "may be revoked: the list of its authority has no valid signature".into(),
         Fault::NotValidYetContext { .. } => "is not valid yet; check the clocks".into(),
         Fault::UnknownIssuer | Fault::BadSignature => "is from another authority".into(),
+        Fault::NotValidForName => "has none of the allowed names (client certificate authentication failed)".into(),
         Fault::NotValidForNameContext { expected, presented } => {
             // rustls writes DnsName("a") and IpAddress(::1).
             let names: Vec<_> = presented

@@ -16,6 +16,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 
+use super::names::common_name;
 use super::reasons::refusal;
 use super::verifier::Verifier;
 
@@ -81,11 +82,7 @@ impl TlsSession {
 
     /// The common name of the other side's verified certificate. `None` also if its subject has several.
     pub fn common_name(&self) -> Option<String> {
-        let own = self.chain().first().filter(|_| self.is_authenticated())?;
-        let (_, certificate) = x509_parser::parse_x509_certificate(own).ok()?;
-        let mut names = certificate.subject().iter_common_name();
-        let name = names.next().filter(|_| names.next().is_none())?;
-        name.as_str().ok().map(str::to_string)
+        common_name(self.chain().first().filter(|_| self.is_authenticated())?)
     }
 
     pub(super) fn is_tls_1_3(&self) -> bool {
@@ -149,6 +146,14 @@ impl TlsSession {
         Ok(())
     }
 
+    /// Takes the input that the caller has read before this session existed.
+    pub fn begin_with(&mut self, socket: &mut impl Write, received: &[u8]) -> io::Result<()> {
+        self.received_bytes += received.len();
+        let decrypted = self.decrypt(received);
+        let _ = self.flush(socket);
+        decrypted
+    }
+
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             self.connection.read_tls(&mut received)?;
@@ -184,7 +189,7 @@ impl TlsSession {
         let _ = self.flush(socket);
     }
 
-    fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+    pub(super) fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         while self.connection.wants_write() {
             if self.connection.write_tls(&mut PlainSend(socket))? == 0 {
                 return Err(ErrorKind::WriteZero.into());

@@ -5,6 +5,7 @@
 //! | any that connects | a client | from the nodes' or the clients' authority |
 //! | a node, to a client | the dialed host | from the nodes' authority, with this host name |
 //! | a node, to a peer | node 7 | from the nodes' authority, with the name `node7.raftkv.internal`, over TLS 1.3 |
+//! | a node with [`TlsRules`](crate::TlsRules), to a peer | a member | from the peers' authority, with `serverAuth` and the member's [`PeerName`] |
 //!
 //! A client can resume a session; the links between nodes never do. A resumed handshake shows no certificate, so the session checks
 //! the remembered chain again, with the current date and revocation lists. Each reading of the files and each port has its own
@@ -16,38 +17,32 @@ use std::time::SystemTime;
 
 use raftkv_base::NodeId;
 use rustls::client::Resumption;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::{TLS12, TLS13};
+use rustls::version::TLS13;
 use rustls::{CertificateError as Fault, ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection};
-use x509_parser::extensions::GeneralName;
 
 use super::authorities::Authorities;
+use super::client_hello::PEER_PROTOCOL;
 use super::contents::{Contents, Item};
-use super::files::PemFiles;
+use super::files::{PemFile, PemFiles};
+use super::lifetime::Lifetime;
+use super::names::{check_host, host_of, server_name};
+use super::protocols::versions;
 use super::reasons::{reason, refusal};
-use super::verifier::Verifier;
-use super::{CertificateError, TlsSession};
-
-/// Nobody looks these names up, and no public authority can certify them.
-#[doc(hidden)]
-pub const NODE_DOMAIN: &str = "raftkv.internal";
+use super::verifier::{Side, Verifier};
+use super::x509::Certificate;
+use super::{CertificateError, Counterpart, PeerName, Protocols, TlsSession, node_name};
 
 /// The beginning of the name of each authority that `raftkv certs` makes.
 #[doc(hidden)]
 pub const AUTHORITY_NAME: &str = "raftkv authority";
 
-#[doc(hidden)]
-pub fn node_name(id: NodeId) -> String {
-    format!("node{id}.{NODE_DOMAIN}")
-}
-
-/// Whether a handshake succeeds without a client's certificate.
+/// Whether a handshake succeeds without a client's certificate. With [`TlsRules`](crate::TlsRules), their [`Counterpart`] decides instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Anonymous {
@@ -67,6 +62,8 @@ pub struct Trust {
     accepting: Option<[Arc<ServerConfig>; 2]>,
     /// The first expiry in the own chain, including its authority.
     pub expires: SystemTime,
+    /// The lifetime of a separate certificate for dialing.
+    pub(super) dialing_lifetime: Option<Lifetime>,
     /// A sentence for each block of the files that has no use.
     pub(super) unused: Vec<String>,
     /// `raftkv certs` has made the certificate, and gives each folder a revocation list. But there is none.
@@ -85,19 +82,24 @@ impl Trust {
         node: Option<NodeId>,
         in_use: Option<&Trust>,
     ) -> Result<Trust, CertificateError> {
-        let provider = Arc::new(provider());
+        let rules = files.rules.as_ref();
+        let provider = Arc::new(rules.map_or(&Protocols::default(), |rules| &rules.protocols).provider());
         // The first random number takes milliseconds, which must not stall the first handshake of a node.
         let _ = provider.secure_random.fill(&mut [0]);
         let (contents, algorithms) = (Contents::new(files)?, provider.signature_verification_algorithms);
         let own = contents.key.as_ref().map(|key| own_key(&contents.chain, key, &provider)).transpose()?.map(Arc::new);
+        let separate = contents.dialing_key.as_ref().map(|key| own_key(&contents.dialing_chain, key, &provider));
+        let shown = separate.transpose()?.map(Arc::new).or(own.clone());
+        let dialing_lifetime =
+            contents.dialing_chain.first().and_then(|item| Some(Certificate::parse(&item.block.der)?.lifetime));
         let mut authorities = Authorities::new(&contents, algorithms.all)?;
         if let Some(in_use) = in_use {
             authorities.succeed(in_use.authorities())?;
         }
         let authorities = Arc::new(authorities);
         let [verifier, lenient] = [Anonymous::Refused, Anonymous::Admitted]
-            .map(|anonymous| Arc::new(Verifier::new(authorities.clone(), algorithms, anonymous)));
-        let expires = authorities.own_lifetimes().map(|lifetime| lifetime.end).min();
+            .map(|anonymous| Arc::new(Verifier::new(authorities.clone(), algorithms, anonymous, rules.cloned())));
+        let expires = authorities.own_lifetimes().chain(dialing_lifetime).map(|lifetime| lifetime.end).min();
         let mut trust = Trust {
             unused: contents.unused,
             lacks_list: node.is_some()
@@ -105,8 +107,9 @@ impl Trust {
                 && own.as_ref().is_some_and(|own| is_from_own_authority(&own.cert[0])),
             is_revoked: false,
             expired: None,
-            dialing: dialing(&provider, own.as_ref(), verifier.clone(), Resumption::default()),
-            dialing_peers: dialing(&provider, own.as_ref(), verifier.clone(), Resumption::disabled()),
+            dialing_lifetime,
+            dialing: dialing(&provider, shown.as_ref(), verifier.clone(), Resumption::default()),
+            dialing_peers: dialing(&provider, shown.as_ref(), verifier.clone(), Resumption::disabled()),
             accepting: own.as_ref().map(|own| {
                 [accepting(&provider, own, verifier.clone(), &[]), accepting(&provider, own, lenient, &HTTP_PROTOCOLS)]
             }),
@@ -114,22 +117,56 @@ impl Trust {
             own,
             verifier,
         };
-        if let Some(id) = node {
-            let Some((own, certificate)) = trust.own.as_ref().zip(files.certificate()) else {
-                return Err(files.authority.error(format_args!("node {id} also needs a certificate and its key")));
-            };
-            let checked = trust.verify(&own.cert, node).and_then(|()| trust.verify(&own.cert, None));
-            let unusable = |error| certificate.error(format_args!("node {id} can't use it: {}", reason(&error)));
-            match checked {
-                Ok(()) => {}
-                Err(Error::InvalidCertificate(Fault::Revoked)) => trust.is_revoked = true,
-                Err(error @ Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. })) => {
-                    trust.expired = Some(unusable(error))
-                }
-                Err(error) => return Err(unusable(error)),
-            }
-        }
+        trust.check_own(files, node, shown.as_deref())?;
         Ok(trust)
+    }
+
+    /// Applies the checks of the peers to the own certificates. This node dials with `shown`.
+    fn check_own(
+        &mut self,
+        files: &PemFiles,
+        node: Option<NodeId>,
+        shown: Option<&CertifiedKey>,
+    ) -> Result<(), CertificateError> {
+        let Some(authority) = &files.authority else { return Ok(()) };
+        let user = match node {
+            Some(id) => format!("node {id}"),
+            None if self.counterpart().is_some_and(Counterpart::is_peer) => "a peer".to_string(),
+            None => return Ok(()),
+        };
+        let (Some(own), Some(shown), Some(file)) = (&self.own, shown, files.certificate()) else {
+            return Err(authority.error(format_args!("{user} also needs a certificate and its key")));
+        };
+        let verify =
+            |key: &CertifiedKey, side| self.verifier.verify_chain(&key.cert[0], &key.cert[1..], side, UnixTime::now());
+        let check_name = |()| node.map_or(Ok(()), |id| PeerName::Node(id).check(&own.cert[0]));
+        let accepting = verify(own, Side::Server).and_then(check_name);
+        let dialing = verify(shown, Side::Server).and_then(|()| verify(shown, Side::Client));
+        self.note_own_fault(accepting, file, &user)?;
+        self.note_own_fault(dialing, files.dialing.as_ref().map_or(file, |dialing| &dialing.certificate), &user)
+    }
+
+    fn note_own_fault(
+        &mut self,
+        checked: Result<(), Error>,
+        file: &PemFile,
+        user: &str,
+    ) -> Result<(), CertificateError> {
+        let unusable = |error| file.error(format_args!("{user} can't use it: {}", reason(&error)));
+        match checked {
+            Ok(()) => {}
+            Err(Error::InvalidCertificate(Fault::Revoked)) => self.is_revoked = true,
+            Err(error @ Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. })) => {
+                self.expired = Some(unusable(error))
+            }
+            Err(error) => return Err(unusable(error)),
+        }
+        Ok(())
+    }
+
+    /// `None`: the files serve both clients and peers.
+    pub fn counterpart(&self) -> Option<Counterpart> {
+        self.verifier.counterpart()
     }
 
     pub(super) fn authorities(&self) -> &Authorities {
@@ -148,8 +185,11 @@ impl Trust {
     }
 
     /// Begins a node's session with the node `peer`.
-    pub fn dial_peer(&self, peer: NodeId) -> io::Result<TlsSession> {
-        self.dial_with(&self.dialing_peers, &node_name(peer))
+    pub fn dial_peer(&self, peer: &PeerName) -> io::Result<TlsSession> {
+        match peer {
+            PeerName::Node(id) => self.dial_with(&self.dialing_peers, &node_name(*id)),
+            PeerName::Hosts(hosts) => self.dial_with(&self.dialing_peers, hosts.first().map_or("", String::as_str)),
+        }
     }
 
     fn dial_with(&self, config: &Arc<ClientConfig>, host: &str) -> io::Result<TlsSession> {
@@ -160,66 +200,48 @@ impl Trust {
 
     /// Begins a client's session with the node at `HOST:PORT`.
     pub fn dial_address(&self, address: &str) -> io::Result<TlsSession> {
-        self.dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+        self.dial(host_of(address))
     }
 
-    /// Checks the certificate of the other side as that of `node`, or else of a client.
-    pub fn check(&self, session: &TlsSession, node: Option<NodeId>) -> io::Result<()> {
-        // Peers and clients share a port, so the handshake can't apply this rule.
-        if node.is_some() && !session.is_tls_1_3() {
-            return Err(refusal(&Error::General("it speaks TLS 1.2, and nodes need TLS 1.3".to_string())));
-        }
-        self.verify(session.chain(), node).map_err(|error| refusal(&error))
+    /// Repeats the check of an accepted handshake with these files and the current date.
+    pub fn check_client(&self, session: &TlsSession) -> io::Result<()> {
+        let Some((first, rest)) = session.chain().split_first() else { return Ok(()) };
+        self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop).map_err(|error| refusal(&error))
+    }
+
+    /// Checks that the other side may speak as the member with this name, or else as some peer.
+    pub fn check_peer(&self, session: &TlsSession, name: Option<&PeerName>) -> io::Result<()> {
+        self.verify_peer(session, name).map_err(|error| refusal(&error))
+    }
+
+    fn verify_peer(&self, session: &TlsSession, name: Option<&PeerName>) -> Result<(), Error> {
+        let name = match self.counterpart() {
+            // Peers and clients share the settings, so the handshake can't apply this rule.
+            None if !session.is_tls_1_3() => {
+                return Err(Error::General("it speaks TLS 1.2, and nodes need TLS 1.3".to_string()));
+            }
+            None | Some(Counterpart::Peers) => name,
+            Some(Counterpart::PeersOfAnyHost) => name.filter(|name| matches!(name, PeerName::Node(_))),
+            Some(Counterpart::AnonymousPeers) => return Ok(()),
+            Some(Counterpart::AnonymousClients | Counterpart::Clients | Counterpart::Users) => {
+                return Err(Error::General("it has connected as a client".to_string()));
+            }
+        };
+        let (first, rest) = session.chain().split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.verifier.verify_other(first, rest, Side::Server, UnixTime::now())?;
+        name.map_or(Ok(()), |name| name.check(first))
     }
 
     /// Whether the own certificate has this host name.
     pub fn names(&self, host: &str) -> bool {
-        let Some(own) = &self.own else { return false };
-        let own = own.end_entity_cert().and_then(ParsedCertificate::try_from);
-        own.and_then(|own| rustls::client::verify_server_name(&own, &server_name(host)?)).is_ok()
+        self.own.as_ref().is_some_and(|own| check_host(&own.cert[0], host).is_ok())
     }
-
-    fn verify(&self, chain: &[CertificateDer<'_>], node: Option<NodeId>) -> Result<(), Error> {
-        let (first, rest) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        match node {
-            Some(id) => self
-                .verifier
-                .verify_server_cert(first, rest, &server_name(&node_name(id))?, &[], UnixTime::now())
-                .and_then(|_| check_exact_name(first, &node_name(id))),
-            None => self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop),
-        }
-    }
-}
-
-/// The cipher that TLS 1.3 requires comes first, as in Go. Processors have instructions for its SHA-256, but rarely for
-/// SHA-384, which would take a third of a resumed handshake. A server follows the order of its client.
-fn provider() -> CryptoProvider {
-    let mut provider = aws_lc_rs::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
-    provider
 }
 
 fn is_from_own_authority(certificate: &CertificateDer<'_>) -> bool {
     x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {
         parsed.issuer().iter_common_name().any(|name| name.as_str().is_ok_and(|name| name.starts_with(AUTHORITY_NAME)))
     })
-}
-
-/// A wildcard would pass as every node, so a removed node could return under another id.
-fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), Error> {
-    let parsed = x509_parser::parse_x509_certificate(certificate).ok();
-    let names = parsed.as_ref().and_then(|(_, parsed)| parsed.subject_alternative_name().ok()?);
-    let is_exact =
-        |other: &GeneralName<'_>| matches!(other, GeneralName::DNSName(other) if other.eq_ignore_ascii_case(name));
-    match names.is_some_and(|names| names.value.general_names.iter().any(is_exact)) {
-        true => Ok(()),
-        false => Err(Error::General(format!("its certificate needs the name {name} itself, not a wildcard"))),
-    }
-}
-
-fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_string());
-    name.map_err(|_| Error::General(format!("no certificate can have the name {host}")))
 }
 
 fn own_key(chain: &[Item], key: &Item, provider: &CryptoProvider) -> Result<CertifiedKey, CertificateError> {
@@ -241,15 +263,21 @@ fn dialing(
     nodes: Arc<Verifier>,
     resumption: Resumption,
 ) -> Arc<ClientConfig> {
+    let has_rules = nodes.counterpart().is_some();
+    let versions = if has_rules { versions(provider) } else { vec![&TLS13] };
     let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])
-        .expect("the provider has ciphers for TLS 1.3");
+        .with_protocol_versions(&versions)
+        .expect("the provider has ciphers for these versions");
     let builder = builder.dangerous().with_custom_certificate_verifier(nodes);
     let mut config = match own {
         Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone()))),
         None => builder.with_no_client_auth(),
     };
     config.resumption = resumption;
+    if has_rules {
+        // Without the second name, an HTTP server at a peer's address would end the handshake before it can be recognized.
+        config.alpn_protocols = vec![PEER_PROTOCOL.into(), "http/1.1".into()];
+    }
     Arc::new(config)
 }
 
@@ -263,8 +291,8 @@ fn accepting(
     protocols: &[&str],
 ) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13, &TLS12])
-        .expect("the provider has ciphers for both versions");
+        .with_protocol_versions(&versions(provider))
+        .expect("the provider has ciphers for these versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     // The client keeps the ticket, so a session costs the node no memory.

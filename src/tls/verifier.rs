@@ -18,8 +18,8 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::Anonymous;
 use super::authorities::Authorities;
+use super::{Anonymous, Counterpart, TlsRules};
 
 /// The memory for the chains of one second.
 const PASSED_BYTES_MAX: usize = 1024 * 1024;
@@ -34,7 +34,7 @@ struct PassedChains {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Side {
+pub(super) enum Side {
     Server,
     Client,
 }
@@ -44,18 +44,41 @@ pub(super) struct Verifier {
     pub authorities: Arc<Authorities>,
     algorithms: WebPkiSupportedAlgorithms,
     anonymous: Anonymous,
+    rules: Option<TlsRules>,
     /// A browser selects its certificate by these names.
     hints: Vec<DistinguishedName>,
     passed: Mutex<PassedChains>,
 }
 
 impl Verifier {
-    pub fn new(authorities: Arc<Authorities>, algorithms: WebPkiSupportedAlgorithms, anonymous: Anonymous) -> Verifier {
+    pub fn new(
+        authorities: Arc<Authorities>,
+        algorithms: WebPkiSupportedAlgorithms,
+        anonymous: Anonymous,
+        rules: Option<TlsRules>,
+    ) -> Verifier {
         let hints = RootCertStore { roots: authorities.of_clients().to_vec() }.subjects();
-        Verifier { authorities, algorithms, anonymous, hints, passed: Mutex::default() }
+        Verifier { authorities, algorithms, anonymous, rules, hints, passed: Mutex::default() }
     }
 
-    fn verify_chain(
+    pub fn counterpart(&self) -> Option<Counterpart> {
+        self.rules.as_ref().map(|rules| rules.counterpart)
+    }
+
+    /// Also applies the allowed names. Their fault has no context, unlike the fault for a dialed host.
+    pub fn verify_other(
+        &self,
+        first: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_chain(first, rest, side, now)?;
+        let is_allowed = self.rules.as_ref().is_none_or(|rules| rules.allowed.admit(first));
+        if is_allowed { Ok(()) } else { Err(Fault::NotValidForName.into()) }
+    }
+
+    pub fn verify_chain(
         &self,
         first: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
@@ -138,7 +161,10 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_chain(first, rest, Side::Server, now)?;
+        if self.counterpart() == Some(Counterpart::AnonymousPeers) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        self.verify_other(first, rest, Side::Server, now)?;
         verify_server_name(&ParsedCertificate::try_from(first)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -167,8 +193,12 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
+    fn offer_client_auth(&self) -> bool {
+        !self.counterpart().is_some_and(Counterpart::is_anonymous)
+    }
+
     fn client_auth_mandatory(&self) -> bool {
-        self.anonymous == Anonymous::Refused
+        self.counterpart().map_or(self.anonymous == Anonymous::Refused, |counterpart| !counterpart.is_anonymous())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -181,7 +211,7 @@ impl ClientCertVerifier for Verifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_chain(first, rest, Side::Client, now)?;
+        self.verify_other(first, rest, Side::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -232,7 +262,7 @@ mod tests {
         let contents =
             Contents::new(&TlsFiles::of_authority(folder.path().join("ca.pem")).read(None).unwrap()).unwrap();
         let authorities = Arc::new(Authorities::new(&contents, algorithms.all).unwrap());
-        let verifier = Verifier::new(authorities, algorithms, Anonymous::Refused);
+        let verifier = Verifier::new(authorities, algorithms, Anonymous::Refused, None);
         let passes = |(side, second)| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(second));
             verifier.verify_chain(certificate.der(), &[], side, now).is_ok()

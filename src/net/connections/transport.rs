@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_tls::{Anonymous, TlsMode, TlsSession, Trust};
+use raftkv_tls::{Anonymous, PeerName, TlsMode, TlsSession, Trust};
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
@@ -84,7 +84,8 @@ impl Transport {
     /// Begins TLS on a new connection to `peer`.
     pub fn encrypt(&mut self, tls: &NodeTls, peer: NodeId) -> io::Result<()> {
         let trust = tls.certificates.trust();
-        let stage = TlsStage::Encrypted { session: Box::new(trust.dial_peer(peer)?), begun_with: Some(trust) };
+        let stage =
+            TlsStage::Encrypted { session: Box::new(trust.dial_peer(&PeerName::Node(peer))?), begun_with: Some(trust) };
         self.security = Some(Box::new(Security {
             tls: tls.clone(),
             stage,
@@ -215,8 +216,12 @@ impl Security {
     }
 
     fn check(&self) -> io::Result<()> {
-        let session = self.session().filter(|session| session.is_authenticated());
-        session.map_or(Ok(()), |session| self.tls.certificates.trust().check(session, self.node))
+        let Some(session) = self.session().filter(|session| session.is_authenticated()) else { return Ok(()) };
+        let trust = self.tls.certificates.trust();
+        match self.node {
+            Some(id) => trust.check_peer(session, Some(&PeerName::Node(id))),
+            None => trust.check_client(session),
+        }
     }
 
     fn read(&mut self, socket: &mut Socket, into: &mut [u8]) -> io::Result<usize> {
