@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        LEAN_STORAGE_LEVEL.. => 13,
+        PROFILES_LEVEL.. => 14,
+        LEAN_STORAGE_LEVEL => 13,
         KEY_LISTS_LEVEL => 12,
         LABELS_LEVEL => 11,
         REDIS_LEVEL => 10,
@@ -58,7 +59,7 @@ pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 pub const ENVELOPE_VERSION_MAX: u32 = KEY_LISTS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 15;
+pub const PEER_PROTOCOL_LEVEL: u32 = 16;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -98,6 +99,8 @@ pub const KEY_LISTS_LEVEL: u32 = 14;
 pub const SUBSCRIBER_COUNTS_LEVEL: u32 = 14;
 /// The first level with a compressed history in files of its own, one budget for data and history, and reused segments.
 pub const LEAN_STORAGE_LEVEL: u32 = 15;
+/// The first level whose members have names and URLs. A cluster that forms with them needs this level from its first entry on.
+pub const PROFILES_LEVEL: u32 = 16;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:

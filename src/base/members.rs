@@ -3,28 +3,35 @@
 //! ```text
 //! data of a Members entry, big-endian:
 //!   u8 version | u128 cluster id | set voters | set outgoing | set learners
-//!              | joining, from version 2 | moved, from version 3 | retired, in version 4
+//!              | joining, from version 2 | moved, from version 3 | retired, from version 4 | profiles, in version 5
 //!   set:     u16 count, then count members ordered by id
 //!   member:  u32 node id | u8 known (0 or 1) | u128 instance id | u16 length | address (UTF-8)
 //!   joining: u16 count, then count times: u32 node id | u32 id of the replaced voter, or 0
 //!   moved:   u16 count, then count times: u32 node id | u64 index of an entry | u16 length | address (UTF-8)
 //!   retired: u16 count, then count times: u32 node id
+//!   profiles: u16 count, then count times: u32 node id | u16 length | name (UTF-8) | urls for peers | urls for clients
+//!   urls:    u16 count, then count times: u16 length | URL (UTF-8)
 //! ```
 //!
 //! Each entry has the lowest version that suffices. Nodes before feature level 5 can read version 1.
 //!
 //! This codec is written by hand, because consensus reads the entry and may import nothing above this layer.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{ClusterId, InstanceId, LogIndex, NodeId};
+use super::url::Url;
+use super::{ClusterId, InstanceId, LogIndex, MemberProfile, NodeId, is_same_address};
 
 const VERSION: u8 = 1;
 const VERSION_WITH_JOINING: u8 = 2;
 const VERSION_WITH_MOVED: u8 = 3;
 const VERSION_WITH_RETIRED: u8 = 4;
+const VERSION_WITH_PROFILES: u8 = 5;
+
+const ENDS_EARLY: &str = "the membership entry ends early";
 
 /// A member: its address, and the data directory with which it started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +58,8 @@ pub struct Members {
     /// The ids of the members that were removed under TLS, oldest first. Their certificates may be valid still, so no node
     /// gets such an id again.
     pub retired: Vec<NodeId>,
+    /// The names and URLs of the members that have them. The address of such a member is that of its profile.
+    pub profiles: BTreeMap<NodeId, MemberProfile>,
 }
 
 /// A member whose address has changed. Its directory may have been copied to the new address, and then the old one lacks
@@ -75,8 +84,8 @@ pub struct Joining {
 impl Members {
     /// A cluster that has only voters.
     pub fn of(cluster: ClusterId, voters: Vec<Member>) -> Members {
-        let (outgoing, learners, joining, moved, retired) = Default::default();
-        Members { cluster, voters, outgoing, learners, joining, moved, retired }
+        let (outgoing, learners, joining, moved, retired, profiles) = Default::default();
+        Members { cluster, voters, outgoing, learners, joining, moved, retired, profiles }
     }
 
     /// Whether a change of the voters is in progress, which needs majorities of the old and the new ones.
@@ -103,8 +112,31 @@ impl Members {
         self.all().find(|member| member.id == id)
     }
 
+    /// Empty for a node without a profile.
+    pub fn peer_urls(&self, id: NodeId) -> &[Url] {
+        self.profiles.get(&id).map_or(&[], |profile| &profile.peer_urls)
+    }
+
+    /// Whether `address` is that of `member`, or of one of its peer URLs.
+    pub fn lists_at(&self, member: &Member, address: &str) -> bool {
+        is_same_address(&member.address, address)
+            || self.profiles.get(&member.id).is_some_and(|profile| profile.has_address(address))
+    }
+
+    /// Whether etcd's clients see a learner. They take a member that they have added as a voter for one at once.
+    pub fn is_listed_as_learner(&self, id: NodeId) -> bool {
+        let is_added_as_voter = self.profiles.contains_key(&id) && self.joining.iter().any(|joining| joining.id == id);
+        !self.is_voter(id) && !is_added_as_voter
+    }
+
+    /// Whether the data of a Members entry have profiles.
+    pub fn has_profiles(data: &[u8]) -> bool {
+        data.first() == Some(&VERSION_WITH_PROFILES)
+    }
+
     fn version(&self) -> u8 {
         match (self.joining.is_empty(), self.moved.is_empty()) {
+            _ if !self.profiles.is_empty() => VERSION_WITH_PROFILES,
             _ if !self.retired.is_empty() => VERSION_WITH_RETIRED,
             (true, true) => VERSION,
             (false, true) => VERSION_WITH_JOINING,
@@ -123,7 +155,7 @@ impl Members {
                 out.put_u32(member.id.get());
                 out.put_u8(u8::from(member.instance.is_some()));
                 out.put_u128(member.instance.map_or(0, |instance| instance.0));
-                put_address(&mut out, &member.address);
+                put_text(&mut out, &member.address);
             }
         }
         if version >= VERSION_WITH_JOINING {
@@ -138,24 +170,31 @@ impl Members {
             for moved in &self.moved {
                 out.put_u32(moved.id.get());
                 out.put_u64(moved.after.0);
-                put_address(&mut out, &moved.from);
+                put_text(&mut out, &moved.from);
             }
         }
         if version >= VERSION_WITH_RETIRED {
             out.put_u16(count(self.retired.len()));
             self.retired.iter().for_each(|id| out.put_u32(id.get()));
         }
+        if version >= VERSION_WITH_PROFILES {
+            out.put_u16(count(self.profiles.len()));
+            for (id, profile) in &self.profiles {
+                out.put_u32(id.get());
+                put_profile(&mut out, profile);
+            }
+        }
         out.into()
     }
 
     /// The reverse of [`Members::encode`]. An error says what is wrong with the bytes.
     pub fn decode(mut data: &[u8]) -> Result<Members, String> {
-        let short = |_| "the membership entry ends early".to_string();
+        let short = |_| ENDS_EARLY.to_string();
         let version = data.try_get_u8().map_err(short)?;
-        if !(VERSION..=VERSION_WITH_RETIRED).contains(&version) {
+        if !(VERSION..=VERSION_WITH_PROFILES).contains(&version) {
             return Err(format!(
                 "the membership entry has version {version}, and this program knows only versions up to \
-                 {VERSION_WITH_RETIRED}"
+                 {VERSION_WITH_PROFILES}"
             ));
         }
         let cluster = ClusterId(data.try_get_u128().map_err(short)?);
@@ -165,7 +204,7 @@ impl Members {
                 let id = node_id(data.try_get_u32().map_err(short)?)?;
                 let known = data.try_get_u8().map_err(short)?;
                 let instance = InstanceId(data.try_get_u128().map_err(short)?);
-                let address = take_address(&mut data)?;
+                let address = take_text(&mut data)?;
                 set.push(Member { id, instance: (known == 1).then_some(instance), address });
             }
         }
@@ -181,7 +220,7 @@ impl Members {
             for _ in 0..data.try_get_u16().map_err(short)? {
                 let id = node_id(data.try_get_u32().map_err(short)?)?;
                 let after = LogIndex(data.try_get_u64().map_err(short)?);
-                moved.push(Moved { id, from: take_address(&mut data)?, after });
+                moved.push(Moved { id, from: take_text(&mut data)?, after });
             }
         }
         let mut retired = Vec::new();
@@ -190,24 +229,48 @@ impl Members {
                 retired.push(node_id(data.try_get_u32().map_err(short)?)?);
             }
         }
+        let profiles = if version >= VERSION_WITH_PROFILES { take_profiles(&mut data)? } else { BTreeMap::new() };
         if !data.is_empty() {
             return Err(format!("the membership entry has {} bytes too many", data.len()));
         }
         let [voters, outgoing, learners] = sets;
-        Ok(Members { cluster, voters, outgoing, learners, joining, moved, retired })
+        Ok(Members { cluster, voters, outgoing, learners, joining, moved, retired, profiles })
     }
 }
 
-fn put_address(out: &mut Vec<u8>, address: &str) {
-    out.put_u16(u16::try_from(address.len()).expect("addresses are checked when they are parsed"));
-    out.put_slice(address.as_bytes());
+fn put_profile(out: &mut Vec<u8>, profile: &MemberProfile) {
+    put_text(out, &profile.name);
+    for urls in [&profile.peer_urls, &profile.client_urls] {
+        out.put_u16(u16::try_from(urls.len()).expect("profiles are checked when they arrive"));
+        urls.iter().for_each(|url| put_text(out, &url.to_string()));
+    }
 }
 
-fn take_address(data: &mut &[u8]) -> Result<Arc<str>, String> {
-    let length = usize::from(data.try_get_u16().map_err(|_| "the membership entry ends early")?);
-    let address = data.split_off(..length).ok_or("the membership entry ends early")?;
-    let address = str::from_utf8(address).map_err(|_| "the membership entry has an address that is not UTF-8")?;
-    Ok(address.into())
+fn take_profiles(data: &mut &[u8]) -> Result<BTreeMap<NodeId, MemberProfile>, String> {
+    let mut profiles = BTreeMap::new();
+    for _ in 0..data.try_get_u16().map_err(|_| ENDS_EARLY)? {
+        let id = node_id(data.try_get_u32().map_err(|_| ENDS_EARLY)?)?;
+        let name = take_text(data)?.to_string();
+        profiles.insert(id, MemberProfile { name, peer_urls: take_urls(data)?, client_urls: take_urls(data)? });
+    }
+    Ok(profiles)
+}
+
+fn take_urls(data: &mut &[u8]) -> Result<Vec<Url>, String> {
+    let count = data.try_get_u16().map_err(|_| ENDS_EARLY)?;
+    (0..count).map(|_| take_text(data)?.parse()).collect()
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    out.put_u16(u16::try_from(text.len()).expect("addresses and names are checked when they are parsed"));
+    out.put_slice(text.as_bytes());
+}
+
+fn take_text(data: &mut &[u8]) -> Result<Arc<str>, String> {
+    let length = usize::from(data.try_get_u16().map_err(|_| ENDS_EARLY)?);
+    let text = data.split_off(..length).ok_or(ENDS_EARLY)?;
+    let text = str::from_utf8(text).map_err(|_| "the membership entry has an address or a name that is not UTF-8")?;
+    Ok(text.into())
 }
 
 fn node_id(id: u32) -> Result<NodeId, String> {
@@ -232,7 +295,19 @@ mod tests {
             joining: vec![],
             moved: vec![],
             retired: vec![],
+            profiles: BTreeMap::new(),
         }
+    }
+
+    fn with_profiles() -> Members {
+        let urls = |text: &str| text.split(',').map(|url| url.parse().unwrap()).collect::<Vec<Url>>();
+        let started = MemberProfile {
+            name: "one".into(),
+            peer_urls: urls("https://host1:5001,https://[::1]:5001"),
+            client_urls: urls("http://host1:2379,unix://socket"),
+        };
+        let profiles = [(1, started), (9, MemberProfile::unstarted(urls("http://host9:5009")))];
+        Members { profiles: profiles.map(|(id, profile)| (NodeId::new(id).unwrap(), profile)).into(), ..members() }
     }
 
     fn with_joining() -> Members {
@@ -253,7 +328,7 @@ mod tests {
 
     #[test]
     fn what_is_encoded_decodes_to_the_same() {
-        for members in [members(), with_joining(), with_moved(), with_retired()] {
+        for members in [members(), with_joining(), with_moved(), with_retired(), with_profiles()] {
             assert_eq!(Members::decode(&members.encode()), Ok(members));
         }
         assert_eq!(members().encode()[0], VERSION, "older nodes read entries without joining nodes");
@@ -261,7 +336,8 @@ mod tests {
 
     #[test]
     fn every_prefix_and_every_extension_is_refused() {
-        for data in [members().encode(), with_joining().encode(), with_moved().encode(), with_retired().encode()] {
+        for members in [members(), with_joining(), with_moved(), with_retired(), with_profiles()] {
+            let data = members.encode();
             for length in 0..data.len() {
                 assert!(Members::decode(&data[..length]).is_err(), "a prefix of {length} bytes was accepted");
             }

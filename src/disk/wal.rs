@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, asserting, holds};
-use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES};
-use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
+use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, PROFILES_LEVEL, SEGMENT_BYTES};
+use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Members, Moment, Space, decode_level};
 use raftkv_raft::{Install, Persist, Recovered};
 use smallvec::SmallVec;
 
@@ -290,8 +290,12 @@ impl Wal {
     fn write_from(&mut self, install: &mut Option<Install>, rest: &mut &[&Entry]) -> io::Result<()> {
         self.slots.write()?;
         // An unreadable level counts as the highest one, which locks out all older versions.
-        let announced =
-            rest.iter().filter(|entry| entry.kind == EntryKind::Level).map(|entry| decode_level(&entry.data).ok());
+        let announced = rest.iter().filter_map(|entry| match entry.kind {
+            EntryKind::Level => Some(decode_level(&entry.data).ok()),
+            // The first entry of a cluster comes before any level.
+            EntryKind::Members if Members::has_profiles(&entry.data) => Some(Some(PROFILES_LEVEL)),
+            _ => None,
+        });
         let installed = install.map(|install| snapshot::received_level(&*self.disk, install.last));
         let level = announced.chain(installed).map(|level| level.unwrap_or(u32::MAX)).max();
         if let Some(level) = level.filter(|_| holds(Guard::FormatRaisedFirst)) {

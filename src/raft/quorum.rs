@@ -48,6 +48,7 @@ mod tests {
             joining: Vec::new(),
             moved: Vec::new(),
             retired: Vec::new(),
+            profiles: Default::default(),
         }
     }
 

@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use raftkv_api::PeerStatus;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
+use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, is_same_address};
 use raftkv_shared::events::{ClusterSign, KnownMembers, OtherCluster};
 use raftkv_wire::{Hello, HelloReply, Identity};
@@ -43,6 +44,16 @@ impl Me {
     /// The other members.
     pub fn peers(&self) -> impl Iterator<Item = &Member> {
         self.known.members.all().filter(|member| member.id != self.id)
+    }
+
+    /// Empty for a node without a profile, and for a guest.
+    pub fn peer_urls(&self, id: NodeId) -> &[Url] {
+        self.known.members.peer_urls(id)
+    }
+
+    /// The lowest feature level that can read the known members.
+    fn level_min(&self) -> u32 {
+        if self.known.members.profiles.is_empty() { PEER_PROTOCOL_LEVEL_MIN } else { PROFILES_LEVEL }
     }
 
     pub fn hello(&self, to: NodeId) -> Hello {
@@ -123,7 +134,7 @@ impl Me {
         Identity {
             id: self.id,
             level: PEER_PROTOCOL_LEVEL,
-            level_min: PEER_PROTOCOL_LEVEL_MIN,
+            level_min: self.level_min(),
             cluster_name: self.cluster_name.clone(),
             cluster: self.cluster,
             instance: self.instance,
@@ -233,9 +244,9 @@ impl Me {
 
     fn check_common(&self, other: &Identity) -> Result<(), String> {
         let (me, id) = (self.id, other.id);
-        if other.level < PEER_PROTOCOL_LEVEL_MIN || other.level_min > PEER_PROTOCOL_LEVEL {
+        if other.level < self.level_min() || other.level_min > PEER_PROTOCOL_LEVEL {
             let theirs = format!("node {id} speaks peer protocol {} to {}", other.level_min, other.level);
-            let ours = format!("node {me} speaks {PEER_PROTOCOL_LEVEL_MIN} to {PEER_PROTOCOL_LEVEL}");
+            let ours = format!("node {me} speaks {} to {PEER_PROTOCOL_LEVEL}", self.level_min());
             return Err(format!("{theirs}, and {ours}: upgrade the older one"));
         }
         if other.cluster_name != self.cluster_name {
