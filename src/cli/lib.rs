@@ -24,6 +24,7 @@
 //! | `backup` | `backup`, `verify` and `restore` |
 //! | `data_dir` | `inspect` and `recover`, on the data directory of a stopped node |
 //! | `node` | `node` and `config` |
+//! | `etcd` | a node with etcd's flags and exit statuses |
 //! | `certs`, `demo`, `manual` | the commands with these names |
 //! | `input` | lines of text in any encoding, and Ctrl-C |
 //! | `output` | the form of all answers, tables, progress and new files |
@@ -49,6 +50,7 @@ mod cluster;
 mod coordination;
 mod data_dir;
 mod demo;
+mod etcd;
 mod exit;
 mod input;
 mod keys;
@@ -109,6 +111,7 @@ struct Arguments {
 #[derive(Subcommand, Debug)]
 enum Command {
     Node(Box<node_args::NodeArgs>),
+    Etcd(etcd::EtcdArgs),
     Client(prompt::ClientArgs),
     Put(single::PutArgs),
     Get(single::GetArgs),
@@ -195,6 +198,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
         return watchdog::run().into();
     }
+    // Go's syntax of flags differs from clap's.
+    if let Some(flags) = etcd::flags_in(&arguments) {
+        return etcd::run(flags);
+    }
     let (matches, sources) = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
     let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // A node aborts at a panic.
@@ -212,6 +219,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     }
     match parsed.command {
         Command::Node(args) => node::run_node(*args, &sources),
+        Command::Etcd(args) => etcd::run(&args.flags),
         Command::Config(args) => config::run(&args, &sources).into(),
         Command::Client(mut args) => {
             let given = matches.subcommand().and_then(|(_, client)| client.value_source(SERVERS));

@@ -8,4 +8,5 @@ mod coordination;
 mod foreign;
 mod operation;
 mod original_frames;
+mod swap;
 mod transactions;

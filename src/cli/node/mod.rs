@@ -52,14 +52,13 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     };
     let filters = std::env::var("RUST_LOG").unwrap_or_default();
     logger(args.id, args.log_level, &filters).init();
-    PROGRAM.get_or_init(|| VERSION.to_string());
-    end_on_panic();
-    let stop = Stop::default();
-    let asked = stop.clone();
-    if let Err(error) = signals::watch_for_node(move || asked.ask()) {
-        complain(&format!("signals can't be caught: {error}"));
-        return Exit::NodeIo.into();
-    }
+    let stop = match prepare_process() {
+        Ok(stop) => stop,
+        Err(sentence) => {
+            complain(&sentence);
+            return Exit::NodeIo.into();
+        }
+    };
     if args.exit_on_stdin_close {
         stop_on_stdin_close(stop.clone());
     }
@@ -71,25 +70,41 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
         }
     };
     stop.started(node.stopper());
+    // Readiness needs no leader, or the first node of a cluster would block the others.
     notify(NotifyState::Ready);
+    wait(node, audit_log).into()
+}
+
+/// Makes this process a node's process: a panic ends it, and a signal stops it.
+pub(crate) fn prepare_process() -> Result<Stop, String> {
+    PROGRAM.get_or_init(|| VERSION.to_string());
+    end_on_panic();
+    let stop = Stop::default();
+    let asked = stop.clone();
+    signals::watch_for_node(move || asked.ask()).map_err(|error| format!("signals can't be caught: {error}"))?;
+    Ok(stop)
+}
+
+/// Waits for the end of the node, and reports the reason.
+pub(crate) fn wait(node: Node, audit_log: Option<Arc<AuditLog>>) -> Exit {
     let end = node.wait();
     audit_log.iter().for_each(|log| log.flush());
     match end {
         End::Stopped => {
             log::info!("stopped");
-            Exit::Done.into()
+            Exit::Done
         }
         End::Io(why) => {
             last_word(&format!("{why}; acknowledged writes are safe. Restart the node after the cause is repaired"));
-            Exit::NodeIo.into()
+            Exit::NodeIo
         }
         End::Damaged(why) => {
             last_word(&why);
-            Exit::NodeDamaged.into()
+            Exit::NodeDamaged
         }
         other => {
             last_word(&format!("{other:?}"));
-            Exit::NodeIo.into()
+            Exit::NodeIo
         }
     }
 }
@@ -102,17 +117,21 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings, args.net_threads)?;
-    #[cfg(target_os = "linux")]
-    let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
-    let mut node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
+    let mut node = start_node(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {
         http_args::serve(http, &mut node)?;
     }
     Ok(node)
 }
 
-/// Tells systemd, if it has started the node. Readiness needs no leader, or the first node of a cluster would block the others.
-fn notify(state: NotifyState<'_>) {
+pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+    #[cfg(target_os = "linux")]
+    let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
+    Node::start_when_room(settings, more)
+}
+
+/// Tells systemd, if it has started the node.
+pub(crate) fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         log::warn!("the service manager at NOTIFY_SOCKET can't be reached: {error}");
     }
@@ -129,10 +148,10 @@ fn last_word(why: &str) {
 /// Stops the node when a signal asks for it. A start takes long if the log is long. A signal during the start ends the
 /// process at once. This is safe, because a node can be killed at any time.
 #[derive(Clone, Default)]
-struct Stop(Arc<Mutex<Option<Stopper>>>);
+pub(crate) struct Stop(Arc<Mutex<Option<Stopper>>>);
 
 impl Stop {
-    fn started(&self, stopper: Stopper) {
+    pub(crate) fn started(&self, stopper: Stopper) {
         *self.0.lock() = Some(stopper);
     }
 
@@ -156,13 +175,18 @@ fn exit_of(error: &NodeError) -> Exit {
     }
 }
 
-/// Each line has the time in UTC with milliseconds, the level, the node's id and the message. A filter in `RUST_LOG`
-/// for a single module applies in addition to `level`. A filter for all modules replaces `level`. The node remembers the
+/// A filter in `RUST_LOG` for a single module applies in addition to `level`. A filter for all modules replaces `level`.
+pub(crate) fn filtered_logger(level: LevelFilter, filters: &str) -> env_logger::Builder {
+    let mut builder = env_logger::Builder::new();
+    builder.filter_level(level).parse_filters(&log_filter::for_crates(filters));
+    builder
+}
+
+/// Each line has the time in UTC with milliseconds, the level, the node's id and the message. The node remembers the
 /// latest lines for a support archive, except for those at the level trace: they are about single requests, and would
 /// displace all others.
 fn logger(id: NodeId, level: Option<LevelFilter>, filters: &str) -> env_logger::Builder {
-    let mut builder = env_logger::Builder::new();
-    builder.filter_level(level.unwrap_or(LevelFilter::Info)).parse_filters(&log_filter::for_crates(filters));
+    let mut builder = filtered_logger(level.unwrap_or(LevelFilter::Info), filters);
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
     builder.format(move |out, record| {
         let line = format!("{} {:5} node {id}: {}", out.timestamp_millis(), record.level(), record.args());

@@ -195,10 +195,15 @@ impl Served {
         self.level.load(Ordering::Relaxed)
     }
 
+    /// Whether the node has applied the entries that were committed before its start.
+    pub fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Ordering::Acquire)
+    }
+
     /// Like [`Served::level`], but the newest level while this node may have missed a rise. A flush that is planned for an older level
     /// would ignore Redis's databases and prefix.
     pub fn level_at_most(&self) -> u32 {
-        if self.has_caught_up.load(Ordering::Acquire) { self.level() } else { PEER_PROTOCOL_LEVEL }
+        if self.has_caught_up() { self.level() } else { PEER_PROTOCOL_LEVEL }
     }
 
     pub fn store(&self) -> MappedRwLockReadGuard<'_, Store> {

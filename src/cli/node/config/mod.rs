@@ -20,6 +20,7 @@ pub use file::parse_file;
 use raftkv_server::node::start::listen::about_open_port;
 use raftkv_server::node::start::load_tls;
 use serde_json::{Value, json};
+pub(crate) use variables::variable_of;
 
 use super::args::NodeArgs;
 use crate::Exit;
@@ -167,6 +168,14 @@ impl Sources {
         arguments.pop_if(|last| last == "--");
         arguments.extend(further.flat_map(|(name, sourced)| sourced.arguments(name)));
         Ok(sources)
+    }
+
+    /// The name and the arguments of each option that a variable sets.
+    pub(crate) fn arguments_in_variables() -> Result<Vec<(String, Vec<OsString>)>, String> {
+        let mut sources = Sources::default();
+        variables::warn_about_names(&[]);
+        sources.add(variables::read())?;
+        Ok(sources.0.iter().map(|(name, sourced)| (name.clone(), sourced.arguments(name).collect())).collect())
     }
 
     fn of_command_line(given: &ArgMatches) -> Sources {

@@ -10,7 +10,7 @@ use crate::output::complain;
 /// Names that users of other stores try, and the options that they mean.
 const GUESSES: [(&str, &str); 4] = [("port", "listen"), ("bind", "listen"), ("data", "data-dir"), ("dir", "data-dir")];
 
-fn variable_of(name: &str) -> String {
+pub fn variable_of(name: &str) -> String {
     format!("{VARIABLE_PREFIX}{}", name.to_uppercase().replace('-', "_"))
 }
 

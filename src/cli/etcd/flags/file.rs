@@ -1,0 +1,143 @@
+//! Reads etcd's configuration file. etcd passes over unknown keys. Here they get a warning, or stop the start if they may
+//! be about security.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use raftkv_base::text::decode_file;
+
+use super::Flags;
+use super::table::{self, Flag};
+use super::values::Kind;
+use super::yaml::{self, YamlMapping, YamlValue};
+
+/// etcd's sample has 4 KiB. The limit also bounds the memory that aliases can take.
+const FILE_BYTES_MAX: u64 = 64 * 1024;
+
+const CLIENT_SECTION: &str = "client-transport-security";
+const PEER_SECTION: &str = "peer-transport-security";
+const SECTIONS: [&str; 4] = [CLIENT_SECTION, PEER_SECTION, "socket-options", "discovery-config"];
+
+/// The keys of both sections about TLS that are named as their flags. For peers, the flags begin with `peer-`.
+const TLS_KEYS: [&str; 7] =
+    ["cert-file", "key-file", "client-cert-file", "client-key-file", "client-cert-auth", "trusted-ca-file", "auto-tls"];
+
+/// A name with one of these parts may be about security.
+const SECURITY_WORDS: [&str; 12] =
+    ["cert", "tls", "ssl", "auth", "secur", "cipher", "crl", "trust", "allowed", "key-file", "ca-file", "crypt"];
+
+pub fn read(path: &Path) -> Result<Flags, String> {
+    let mut content = Vec::new();
+    let flags = match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)) {
+        Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => parse(&content),
+        Ok(_) => Err(format!("it may have {} KiB", FILE_BYTES_MAX / 1024)),
+        Err(error) => Err(error.to_string()),
+    };
+    flags.map_err(|why| format!("the configuration file {}: {why}", path.display()))
+}
+
+pub fn parse(content: &[u8]) -> Result<Flags, String> {
+    let text = decode_file(content).map_err(|why| why.to_string())?;
+    let mut flags = Flags::default();
+    match yaml::parse(&text)?.as_deref() {
+        Some(YamlValue::Mapping(mapping)) => add_top_level(&mut flags, mapping)?,
+        Some(other) if !is_empty(other) => return Err("it needs YAML, with lines such as `name: first`".to_string()),
+        _ => {}
+    }
+    Ok(flags)
+}
+
+fn add_top_level(flags: &mut Flags, mapping: &YamlMapping) -> Result<(), String> {
+    for (key, value) in entries(mapping) {
+        if SECTIONS.contains(&key.as_str()) {
+            add_section(flags, &key, value)?;
+        } else if TLS_KEYS.contains(&key.strip_prefix("peer-").unwrap_or(&key)) {
+            // etcd has run without this setting, so applying it could lock out the clients.
+            on_unknown(flags, &key, value)
+                .map_err(|why| format!("{why}. It belongs below {CLIENT_SECTION} or {PEER_SECTION}"))?;
+        } else {
+            add(flags, table::find(&key), &key, value)?;
+        }
+    }
+    Ok(())
+}
+
+fn add_section(flags: &mut Flags, section: &str, content: &YamlValue) -> Result<(), String> {
+    let YamlValue::Mapping(mapping) = content else { return Err(format!("{section} needs indented keys below it")) };
+    for (key, value) in entries(mapping) {
+        let name = match (section, key.as_str()) {
+            (CLIENT_SECTION, "allowed-hostname") => format!("client-cert-{key}"),
+            (CLIENT_SECTION, known) if TLS_KEYS.contains(&known) => key.clone(),
+            (PEER_SECTION, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+            (PEER_SECTION, _) => format!("peer-{key}"),
+            ("socket-options", _) => format!("socket-{key}"),
+            ("discovery-config", _) => format!("discovery-{key}"),
+            _ => String::new(),
+        };
+        add(flags, table::find(&name), &format!("{section}.{key}"), value)?;
+    }
+    Ok(())
+}
+
+/// The keys that have a value. etcd reads keys in any case.
+fn entries(mapping: &YamlMapping) -> impl Iterator<Item = (String, &YamlValue)> {
+    mapping.iter().map(|(key, value)| (key.to_lowercase(), &**value)).filter(|(_, value)| !is_empty(value))
+}
+
+fn is_empty(value: &YamlValue) -> bool {
+    match value {
+        YamlValue::Scalar(text) => text.is_empty(),
+        YamlValue::Sequence(items) => items.is_empty(),
+        YamlValue::Mapping(mapping) => mapping.is_empty(),
+    }
+}
+
+fn add(flags: &mut Flags, flag: Option<&'static Flag>, key: &str, value: &YamlValue) -> Result<(), String> {
+    let Some(flag) = flag else { return on_unknown(flags, key, value) };
+    let text = match value {
+        YamlValue::Sequence(items) if matches!(flag.kind, Kind::List | Kind::Urls) => {
+            let items: Option<Vec<String>> = items.iter().map(|item| as_flag_value(flag.kind, item)).collect();
+            items.map(|items| items.join(","))
+        }
+        _ => as_flag_value(flag.kind, value),
+    };
+    let text = text.ok_or_else(|| format!("{key} needs a single value"))?;
+    // Programs that generate the file write this 0, and etcd takes it for the default.
+    if flag.name == "self-signed-cert-validity" && text == "0" {
+        return Ok(());
+    }
+    flags.set(flag, &text, format!("the key {key}"))
+}
+
+/// Writes a scalar as on the command line. etcd reads YAML 1.1, and durations in nanoseconds.
+fn as_flag_value(kind: Kind, value: &YamlValue) -> Option<String> {
+    let YamlValue::Scalar(text) = value else { return None };
+    Some(match (kind, text.to_ascii_lowercase().as_str()) {
+        (Kind::Switch, "y" | "yes" | "on" | "true") => "true".to_string(),
+        (Kind::Switch, "n" | "no" | "off" | "false") => "false".to_string(),
+        (Kind::Time, _) if text.parse::<i64>().is_ok() => format!("{text}ns"),
+        // Helm writes large numbers with an exponent.
+        (Kind::Signed | Kind::Unsigned, lower) if lower.contains(['.', 'e']) => {
+            text.parse::<f64>().map_or_else(|_| text.clone(), |number| number.to_string())
+        }
+        _ => text.clone(),
+    })
+}
+
+fn on_unknown(flags: &mut Flags, key: &str, value: &YamlValue) -> Result<(), String> {
+    let is_off = as_flag_value(Kind::Switch, value).is_some_and(|text| text == "false");
+    let has_such_keys =
+        matches!(value, YamlValue::Mapping(inner) if inner.keys().any(|key| may_be_about_security(key)));
+    if has_such_keys || (may_be_about_security(key) && !is_off) {
+        return Err(format!("the key {key:.80} is unknown here, and may be about security; correct it or remove it"));
+    }
+    flags.warnings.push(format!("the key {key:.80} of the configuration file is unknown, and has no effect"));
+    Ok(())
+}
+
+pub fn may_be_about_security(key: &str) -> bool {
+    let key = key.to_lowercase().replace('_', "-");
+    let is_similar = |flag: &Flag| strsim::damerau_levenshtein(&key, flag.name) <= (flag.name.len() / 4).min(2);
+    SECURITY_WORDS.iter().any(|word| key.contains(word)) || table::SECURITY.iter().any(is_similar)
+}

@@ -1,0 +1,152 @@
+//! etcd's flags, from the command line, from `ETCD_*` variables, or from a YAML file.
+//!
+//! | file | content |
+//! |---|---|
+//! | `table` | every flag, with its type, its default and its effect |
+//! | `values` | Go's syntax of values |
+//! | `command_line`, `variables`, `file` | the three sources |
+//! | `yaml` | reads a YAML document within bounds |
+//! | `checks` | the flags that stop the start or are ignored, and etcd's own validation |
+//! | `help` | the table as `--help`, and as the manual's page |
+
+pub mod checks;
+pub mod command_line;
+mod file;
+pub mod help;
+mod table;
+pub mod values;
+mod variables;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use raftkv_base::url::Url;
+use table::Flag;
+use values::Kind;
+
+const CHECKED: &str = "the value was checked when it was set";
+
+/// The getters take a flag's newest name, without dashes. They return etcd's default for a flag that is not given.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    given: BTreeMap<&'static str, Given>,
+    /// The default of `--initial-cluster`, which follows from other flags.
+    own_cluster: String,
+    /// Lines about the sources. They wait here, because the flags configure the log.
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+struct Given {
+    value: String,
+    /// The flag, the variable or the key, as the user wrote it.
+    source: String,
+}
+
+fn row(name: &str) -> &'static Flag {
+    table::find(name).expect("the program asks only for flags of the table")
+}
+
+impl Flags {
+    /// Adds the variables to the flags of the command line. A file replaces both, as in etcd.
+    pub fn complete(mut self, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Flags, String> {
+        let variables = variables::of_etcd(environment);
+        let in_variable = variables.get("ETCD_CONFIG_FILE").map(Path::new);
+        if let Some(path) = self.path("config-file").or(in_variable) {
+            let mut of_file = file::read(path)?;
+            let of_command_line = self.given.into_iter().map(|(name, given)| (row(name), given));
+            of_file.supersede(of_command_line.chain(variables::unchecked(&variables)))?;
+            self = of_file;
+        } else {
+            variables::add(&mut self, &variables)?;
+            checks::advertised_clients(&self)?;
+        }
+        Ok(self.with_own_cluster())
+    }
+
+    /// Reports the flags and variables that this file replaces.
+    fn supersede(&mut self, others: impl Iterator<Item = (&'static Flag, Given)>) -> Result<(), String> {
+        for (flag, Given { value, source }) in others {
+            if flag.name == "config-file" || flag.kind.are_equal(self.text(flag.name), &value) {
+                continue;
+            }
+            let fact = format!("{source} has no effect beside a configuration file");
+            if flag.is_about_security() && !flag.is_neutral(&value) {
+                return Err(format!("{fact}, and is about security; move it into the file, or remove it"));
+            }
+            self.warnings.push(fact);
+        }
+        Ok(())
+    }
+
+    fn with_own_cluster(mut self) -> Flags {
+        let urls = self.urls("initial-advertise-peer-urls");
+        let entries: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.text("name"))).collect();
+        self.own_cluster = entries.join(",");
+        self
+    }
+
+    /// The last value of a flag counts. Only feature gates add up.
+    fn set(&mut self, flag: &'static Flag, value: &str, source: String) -> Result<(), String> {
+        flag.kind.check(value).map_err(|why| format!("invalid value {value:?} for {source}: {why}"))?;
+        let value = match flag.kind {
+            Kind::Choice(_) if value.is_empty() => flag.default.to_string(),
+            Kind::Gates if self.is_given(flag.name) => format!("{},{value}", self.text(flag.name)),
+            _ => value.to_string(),
+        };
+        self.given.insert(flag.name, Given { value, source });
+        Ok(())
+    }
+
+    pub fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(row(name).name)
+    }
+
+    pub fn text(&self, name: &str) -> &str {
+        let flag = row(name);
+        match self.given.get(flag.name) {
+            Some(given) => &given.value,
+            None if name == "initial-cluster" => &self.own_cluster,
+            None => flag.default,
+        }
+    }
+
+    pub fn is_on(&self, name: &str) -> bool {
+        values::switch(self.text(name)).expect(CHECKED)
+    }
+
+    pub fn number(&self, name: &str) -> i64 {
+        values::number(self.text(name)).expect(CHECKED)
+    }
+
+    pub fn duration(&self, name: &str) -> Duration {
+        values::duration(self.text(name)).expect(CHECKED)
+    }
+
+    pub fn list(&self, name: &str) -> Vec<&str> {
+        values::list(self.text(name))
+    }
+
+    /// Sorted, and without duplicates.
+    pub fn urls(&self, name: &str) -> Vec<Url> {
+        values::urls(self.text(name)).expect(CHECKED)
+    }
+
+    /// `None`: the value is empty.
+    pub fn path(&self, name: &str) -> Option<&Path> {
+        Some(self.text(name)).filter(|text| !text.is_empty()).map(Path::new)
+    }
+
+    pub fn data_dir(&self) -> PathBuf {
+        self.path("data-dir").map_or_else(|| format!("{}.etcd", self.text("name")).into(), Path::to_path_buf)
+    }
+
+    #[cfg(test)]
+    pub fn of(line: &str) -> Flags {
+        let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+        command_line::parse(&words).unwrap().with_own_cluster()
+    }
+}

@@ -1,0 +1,118 @@
+//! Writes the node's log in etcd's formats, to etcd's outputs.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::OnceLock;
+
+use jiff::Timestamp;
+use log::{Level, LevelFilter};
+use parking_lot::Mutex;
+use raftkv_workers::logging::latest_lines::LATEST_LINES;
+use serde_json::json;
+
+use super::flags::Flags;
+use super::node_options::translate;
+use crate::node::filtered_logger;
+use crate::output::complain;
+
+#[derive(Clone, Copy)]
+enum LogFormat {
+    Json,
+    Console,
+}
+
+struct LogSink {
+    format: LogFormat,
+    outputs: Mutex<Vec<Box<dyn Write + Send>>>,
+    /// Whether a terminal or a service manager sees the log.
+    has_standard_stream: bool,
+}
+
+static SINK: OnceLock<LogSink> = OnceLock::new();
+
+pub fn begin(flags: &Flags) -> Result<(), String> {
+    let filters = std::env::var("RUST_LOG").unwrap_or_default();
+    let mut builder = filtered_logger(level(flags)?, &filters);
+    let sink = LogSink::open(flags)?;
+    let sink = SINK.get_or_init(|| sink);
+    builder.format(move |_, record| {
+        let line = sink.write(&record.level().as_str().to_lowercase(), record.target(), &record.args().to_string());
+        if record.level() < Level::Trace {
+            LATEST_LINES.add(line);
+        }
+        Ok(())
+    });
+    builder.init();
+    Ok(())
+}
+
+/// Reports why the node does not start, at any log level.
+pub fn fatal(why: &str) {
+    if let Some(sink) = SINK.get() {
+        sink.write("fatal", module_path!(), why);
+    }
+    if !SINK.get().is_some_and(|sink| sink.has_standard_stream) {
+        complain(&translate(why));
+    }
+}
+
+fn level(flags: &Flags) -> Result<LevelFilter, String> {
+    if flags.is_on("debug") {
+        return Ok(LevelFilter::Debug);
+    }
+    match flags.text("log-level").to_ascii_lowercase().as_str() {
+        "debug" => Ok(LevelFilter::Debug),
+        "info" | "" => Ok(LevelFilter::Info),
+        "warn" | "warning" => Ok(LevelFilter::Warn),
+        "error" => Ok(LevelFilter::Error),
+        "dpanic" | "panic" | "fatal" => Ok(LevelFilter::Off),
+        other => Err(format!("--log-level {other:?} is unknown; use debug, info, warn, error, panic or fatal")),
+    }
+}
+
+impl LogSink {
+    fn open(flags: &Flags) -> Result<LogSink, String> {
+        let given = flags.list(if flags.is_given("log-outputs") { "log-outputs" } else { "log-output" });
+        // Under systemd, standard error goes to the journal.
+        let resolve = |name| if matches!(name, "default" | "systemd/journal") { "stderr" } else { name };
+        let mut names: BTreeSet<&str> = given.into_iter().map(resolve).collect();
+        if names.is_empty() {
+            names.insert("stderr");
+        }
+        Ok(LogSink {
+            format: if flags.text("log-format") == "console" { LogFormat::Console } else { LogFormat::Json },
+            has_standard_stream: names.contains("stderr") || names.contains("stdout"),
+            outputs: Mutex::new(names.into_iter().map(open_output).collect::<Result<_, _>>()?),
+        })
+    }
+
+    /// Returns the line.
+    fn write(&self, level: &str, caller: &str, message: &str) -> String {
+        let time = Timestamp::now();
+        let message = translate(message);
+        let line = match self.format {
+            LogFormat::Json => {
+                format!(r#"{{"level":"{level}","ts":"{time:.6}","caller":{},"msg":{}}}"#, json!(caller), json!(message))
+            }
+            LogFormat::Console => format!("{time:.6}\t{level}\t{caller}\t{message}"),
+        };
+        let ended = format!("{line}\n");
+        for output in self.outputs.lock().iter_mut() {
+            // A full disk or a closed pipe must not end the node.
+            let _ = output.write_all(ended.as_bytes());
+        }
+        line
+    }
+}
+
+fn open_output(name: &str) -> Result<Box<dyn Write + Send>, String> {
+    match name {
+        "stderr" => Ok(Box::new(io::stderr())),
+        "stdout" => Ok(Box::new(io::stdout())),
+        path => match File::options().create(true).append(true).open(path.strip_prefix("file://").unwrap_or(path)) {
+            Ok(file) => Ok(Box::new(file)),
+            Err(error) => Err(format!("--log-outputs {path} can't be opened: {error}")),
+        },
+    }
+}

@@ -1,0 +1,132 @@
+//! `raftkv etcd`, and the program under the name `etcd`: translates etcd's flags into the settings of an ordinary node, and
+//! runs that node. The exit statuses are etcd's: 2 for a wrong flag, and 1 for any other failure.
+//!
+//! | file | content |
+//! |---|---|
+//! | `flags` | the table of flags, and their three sources |
+//! | `node_options` | the timings, and the options of `raftkv node` that etcd lacks |
+//! | `logging` | etcd's log formats and outputs |
+//! | `tls` | the certificates of clients and peers |
+//! | `storage` | the quota, compaction, and the limits of requests |
+//! | `ports` | the URLs on which the node listens |
+//! | `takeover` | takes over etcd's data in the data directory |
+//! | `cluster` | this member's id, and the other members |
+//! | `readiness` | tells the log and systemd when the node can serve |
+
+mod cluster;
+mod flags;
+mod logging;
+mod node_options;
+mod ports;
+mod readiness;
+mod storage;
+mod takeover;
+mod tls;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Args;
+use flags::Flags;
+use flags::command_line::{self, NoStart};
+use raftkv_etcd::ETCD_VERSION;
+use raftkv_server::node::settings::checks::{self, Audience};
+use raftkv_server::node::settings::{MoreSettings, Settings};
+
+use crate::node::http_args::HttpArgs;
+use crate::output::{complain, emit};
+use crate::{COMMIT, Exit, VERSION, node};
+
+/// Runs one node with etcd's flags, variables or YAML file. Under the name etcd, the program does the same
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv etcd --name first --data-dir first.etcd     a cluster of one member, for clients at localhost:2379
+  raftkv etcd --config-file /etc/etcd/etcd.yaml
+  raftkv etcd --help                                 all flags; see also raftkv manual swap
+
+Exit status: 0 after a clean stop, 2 wrong flag, 1 any other failure.")]
+pub struct EtcdArgs {
+    /// The flags of etcd 3.4 to 3.7
+    #[arg(value_name = "FLAG", trailing_var_arg = true, allow_hyphen_values = true)]
+    pub flags: Vec<OsString>,
+}
+
+/// The settings of the node. They begin as those of `raftkv node`, and each step of the start fills in its part.
+pub struct Setup {
+    pub settings: Settings,
+    pub more: MoreSettings,
+    pub http: HttpArgs,
+}
+
+/// The flags in the program's `arguments`, if the program is to start as etcd.
+pub fn flags_in(arguments: &[OsString]) -> Option<&[OsString]> {
+    let (program, rest) = arguments.split_first()?;
+    let name = Path::new(program).file_name().unwrap_or_default().to_string_lossy();
+    if name.split(['-', '_']).next() == Some("etcd") {
+        return Some(rest);
+    }
+    rest.split_first().filter(|(command, _)| *command == "etcd").map(|(_, flags)| flags)
+}
+
+pub fn run(words: &[OsString]) -> ExitCode {
+    let ended = match command_line::parse(words) {
+        Ok(flags) => flags.complete(std::env::vars_os()).and_then(run_node),
+        Err(NoStart::Help) => Ok(emit(flags::help::text().as_bytes())),
+        Err(NoStart::Version) => Ok(emit(version().as_bytes())),
+        Err(NoStart::StrayWord(why)) => Err(why),
+        Err(NoStart::WrongFlag(why)) => {
+            complain(&why);
+            return Exit::Usage.into();
+        }
+    };
+    match ended.inspect_err(|why| logging::fatal(why)) {
+        Ok(Exit::Done) => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    }
+}
+
+/// Tools parse etcd's four lines.
+fn version() -> String {
+    let commit = COMMIT.get().copied().unwrap_or("unknown");
+    let system = std::env::consts::OS.replace("macos", "darwin");
+    let architecture = std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64");
+    format!(
+        "etcd Version: {ETCD_VERSION}\nGit SHA: {commit}\nGo Version: none\nGo OS/Arch: {system}/{architecture}\nraftkv {}\n",
+        *VERSION
+    )
+}
+
+/// The takeover changes the data directory, so each check that needs no data comes before it.
+fn run_node(flags: Flags) -> Result<Exit, String> {
+    logging::begin(&flags)?;
+    let stop = node::prepare_process()?;
+    for warning in flags::checks::check(&flags)? {
+        log::warn!("{warning}");
+    }
+    let args = node_options::read(&flags)?;
+    let mut setup = Setup { settings: args.settings()?, more: args.more_settings()?, http: args.http.clone() };
+    let tls = tls::load(&flags, &setup.settings.data_dir)?;
+    tls::apply(&flags, &tls, &mut setup)?;
+    storage::apply(&flags, &mut setup)?;
+    ports::apply(&flags, &tls, &mut setup)?;
+    let ports = ports::bind(&flags, &tls, &mut setup)?;
+    takeover::run(&flags, &tls, &mut setup)?;
+    cluster::apply(&flags, &tls, &mut setup)?;
+    checks::members(&setup.settings, Audience::Operator)?;
+    let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
+    let mut node = node::start_node(&setup.settings, &setup.more).map_err(|error| error.to_string())?;
+    ports.serve(&mut node)?;
+    stop.started(node.stopper());
+    readiness::announce_later(flags, node.access.clone())?;
+    Ok(node::wait(node, audit_log))
+}
+
+/// Stops the start if one of these flags is given.
+fn refuse(flags: &Flags, names: &[&str]) -> Result<(), String> {
+    match names.iter().find(|name| flags.text(name) != Flags::default().text(name)) {
+        Some(name) => Err(format!("--{name} is not supported")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,109 @@
+//! The options of `raftkv node` beside etcd's flags. An option that etcd lacks comes from its `RAFTKV_NODE_*` variable.
+
+use std::ffi::OsString;
+
+use clap::{Args, Command, FromArgMatches};
+use raftkv_server::node::settings::checks::TIMEOUT_OPTION_MAX;
+
+use super::flags::Flags;
+use crate::node::args::NodeArgs;
+use crate::node::config::{Sources, variable_of};
+
+const CLUSTER_NAME: &str = "etcd";
+
+/// The options that etcd lacks. The variable of any other option stops the start.
+const FROM_VARIABLES: &[&str] = &[
+    "audit-log",
+    "audit-writes",
+    "buffered-mib",
+    "connection-requests-max",
+    "connections-max",
+    "http-connections-max",
+    "leader-priority",
+    "lease-drift-percent",
+    "lease-promise-ms",
+    "lease-reads",
+    "log-memory-mib",
+    "memory-mib",
+    "net-threads",
+    "request-timeout-ms",
+    "rescue-password-file",
+    "scripts",
+    "scrub-hours",
+    "segment-mib",
+    "slow-ms",
+    "snapshot-log-mib",
+    "spin-us",
+];
+
+/// Options, and the flags that stand in their place.
+const COUNTERPARTS: &[(&str, &str)] = &[
+    ("advertise", "--initial-advertise-peer-urls"),
+    ("certs", "--cert-file and --peer-cert-file"),
+    ("data-dir", "--data-dir"),
+    ("data-mib", "--quota-backend-bytes"),
+    ("election-timeout-max-ms", "--election-timeout"),
+    ("election-timeout-min-ms", "--election-timeout"),
+    ("heartbeat-ms", "--heartbeat-interval"),
+    ("history-mib", "--quota-backend-bytes"),
+    ("history-seconds", "--auto-compaction-retention"),
+    ("http", "--listen-client-urls"),
+    ("http-advertise", "--advertise-client-urls"),
+    ("http-host", "--host-whitelist"),
+    ("id", "--name"),
+    ("join", "--initial-cluster-state=existing"),
+    ("listen", "--listen-peer-urls"),
+    ("log-level", "--log-level"),
+    ("peer", "--initial-cluster"),
+];
+
+fn counterpart(option: &str) -> Option<&'static str> {
+    COUNTERPARTS.iter().find(|(known, _)| *known == option).map(|(_, flag)| *flag)
+}
+
+/// The options of the node. Its id and its addresses are placeholders.
+pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
+    let mut arguments: Vec<OsString> = vec!["--id=1".into(), format!("--cluster={CLUSTER_NAME}").into()];
+    for (option, values) in Sources::arguments_in_variables()? {
+        if !FROM_VARIABLES.contains(&option.as_str()) {
+            let advice = counterpart(&option).map_or(String::new(), |flag| format!(", and use {flag}"));
+            return Err(format!("{} conflicts with etcd's flags; unset it{advice}", variable_of(&option)));
+        }
+        arguments.extend(values);
+    }
+    let matches = NodeArgs::augment_args(Command::new("node").no_binary_name(true)).try_get_matches_from(arguments);
+    let mut args =
+        matches.and_then(|matches| NodeArgs::from_arg_matches(&matches)).map_err(|error| error.to_string())?;
+    args.data_dir = Some(flags.data_dir());
+    // The author of one of these flags has relied on etcd's default for the other.
+    if flags.is_given("heartbeat-interval") || flags.is_given("election-timeout") {
+        args.heartbeat_ms = flags.number("heartbeat-interval").unsigned_abs();
+        args.election_timeout_min_ms = flags.number("election-timeout").unsigned_abs();
+        args.election_timeout_max_ms = (2 * args.election_timeout_min_ms).min(TIMEOUT_OPTION_MAX.as_millis() as u64);
+    }
+    Ok(args)
+}
+
+/// Replaces each option of `raftkv node` in a message by the flag or the variable that sets it here.
+pub fn translate(message: &str) -> String {
+    let mut parts = message.split("--");
+    let mut translated = parts.next().unwrap_or_default().to_string();
+    for part in parts {
+        let end = part.find(|character: char| !character.is_ascii_alphanumeric() && character != '-');
+        let (option, rest) = part.split_at(end.unwrap_or(part.len()));
+        let may_replace = precedes_node_option(&translated);
+        match counterpart(option) {
+            Some(flag) if may_replace => translated += flag,
+            None if may_replace && FROM_VARIABLES.contains(&option) => translated += &variable_of(option),
+            _ => translated += &format!("--{option}"),
+        }
+        translated += rest;
+    }
+    translated
+}
+
+/// Dashes within a word begin no option, and the options of a command such as `raftkv recover` are right as they are.
+fn precedes_node_option(text: &str) -> bool {
+    let clause = text.rsplit([';', ',', ')']).next().unwrap_or_default();
+    (text.is_empty() || text.ends_with([' ', '('])) && !clause.contains("raftkv ")
+}

@@ -1,0 +1,1 @@
+//! The quota and compaction.

@@ -1,0 +1,1 @@
+//! The takeover of etcd's data.

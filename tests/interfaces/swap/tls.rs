@@ -1,0 +1,1 @@
+//! etcd's flags for TLS.
