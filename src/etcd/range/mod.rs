@@ -1,10 +1,11 @@
 //! The methods Range and RangeStream. `read` has the work, which transactions and locks share. `get` reads one key
-//! without options.
+//! without options. `written` tells the reads of a transaction about its earlier writes.
 
 mod count;
 mod get;
 mod ranking;
 pub(crate) mod read;
+pub(crate) mod written;
 
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, ListingRestarts};

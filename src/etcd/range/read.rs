@@ -7,6 +7,7 @@
 //! | counting | finds the size of the whole range | complete |
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
@@ -16,6 +17,7 @@ use raftkv_kv::{PlainRecord, RangeWalk, RevisionError, StoredRecord, Version, Vi
 
 use super::count::Counting;
 use super::ranking::Ranking;
+use super::written::WrittenKeys;
 use super::{require_key, selected_in};
 use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, LeasedRecord, PairContent, Pairs};
@@ -34,10 +36,11 @@ pub(crate) enum ReadAt {
     /// A client has named this revision, so it must not be compacted.
     Named(Revision),
     At(Revision),
-    /// Within the transaction that has made the revision after `before`. Its earlier operations have written these keys.
+    /// Within the transaction that has made the revision after `before`, and after this many of its writes.
     Within {
         before: Revision,
-        written: Vec<KeyRange>,
+        written: Arc<WrittenKeys>,
+        writes: usize,
     },
 }
 
@@ -52,7 +55,7 @@ impl ReadAt {
 
     pub fn of_key(&self, key: &[u8]) -> Revision {
         match self {
-            ReadAt::Within { before, written } if written.iter().any(|range| range.contains(key)) => before.next(),
+            ReadAt::Within { before, written, writes } if written.is_among_first(*writes, key) => before.next(),
             other => other.earliest(),
         }
     }

@@ -1,5 +1,6 @@
 //! Finds the reads of the operations that have run, does them, and builds the answer.
 
+use std::sync::Arc;
 use std::vec;
 
 use raftkv_api::access::Home;
@@ -12,6 +13,7 @@ use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, Pairs};
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::range::read::{RangeRead, ReadAt};
+use crate::range::written::WrittenKeys;
 use crate::state::SlicedRead;
 use crate::status::CallError;
 
@@ -50,19 +52,35 @@ struct BranchReplay<'a> {
     /// The keys that the operations so far have written.
     written: Vec<KeyRange>,
     reads: Vec<RangeRead>,
+    /// The positions of the reads that must show earlier writes, each with the number of these writes.
+    reads_after_writes: Vec<(usize, usize)>,
 }
 
 impl<'a> BranchReplay<'a> {
     fn new(before: Revision, home: &'a Home) -> BranchReplay<'a> {
-        BranchReplay { home, before, written: Vec::new(), reads: Vec::new() }
+        BranchReplay { home, before, written: Vec::new(), reads: Vec::new(), reads_after_writes: Vec::new() }
     }
 
     fn revision(&self) -> Revision {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
 
-    fn instant(&self) -> ReadAt {
-        ReadAt::Within { before: self.before, written: self.written.clone() }
+    /// Lets the last read show the writes so far.
+    fn show_writes(&mut self) {
+        if !self.written.is_empty() {
+            self.reads_after_writes.push((self.reads.len() - 1, self.written.len()));
+        }
+    }
+
+    fn into_reads(self) -> Vec<RangeRead> {
+        let BranchReplay { before, written, mut reads, reads_after_writes, .. } = self;
+        if !reads_after_writes.is_empty() {
+            let written = Arc::new(WrittenKeys::new(written));
+            for (position, writes) in reads_after_writes {
+                reads[position] = reads[position].at(ReadAt::Within { before, written: Arc::clone(&written), writes });
+            }
+        }
+        reads
     }
 
     /// `returned` is the result of the operation's instruction, if the operation has one.
@@ -73,7 +91,10 @@ impl<'a> BranchReplay<'a> {
     ) -> Result<Performed, CallError> {
         let kind = match (operation, returned) {
             (TxnOperation::Range(read), _) => {
-                self.reads.push(read.at(self.instant()));
+                self.reads.push(read.at(ReadAt::At(self.before)));
+                if operation.is_current_read() {
+                    self.show_writes();
+                }
                 PerformedKind::Range
             }
             (TxnOperation::Put(put), Some(_)) => {
@@ -85,7 +106,10 @@ impl<'a> BranchReplay<'a> {
             }
             (TxnOperation::Delete { range, with_previous }, Some(InstructionResult::Number(deleted))) => {
                 let with_previous = *with_previous && deleted > 0;
-                self.reads.extend(with_previous.then(|| RangeRead::all(range.clone(), self.home, self.instant())));
+                if with_previous {
+                    self.reads.push(RangeRead::all(range.clone(), self.home, ReadAt::At(self.before)));
+                    self.show_writes();
+                }
                 self.written.extend((deleted > 0).then(|| range.clone()));
                 PerformedKind::Delete { deleted, with_previous }
             }
@@ -129,7 +153,7 @@ impl TxnReport {
             root: root.kind,
             revision: result.revision,
             has_written,
-            reads: replay.reads,
+            reads: replay.into_reads(),
             done: 0,
             done_bytes: 0,
         })
@@ -148,7 +172,7 @@ impl TxnReport {
             (vec![Performed { revision, kind: PerformedKind::Put { with_previous: false } }], Vec::new())
         } else {
             let mut replay = BranchReplay::new(revision, home);
-            (replay.perform_all(failure, Vec::new())?, replay.reads)
+            (replay.perform_all(failure, Vec::new())?, replay.into_reads())
         };
         let root = PerformedKind::Txn { succeeded, operations };
         Ok(TxnReport { root, revision, has_written: succeeded, reads, done: 0, done_bytes: 0 })
