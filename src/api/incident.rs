@@ -133,6 +133,8 @@ pub enum PeerNote {
     /// An older version reads this note as `Incidents` without incidents, so `sent` must be the sender's real time.
     Snapshot { sent: Moment, phase: SnapshotPhase },
     /// The leader answers `no_space` to a write that adds `wanted_bytes`. 0 ends the alarm. `sent` is as in `Snapshot`.
+    ///
+    /// A follower sends 0 to its leader to disarm the alarm of a quota.
     SpaceAlarm { sent: Moment, wanted_bytes: u64 },
     /// The sender's fitness to lead. An older version reads this note as `Incidents` without incidents.
     FitnessReport(Box<FitnessReport>),

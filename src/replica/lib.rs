@@ -74,6 +74,7 @@ pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use replica::{Replica, ReplicaConfig, RequestLocation};
 pub use snapshots::catching_up::LogGrowth;
+pub use time::compaction::{AutoCompaction, RetentionPolicy};
 pub use time::trimming::HistoryBudget;
 pub use writes::budget::MemoryUse;
 pub use writes::budget::history::capacity::shared_budget_bytes;

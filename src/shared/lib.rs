@@ -7,18 +7,21 @@
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
+//! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
 //! | [`counters`] | the counts of refusals and logins |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
+pub mod call_limits;
 mod charge;
 pub mod client_shares;
 pub mod counters;
 pub mod events;
 pub mod fair_queue;
 pub mod light_writers;
+pub mod quota;
 pub mod range_index;
 pub mod reads;
 pub mod status;
@@ -30,6 +33,7 @@ pub mod watch_index;
 pub struct SharedState {
     pub served: reads::Served,
     pub status: status::NodeStatus,
+    pub call_limits: call_limits::CallLimits,
     pub light_writers: light_writers::LightWriters,
     pub watch_index: watch_index::WatchIndex,
     pub redis: raftkv_redis::SharedRedis,

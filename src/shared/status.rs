@@ -8,6 +8,7 @@ use raftkv_api::ContinuousBackup;
 use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::{Moment, Term};
 
+use crate::quota::SharedQuota;
 use crate::users::PublishedUsersState;
 
 #[derive(Debug, Default)]
@@ -25,6 +26,7 @@ pub struct NodeStatus {
     /// The monitor thread writes it.
     process_load: Mutex<ProcessLoad>,
     pub conditions: NodeConditions,
+    pub quota: SharedQuota,
     pub users_state: PublishedUsersState,
 }
 

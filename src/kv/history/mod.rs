@@ -195,7 +195,12 @@ impl History {
 
     /// An estimate of the memory that the history would take without compression, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.bytes_after(self.oldest, self.count_until(self.oldest))
+        self.plain_bytes_after(self.oldest)
+    }
+
+    /// The same after a trim up to `revision`.
+    pub fn plain_bytes_after(&self, revision: Revision) -> u64 {
+        self.bytes_after(revision, self.count_until(revision))
     }
 
     /// The memory after a trim up to `revision`, which drops this many versions and creations.

@@ -80,7 +80,9 @@ fn has_formed_alone(cluster: &ClusterState, state: &StateMachine) -> bool {
 }
 
 fn has_no_writes(cluster: &ClusterState, state: &StateMachine) -> bool {
-    state.applied() == cluster.raft().view().last && state.store().view().revision() == Revision::ZERO
+    let summary = state.summary();
+    // A store for etcd's clients moves to revision 1 without a write.
+    state.applied() == cluster.raft().view().last && summary.revision <= Revision(1) && summary.keys == 0
 }
 
 fn describe(id: NodeId, other: &OtherCluster) -> String {

@@ -41,7 +41,9 @@ use crate::snapshots::SnapshotScheduler;
 use crate::state_machine::StateMachine;
 use crate::state_machine::replay::StartupReplay;
 use crate::time::ClusterTime;
+use crate::time::compaction::{AutoCompactor, RetentionPolicy};
 use crate::time::expiry::ExpiryScheduler;
+use crate::time::first_revision::FirstRevision;
 use crate::time::refilling::HistoryRefiller;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
 use crate::watches::watched_entries::WatchedEntries;
@@ -107,6 +109,8 @@ pub struct Replica {
     snapshots: SnapshotScheduler,
     expiry: ExpiryScheduler,
     trimmer: HistoryTrimmer,
+    compactor: Option<AutoCompactor>,
+    first_revision: Option<FirstRevision>,
     refiller: HistoryRefiller,
     budget: DataBudget,
     defragmenter: Defragmenter,
@@ -142,6 +146,8 @@ impl Replica {
             snapshots: SnapshotScheduler::default(),
             expiry: ExpiryScheduler::default(),
             trimmer: HistoryTrimmer::default(),
+            compactor: None,
+            first_revision: None,
             refiller: HistoryRefiller::default(),
             budget: DataBudget::default(),
             defragmenter: Defragmenter::default(),
@@ -167,6 +173,20 @@ impl Replica {
     /// Sets how much history the cluster keeps while this node leads.
     pub fn keeping_history(mut self, budget: HistoryBudget) -> Replica {
         self.trimmer.set_limits(budget);
+        self
+    }
+
+    /// With a policy, the cluster keeps its history until a compaction while this node leads.
+    pub fn retaining(mut self, policy: Option<RetentionPolicy>) -> Replica {
+        if let Some(RetentionPolicy { quota_bytes, auto_compaction }) = policy {
+            self.budget.set_quota(quota_bytes.unwrap_or(u64::MAX));
+            self.compactor = auto_compaction.map(AutoCompactor::new);
+        }
+        self
+    }
+
+    pub fn beginning_at_revision_one(mut self, is_on: bool) -> Replica {
+        self.first_revision = is_on.then(FirstRevision::default);
         self
     }
 
@@ -426,6 +446,8 @@ impl Replica {
     }
 
     fn data_in_memory(&self, now: Moment) -> StoredData {
+        // The caller may read these figures next, and they must include its last write.
+        self.budget.publish_quota_usage(&self.state);
         let mut stored = StoredData::default();
         stored.data_bytes = self.state.data_bytes();
         stored.data_bytes_max = self.budget.data_bytes_max();

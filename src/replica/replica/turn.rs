@@ -213,6 +213,9 @@ impl Replica {
         self.time.advance(now);
         self.cluster.raft_mut().step(now, Input::Tick, &mut effects.raft);
         maybe_raise_level(&mut self.cluster, &self.state, now, effects);
+        if let Some(first_revision) = &mut self.first_revision {
+            first_revision.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        }
         self.membership.tick(&mut self.cluster, &self.state, &self.budget, now, effects);
         self.budget.update(&mut self.cluster, &self.state, &self.defragmenter, now);
         self.budget.update_alarms(&self.cluster, &self.state, now, effects);
@@ -224,6 +227,9 @@ impl Replica {
             self.refiller.maybe_begin(&self.state, now);
         }
         self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
+        if let Some(compactor) = &mut self.compactor {
+            compactor.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        }
         self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);

@@ -11,6 +11,7 @@ mod lost_history;
 mod members;
 mod placement;
 mod problems;
+mod quota;
 mod routines;
 mod runs;
 mod scripts;

@@ -7,12 +7,16 @@
 //! | `expiry` | when keys and leases end |
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
+//! | `compaction` | automatic compactions of a history that stays until then |
+//! | `first_revision` | moves a new store to revision 1 |
 //! | `lost_history` | whether this node lacks a part of it |
 //! | `refilling` | fetches that part from the peers |
 
 mod calendar;
 mod cluster_clock;
+pub(crate) mod compaction;
 pub(crate) mod expiry;
+pub(crate) mod first_revision;
 mod lost_history;
 mod outage;
 pub(crate) mod refilling;

@@ -6,6 +6,9 @@
 //!
 //! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that room, at any age.
 //!
+//! With a quota (`writes::budget::quota`), the trims only follow the compactions, and puts are refused instead. But a delete needs
+//! memory too, and is never refused. If deletes use up a member's memory, the leader drops the excess, and reports that.
+//!
 //! A leader may have lost versions that other members still hold (`lost_history`). It can't tell their size. So it trims them
 //! only together with later versions, when they have certainly expired, or when a member needs the room.
 
@@ -59,6 +62,8 @@ pub struct HistoryTrimmer {
     was_refused: bool,
     warned_at: Option<Moment>,
     gap: Option<HistoryGap>,
+    /// The last trim beyond the compaction, in spite of a quota.
+    forced: Option<Revision>,
 }
 
 impl HistoryTrimmer {
@@ -133,6 +138,9 @@ impl HistoryTrimmer {
                 return;
             }
             self.proposed = (term, oldest);
+            if budget.has_quota() && oldest > state.store().view().first_uncompacted() {
+                self.forced = Some(oldest);
+            }
         }
     }
 
@@ -165,7 +173,11 @@ impl HistoryTrimmer {
         let (proposed_in, proposed) = self.proposed;
         let proposed = if proposed_in == cluster.raft().term_and_leader().0 { proposed } else { Revision::ZERO };
         let trimmed = proposed.max(view.trimmed_revision());
-        let due = self.due_trim(cluster, view, time, budget, trimmed)?;
+        let due = if budget.has_quota() {
+            due_trim_with_quota(cluster, view, time, budget, trimmed)?
+        } else {
+            self.due_trim(cluster, view, time, budget, trimmed)?
+        };
         if view.oldest_revision() > trimmed {
             // This node can't count the versions that the others must drop, so it counts revisions.
             return Some(due.min(Revision(trimmed.0.saturating_add(TRIM_VERSIONS_MAX as u64))));
@@ -190,9 +202,11 @@ impl HistoryTrimmer {
         if oldest > trimmed {
             let has_expired = self.gap.is_some_and(|gap| gap.is_before(expired_ms));
             for_options = for_options.or(has_expired.then_some(oldest));
-            let is_alone = cluster.raft().view().members.all().all(|member| member.id == cluster.id());
-            let wanted =
-                if is_alone || !budget.has_memory() { Some(oldest) } else { budget.history().wanted_after(trimmed) };
+            let wanted = if is_alone(cluster) || !budget.has_memory() {
+                Some(oldest)
+            } else {
+                budget.history().wanted_after(trimmed)
+            };
             for_room = for_room.or(wanted.map(|wanted| wanted.min(oldest)));
         }
         let usual = for_options.max(for_room)?;
@@ -211,11 +225,18 @@ impl HistoryTrimmer {
     }
 
     pub fn history_size(&self, state: &StateMachine, budget: &DataBudget) -> Option<HistorySize> {
-        Some(budget.history().size_of(state.store().view().history()?, self.share_bytes(budget)))
+        let mut size = budget.history().size_of(state.store().view().history()?, self.share_bytes(budget));
+        if let Some(room_bytes) = budget.quota_room_bytes(state) {
+            size.stored_bytes_max = size.stored_bytes.saturating_add(room_bytes);
+        }
+        Some(size)
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
     pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<String> {
+        if budget.has_quota() {
+            return self.forced_trim_problem(state);
+        }
         let compacted = state.store().view().compacted()?;
         let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;
         (state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
@@ -229,6 +250,14 @@ impl HistoryTrimmer {
         })
     }
 
+    fn forced_trim_problem(&self, state: &StateMachine) -> Option<String> {
+        let forced = self.forced.filter(|forced| Some(*forced) > state.store().view().compacted())?;
+        Some(format!(
+            "it has dropped the history before revision {forced} without a compaction, because a member had no memory for it: \
+             compact the history (etcdctl compact), or give the members more memory"
+        ))
+    }
+
     fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {
         if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
             && let Some(problem) = self.problem(cluster, state, budget)
@@ -237,4 +266,43 @@ impl HistoryTrimmer {
             self.warned_at = Some(now);
         }
     }
+}
+
+fn is_alone(cluster: &ClusterState) -> bool {
+    cluster.raft().view().members.all().all(|member| member.id == cluster.id())
+}
+
+/// Like [`HistoryTrimmer::due_trim`], for a history that stays until a compaction.
+fn due_trim_with_quota(
+    cluster: &ClusterState,
+    view: View<'_>,
+    time: &ClusterTime,
+    budget: &DataBudget,
+    trimmed: Revision,
+) -> Option<Revision> {
+    let history = view.history()?;
+    let oldest = trimmed.max(history.oldest());
+    let unneeded = unneeded_until(view, time, budget).filter(|unneeded| *unneeded > trimmed);
+    let next_step = || history.trim_for(HistoryLimits::plain(0), 0, oldest);
+    let for_compaction = unneeded.map(|unneeded| next_step().map_or(unneeded, |step| step.min(unneeded)));
+    let for_loss = (oldest > trimmed && is_alone(cluster)).then_some(oldest);
+    let for_memory = || {
+        let limit = Some(budget.data_bytes_max()).filter(|limit| *limit > 0 && !budget.has_memory())?;
+        let stored_bytes = limit.saturating_sub(view.bytes()).max(RETAINED_BYTES_MIN);
+        history.trim_for(HistoryLimits { plain_bytes: u64::MAX, stored_bytes }, 0, oldest)
+    };
+    for_compaction.or(for_loss).or_else(for_memory)
+}
+
+/// The trim that the last compaction allows.
+fn unneeded_until(view: View<'_>, time: &ClusterTime, budget: &DataBudget) -> Option<Revision> {
+    let (history, compacted, kept) = (view.history()?, view.compacted()?, view.kept_for_compaction()?);
+    // Operators delete a prefix, and compact at that revision. Its values stay only for watches, and must not block the puts.
+    if budget.is_nearly_full() || !budget.has_memory() {
+        let kept_bytes = history.stored_bytes_after(kept).saturating_sub(history.stored_bytes_after(compacted));
+        if budget.is_much_memory(kept_bytes) {
+            return Some(compacted);
+        }
+    }
+    Some(view.held_from(time.now_ms()).map_or(kept, |held| held.min(kept)))
 }

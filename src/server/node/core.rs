@@ -80,6 +80,7 @@ impl CoreParts {
             shared: Arc::clone(&shared),
         };
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
+        let replica = replica.retaining(more.retention).beginning_at_revision_one(more.begins_at_revision_one);
         let replica = replica.running_scripts(more.interpreter.is_some()).placing_leader(more.leader_priority);
         let replica = replica.dated_by(|_| raftkv_clock::unix_ms(std::time::SystemTime::now()));
         let replica = replica.awaiting_peers(now + self.peers_awaited).guarded(AccessSettings {
@@ -89,9 +90,10 @@ impl CoreParts {
             audit: more.audit_scope,
             audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
         });
+        let history_bytes_max = if more.retention.is_some() { u64::MAX } else { more.history.bytes_max };
         Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now)
             .volatile(self.is_volatile)
-            .compressing(shared, CompressionPolicy::for_history_of(more.history.bytes_max))
+            .compressing(shared, CompressionPolicy::for_history_of(history_bytes_max))
     }
 }
 
@@ -116,7 +118,8 @@ impl OpenedCore {
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
         let log = data_dir.open_log(tuning.wal_settings(), progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
-        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared: Arc::default(), stages })
+        let shared = Arc::new(SharedState { call_limits: parts.more.call_limits, ..SharedState::default() });
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, stages })
     }
 
     pub fn report(&self) -> &RecoveryReport {

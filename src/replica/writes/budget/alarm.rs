@@ -3,6 +3,15 @@
 //! The data seldom reach their limit exactly, because the leader refuses the write that would pass it. So the alarm lasts until
 //! the last refused write would fit. Only the leader knows its refusals, and the disks and the memory of all members. It tells the
 //! others in notes, and the next leader takes over the size of the refused write.
+//!
+//! With a quota, the alarm follows the routine of etcd's operators. A follower passes a disarm on to the leader, as a note.
+//!
+//! | state | event | next state |
+//! |---|---|---|
+//! | off | a put does not fit | blocking: all puts are refused |
+//! | blocking | a compaction makes room for that put | shown: puts pass |
+//! | shown | a put passes | off |
+//! | any | a disarm | off |
 
 use std::time::Duration;
 
@@ -31,6 +40,21 @@ pub struct SpaceAlarm {
     noted_at: Option<Moment>,
 }
 
+impl SpaceAlarm {
+    /// Decides about a write that adds `bytes` under a quota.
+    pub fn admits(&mut self, now: Moment, bytes: u64, free_bytes: u64) -> bool {
+        self.refused.take_if(|(wanted_bytes, _)| *wanted_bytes <= free_bytes);
+        if bytes > free_bytes {
+            self.refused.get_or_insert((bytes, now));
+        }
+        self.refused.is_none()
+    }
+
+    pub fn has_refusal(&self) -> bool {
+        self.refused.is_some()
+    }
+}
+
 impl DataBudget {
     /// This leader has refused a write that adds `bytes`.
     pub fn raise_alarm(&mut self, state: &StateMachine, now: Moment, bytes: u64) {
@@ -43,11 +67,24 @@ impl DataBudget {
         if cluster.raft().role() != Role::Leader {
             let noted_at = (wanted_bytes > 0).then_some(now);
             self.alarm = SpaceAlarm { refused: noted_at.map(|at| (wanted_bytes, at)), noted_at };
+        } else if wanted_bytes == 0 && self.has_quota() {
+            self.alarm.refused = None;
+        }
+    }
+
+    fn disarm(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
+        if cluster.raft().role() == Role::Leader {
+            self.alarm.refused = None;
+        } else if let (_, to @ Some(_)) = cluster.raft().term_and_leader() {
+            effects.net.push(ToNet::Tell { to, note: PeerNote::SpaceAlarm { sent: now, wanted_bytes: 0 } });
         }
     }
 
     /// Runs with every tick, after [`DataBudget::update`].
     pub fn update_alarms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+        if self.has_quota() && state.shared().status.quota.take_disarm_request() {
+            self.disarm(cluster, now, effects);
+        }
         let is_full = if cluster.raft().role() == Role::Leader {
             let wanted_bytes = self.wanted_bytes(cluster, state, now);
             self.announce_alarm(now, wanted_bytes, effects);
@@ -62,13 +99,17 @@ impl DataBudget {
     /// The size of a write that this leader would refuse. `None`: there is no reason for an alarm.
     fn wanted_bytes(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<u64> {
         self.reserved.release(state.applied());
+        let smallest_bytes = record_bytes(1, 0);
+        if self.has_quota() {
+            let refuses_all = !self.has_memory() || cluster.raft().room(now) > Space::Plenty;
+            return self.alarm.refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes));
+        }
         let room_below = |limit: u64| limit.saturating_sub(state.data_bytes());
         let room_bytes = self.near_limit.map_or(u64::MAX, room_below);
         let free_bytes = room_bytes.saturating_sub(self.reserved.bytes);
         let is_roomy = self.has_memory() && !self.is_nearly_full();
         let refused = &mut self.alarm.refused;
         refused.take_if(|(bytes, at)| *bytes <= free_bytes || (is_roomy && now.since(*at) >= EVIDENCE_LIFETIME));
-        let smallest_bytes = record_bytes(1, 0);
         let refuses_all = room_bytes < smallest_bytes || self.is_exhausted || cluster.raft().room(now) > Space::Plenty;
         refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes))
     }
@@ -89,7 +130,7 @@ impl DataBudget {
             self.alarm = SpaceAlarm::default();
         }
         self.alarm.noted_at.is_some()
-            || (self.is_nearly_full() && state.data_bytes() >= self.data_bytes_max())
+            || (self.is_nearly_full() && !self.has_quota() && state.data_bytes() >= self.data_bytes_max())
             || (!cluster.has_leader() && cluster.raft().room(now) > Space::Plenty)
     }
 }

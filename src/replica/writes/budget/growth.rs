@@ -9,6 +9,9 @@ use raftkv_base::LogIndex;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, NUMBER_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_kv::{View, record_bytes};
 
+/// The history's own memory for one write of a key, rounded up.
+const VERSION_OVERHEAD_BYTES: u64 = 128;
+
 /// The most by which the entries that are not applied yet may enlarge the data.
 #[derive(Debug, Default)]
 pub struct Reserved {
@@ -106,6 +109,28 @@ impl Room {
 pub fn bytes_max<'a>(commands: impl Iterator<Item = &'a Command> + Clone, stored: View) -> u64 {
     let puts = commands.clone().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes));
     puts.sum::<u64>() + of_routines(commands, stored)
+}
+
+/// The growth of the data and the history together. All branches count, and no delete does.
+pub fn bytes_with_history(commands: &[Command], stored: View) -> u64 {
+    let puts = commands.iter().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes));
+    let instructions = commands.iter().filter_map(Command::routine).flat_map(Routine::instructions);
+    let versions = puts.chain(instructions.filter_map(|instruction| version_bytes(instruction, stored)));
+    versions.map(|bytes| bytes + VERSION_OVERHEAD_BYTES).sum()
+}
+
+/// The size of the version that the instruction writes.
+fn version_bytes(instruction: &Instruction, stored: View) -> Option<u64> {
+    use Instruction::*;
+    let length = |key: &[u8]| stored.get(key).map_or(0, |record| record.value().len());
+    match instruction {
+        Put { key, value, .. } => Some(record_bytes(key.len(), value.len())),
+        Copy { from, to } | Move { from, to } => Some(record_bytes(to.len(), length(from))),
+        Retime { key, .. } | Add { key, .. } | AddDecimal { key, .. } | Splice { key, .. } => {
+            Some(record_bytes(key.len(), length(key)) + of_instruction(instruction, stored))
+        }
+        _ => None,
+    }
 }
 
 /// The growth by the routines among `commands`. All branches count, and no delete does.

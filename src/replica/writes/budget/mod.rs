@@ -19,11 +19,12 @@
 //!
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 //!
-//! `history` gives the history the room that the data leave.
+//! `history` gives the history the room that the data leave. With a `quota`, the history stays, and counts like the data.
 
 mod alarm;
 pub(crate) mod growth;
 pub(crate) mod history;
+mod quota;
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,7 @@ use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
 use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
+use raftkv_shared::status::NodeCondition;
 
 use crate::cluster::ClusterState;
 use crate::defragmenter::Defragmenter;
@@ -43,6 +45,7 @@ use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
 use crate::writes::budget::history::HistoryRoom;
+use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
 use crate::writes::proposer::Proposer;
 
 /// The memory of this process, in bytes.
@@ -91,6 +94,10 @@ pub struct DataBudget {
     reserved: Reserved,
     alarm: SpaceAlarm,
     history: HistoryRoom,
+    /// `None`: the history gives way to the data.
+    quota_bytes: Option<u64>,
+    /// Each write has to be counted against the quota.
+    is_quota_near: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +111,39 @@ struct SmallestLimit {
 impl DataBudget {
     pub fn set_own_limit(&mut self, data_bytes_max: Option<u64>) {
         self.own = data_bytes_max;
+    }
+
+    /// Keeps the history until a compaction. With `u64::MAX`, only the memory limits it.
+    pub fn set_quota(&mut self, quota_bytes: u64) {
+        self.quota_bytes = Some(quota_bytes);
+    }
+
+    pub fn has_quota(&self) -> bool {
+        self.quota_bytes.is_some()
+    }
+
+    fn quota_balance(&self, state: &StateMachine) -> Option<QuotaBalance> {
+        self.quota_bytes.map(|bytes| QuotaBalance::of(state.store().view(), bytes, self.smallest))
+    }
+
+    pub fn quota_room_bytes(&self, state: &StateMachine) -> Option<u64> {
+        self.quota_balance(state).map(|balance| balance.room_bytes())
+    }
+
+    pub fn publish_quota_usage(&self, state: &StateMachine) {
+        if let Some(balance) = self.quota_balance(state) {
+            state.shared().status.quota.publish(balance.usage());
+        }
+    }
+
+    /// The memory that no trim would free.
+    fn lasting_bytes(&self, state: &StateMachine) -> u64 {
+        if self.has_quota() { state.data_and_history_bytes() } else { state.data_bytes() }
+    }
+
+    /// Whether `bytes` exceed 1 % of the limit on the data.
+    pub fn is_much_memory(&self, bytes: u64) -> bool {
+        self.smallest.is_some_and(|smallest| bytes > smallest.bytes / 100)
     }
 
     pub fn history(&self) -> &HistoryRoom {
@@ -123,12 +163,12 @@ impl DataBudget {
     /// Whether a learner has memory for the present data. A voter limits them.
     pub fn has_memory_for_data(&self, state: &StateMachine, learner: NodeId) -> bool {
         let limit = self.announced.get(&learner).copied().filter(|max| *max > 0);
-        limit.is_none_or(|limit| state.store().view().bytes() < limit / 100 * DATA_WARNING_PERCENT)
+        limit.is_none_or(|limit| self.lasting_bytes(state) < limit / 100 * DATA_WARNING_PERCENT)
     }
 
     /// Whether the data could double without danger.
     pub fn has_room_for_a_copy(&self, state: &StateMachine) -> bool {
-        self.own.is_none_or(|bytes_max| state.data_bytes() + self.history.surplus_bytes() / 2 <= bytes_max / 3)
+        self.own.is_none_or(|bytes_max| self.lasting_bytes(state) + self.history.surplus_bytes() / 2 <= bytes_max / 3)
     }
 
     /// A small node must keep its memory for the data.
@@ -176,6 +216,12 @@ impl DataBudget {
         let worst = cluster.raft().short_of_memory(now).map(|(_, memory)| memory).max();
         self.is_exhausted = worst == Some(Space::Exhausted);
         self.grown_to = worst.map(|_| self.grown_to.unwrap_or(bytes));
+        if let Some(balance) = self.quota_balance(state) {
+            self.is_nearly_full = balance.is_nearly_full();
+            self.is_quota_near = balance.room_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
+            state.shared().status.quota.publish(balance.usage());
+            return;
+        }
         let limits = [self.smallest.map(|smallest| smallest.bytes), self.grown_to];
         let limit = limits.into_iter().flatten().min();
         let is_nearly_full = |smallest: SmallestLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
@@ -193,6 +239,9 @@ impl DataBudget {
         now: Moment,
         effects: &mut Effects,
     ) -> u64 {
+        if self.is_quota_near {
+            return self.refuse_beyond_quota(cluster, state, proposer, now, effects);
+        }
         let Some(limit) = self.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
         self.reserved.release(state.applied());
         let store = state.store();
@@ -223,6 +272,45 @@ impl DataBudget {
         room.reserved - self.reserved.bytes
     }
 
+    /// Like [`DataBudget::refuse_growth`], for the data and the history together.
+    fn refuse_beyond_quota(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> u64 {
+        let refusal = |why| Reply::refused(ErrorCode::NoSpace, why, cluster.leader());
+        if !self.has_memory() {
+            proposer.refuse_growing(&refusal(self.why_no_memory(cluster, state, now)), effects);
+            return 0;
+        }
+        let balance = self.quota_balance(state).expect("only a quota can be near");
+        self.reserved.release(state.applied());
+        let free_bytes = balance.room_bytes().saturating_sub(self.reserved.bytes);
+        let store = state.store();
+        let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
+        let most = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
+        if most <= free_bytes && !self.alarm.has_refusal() {
+            return most;
+        }
+        let why = format!("a put has found no room: {}; nothing was done; {}", balance.described(), balance.way_out());
+        let mut taken_bytes = 0;
+        proposer.refuse_if(&refusal(why), effects, |commands| {
+            let bytes = growth_of(commands);
+            let is_admitted = bytes == 0 || self.alarm.admits(now, bytes, free_bytes - taken_bytes);
+            if is_admitted {
+                taken_bytes += bytes;
+            }
+            !is_admitted
+        });
+        if self.alarm.has_refusal() {
+            state.shared().status.conditions.publish(NodeCondition::Full, true);
+        }
+        taken_bytes
+    }
+
     /// The entries up to `last` may enlarge the data by `bytes`.
     pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
         self.reserved.add(last, bytes);
@@ -231,6 +319,10 @@ impl DataBudget {
     fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
         let worst = cluster.raft().short_of_memory(now).max_by_key(|(_, memory)| *memory);
         match (worst, self.smallest) {
+            (Some((node, _)), _) if self.has_quota() => format!(
+                "the memory of node {node} is nearly full, and puts are refused; nothing was done; {COMPACTION_ADVICE}, or \
+                 give that node more memory"
+            ),
             (Some((node, Space::Exhausted)), _) => format!(
                 "the memory of node {node} is nearly full, and only deletes are accepted; nothing was done; delete keys, \
                  or give that node more memory"
@@ -266,6 +358,9 @@ impl DataBudget {
 
     /// A warning if the data have nearly reached the budget.
     pub fn data_problem(&self, state: &StateMachine) -> Option<String> {
+        if let Some(balance) = self.quota_balance(state) {
+            return self.quota_problem(&balance);
+        }
         let smallest = self.smallest.filter(|_| self.is_nearly_full())?;
         let (data, limit, way_out) = (state.data_bytes(), smallest.described(), smallest.way_out());
         let taken = mebibytes(data);
@@ -284,6 +379,18 @@ impl DataBudget {
         })
     }
 
+    fn quota_problem(&self, balance: &QuotaBalance) -> Option<String> {
+        if balance.is_nearly_full() {
+            return Some(format!(
+                "{}, and puts get no_space at that limit; {}",
+                balance.described(),
+                balance.way_out()
+            ));
+        }
+        let advice = "once its cause is gone, etcdctl alarm disarm ends it";
+        self.alarm.has_refusal().then(|| format!("the alarm NOSPACE is raised, and {}; {advice}", balance.described()))
+    }
+
     pub fn has_memory(&self) -> bool {
         self.grown_to.is_none()
     }
@@ -293,11 +400,13 @@ impl DataBudget {
         cluster.raft().short_of_memory(now).map(|(node, memory)| {
             let what = match memory {
                 Space::Exhausted => "only deletes are accepted",
+                _ if self.has_quota() => "puts are refused",
                 _ => "writes that add data are refused",
             };
+            let advice = if self.has_quota() { COMPACTION_ADVICE } else { "delete keys" };
             match self.memory.filter(|_| node == cluster.id()) {
                 Some(MemoryUse { limit, .. }) => format!(
-                    "its memory is nearly full (the limit is {}), and {what}: delete keys, or give it more memory",
+                    "its memory is nearly full (the limit is {}), and {what}: {advice}, or give it more memory",
                     mebibytes(limit)
                 ),
                 None => format!("the memory of node {node} is nearly full, and {what}"),
@@ -308,246 +417,17 @@ impl DataBudget {
 
 impl SmallestLimit {
     fn described(&self) -> String {
-        let SmallestLimit { bytes, node, is_shared } = self;
-        let whose = if *is_shared { "every node has".to_string() } else { format!("node {node} has") };
-        format!("the {} for which {whose} memory", mebibytes(*bytes))
+        format!("the {} for which {} has memory", mebibytes(self.bytes), self.owner())
+    }
+
+    fn owner(&self) -> String {
+        if self.is_shared { "every node".to_string() } else { format!("node {}", self.node) }
     }
 
     fn way_out(&self) -> String {
-        let whom = if self.is_shared { "every node".to_string() } else { format!("node {}", self.node) };
-        format!("delete keys, or give {whom} more memory and a larger --data-mib")
+        format!("delete keys, or give {} more memory and a larger --data-mib", self.owner())
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use raftkv_api::{Operation, Request};
-    use raftkv_base::limits::SNAPSHOTS_LEVEL;
-    use raftkv_raft::Body;
-    use raftkv_shared::events::{FromNet, ToNet};
-
-    use super::*;
-    use crate::testing::{Rig, link_up_with, node};
-
-    const RECORD: u64 = 214;
-
-    pub fn put(key: &str, value_bytes: usize) -> Operation {
-        Operation::Put { key: format!("{key:0>16}").into(), value: vec![b'v'; value_bytes].into() }
-    }
-
-    pub fn delete(key: &str) -> Operation {
-        Operation::Delete { key: format!("{key:0>16}").into() }
-    }
-
-    /// A leader whose budget has room for `records` records with values of 128 bytes.
-    pub fn leader(records: u64) -> Rig {
-        let mut rig = Rig::start(0);
-        rig.replica = rig.replica.limited(Some(records * RECORD));
-        rig.lead();
-        rig.tick();
-        rig
-    }
-
-    /// The reason for which the write is refused. `None`: it is in the log.
-    fn refusal(rig: &mut Rig, request: Request) -> Option<String> {
-        let effects = rig.ask(request);
-        let [ToNet::Reply { reply, .. }] = &effects.net[..] else { return None };
-        let error = reply.result.as_ref().expect_err("nothing is committed yet");
-        assert_eq!(error.code, ErrorCode::NoSpace, "{error}");
-        Some(error.message.clone())
-    }
-
-    pub fn is_taken(rig: &mut Rig, operation: Operation) -> bool {
-        refusal(rig, Request::Write(operation)).is_none()
-    }
-
-    pub fn commit(rig: &mut Rig) {
-        let matched = rig.replica.view().last;
-        for voter in [2, 3] {
-            rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
-        }
-        assert_eq!(rig.replica.applied(), matched);
-        rig.tick();
-    }
-
-    fn announce(rig: &mut Rig, peer: u32, data_bytes_max: u64) {
-        rig.on_net(link_up_with(peer, SNAPSHOTS_LEVEL - 1, data_bytes_max));
-        rig.tick();
-    }
-
-    #[test]
-    fn above_the_budget_writes_that_add_data_are_refused_and_others_pass() {
-        let mut rig = leader(2);
-        assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, put("b", 128)));
-        commit(&mut rig);
-        let why = refusal(&mut rig, Request::Write(put("c", 0))).expect("there is no room");
-        for said in ["for which node 1 has memory; nothing was done; delete keys, or give node 1 more", "--data-mib"] {
-            assert!(why.contains(said), "{said:?} is missing: {why}");
-        }
-        assert!(!is_taken(&mut rig, put("a", 200)));
-        assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, put("b", 0)));
-        commit(&mut rig);
-        assert!(!is_taken(&mut rig, put("c", 128)));
-        assert!(is_taken(&mut rig, delete("a")) && is_taken(&mut rig, delete("absent")));
-        assert!(!is_taken(&mut rig, put("c", 128)), "the delete is not applied yet");
-        commit(&mut rig);
-        assert!(is_taken(&mut rig, put("c", 128)));
-    }
-
-    #[test]
-    fn holes_in_the_memory_refuse_no_write_before_a_defragmentation_has_failed_to_close_them() {
-        let mut rig = leader(1000);
-        let see = |rig: &mut Rig, resident: u64| {
-            rig.turn(|replica, now, effects| {
-                replica.on_resident(now, MemoryUse { resident, limit: 1_000_000 }, effects)
-            });
-            (0..3).for_each(|_| {
-                rig.now = rig.now + std::time::Duration::from_millis(1);
-                rig.tick();
-            });
-        };
-        see(&mut rig, 1000);
-        see(&mut rig, 910_000);
-        assert!(is_taken(&mut rig, put("a", 128)));
-        commit(&mut rig);
-        let later = rig.now + std::time::Duration::from_secs(5);
-        rig.replica.on_resident(later, MemoryUse { resident: 910_000, limit: 1_000_000 }, &mut Default::default());
-        see(&mut rig, 910_000);
-        assert!(!is_taken(&mut rig, put("b", 128)));
-    }
-
-    #[test]
-    fn writes_in_the_log_count_before_they_are_applied() {
-        let mut rig = leader(10);
-        let taken = (0..100).filter(|key| is_taken(&mut rig, put(&key.to_string(), 128))).count();
-        assert_eq!(taken, 10);
-        commit(&mut rig);
-        assert_eq!(rig.replica.store().view().bytes(), 10 * RECORD);
-        assert_eq!(rig.replica.budget().0.reserved.bytes, 0);
-        assert!(!is_taken(&mut rig, put("x", 128)) && is_taken(&mut rig, put("1", 128)));
-        assert_eq!(rig.replica.budget().0.reserved.bytes, 0);
-    }
-
-    #[test]
-    fn the_watches_of_a_small_node_get_a_share_of_its_memory() {
-        let mebibytes_for =
-            |data_mib: u64| leader((data_mib << 20) / RECORD + 1).replica.budget().0.watch_sets_bytes_max() >> 20;
-        assert_eq!([8, 300, 10_000].map(mebibytes_for), [16, 60, 256]);
-    }
-
-    #[test]
-    fn of_a_list_the_sum_counts() {
-        let mut rig = leader(2);
-        assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, put("b", 128)));
-        commit(&mut rig);
-        let list = |operations: &[Operation]| Request::Writes(operations.to_vec());
-        let swap = |new: &str| list(&[delete("a"), put(new, 128)]);
-        assert!(refusal(&mut rig, list(&[put("c", 128), put("a", 128)])).is_some());
-        assert!(refusal(&mut rig, list(&[delete("a"), put("a", 128), put("c", 128)])).is_some());
-        assert_eq!(refusal(&mut rig, swap("c")), None);
-        assert!(refusal(&mut rig, swap("d")).is_some(), "key a can be deleted only once");
-        commit(&mut rig);
-        assert!(refusal(&mut rig, swap("d")).is_some(), "key a is gone");
-        assert_eq!(rig.replica.store().view().bytes(), 2 * RECORD);
-    }
-
-    #[test]
-    fn the_member_with_the_least_memory_limits_the_data_also_while_it_is_down() {
-        let mut rig = leader(2);
-        announce(&mut rig, 2, 0);
-        assert!(is_taken(&mut rig, put("a", 128)), "an older version says nothing");
-        announce(&mut rig, 3, 9 * RECORD);
-        announce(&mut rig, 4, RECORD);
-        rig.on_net(FromNet::LinkDown { peer: node(4), why: "refused".to_string() });
-        rig.tick();
-        commit(&mut rig);
-        let why = refusal(&mut rig, Request::Write(put("b", 128))).expect("node 4 has memory for one record");
-        assert!(why.contains("for which node 4 has memory"), "{why}");
-        announce(&mut rig, 4, 9 * RECORD);
-        assert!(is_taken(&mut rig, put("b", 128)), "node 4 got more memory");
-    }
-
-    pub fn report(rig: &mut Rig, peer: u32, memory: Space) {
-        let space = Space::Plenty;
-        rig.receive(peer, 2, Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory });
-        rig.tick();
-    }
-
-    #[test]
-    fn one_member_without_memory_stops_the_growth_whatever_the_budget_says() {
-        let mut rig = leader(100);
-        assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, put("b", 128)));
-        commit(&mut rig);
-        report(&mut rig, 5, Space::Low);
-        let why = refusal(&mut rig, Request::Write(put("c", 128))).expect("node 5 has no memory");
-        assert!(why.starts_with("the memory of node 5 is nearly full, and only writes that add no data"), "{why}");
-        assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("b")));
-        assert!(!rig.replica.is_sound());
-        commit(&mut rig);
-        assert!(is_taken(&mut rig, put("c", 128)), "the delete made room");
-        report(&mut rig, 5, Space::Exhausted);
-        assert!(!is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("a")));
-        report(&mut rig, 5, Space::Plenty);
-        assert!(is_taken(&mut rig, put("d", 128)) && rig.replica.is_sound());
-    }
-
-    #[test]
-    fn near_its_limit_a_node_takes_no_put_while_a_frozen_copy_exists() {
-        let mut rig = leader(100);
-        assert!(is_taken(&mut rig, put("a", 128)));
-        commit(&mut rig);
-        rig.replica.on_memory(Some(MemoryUse { resident: 91_000, limit: 100_000 }));
-        rig.tick();
-        assert!(is_taken(&mut rig, put("a", 128)) && !is_taken(&mut rig, put("b", 128)));
-        let copy = rig.shared.served.store().freeze();
-        rig.tick();
-        assert!(!is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("x")));
-        drop(copy);
-        rig.tick();
-        assert!(is_taken(&mut rig, put("a", 128)));
-        rig.replica.on_memory(Some(MemoryUse { resident: 95_000, limit: 100_000 }));
-        rig.tick();
-        assert!(!is_taken(&mut rig, put("a", 128)));
-        let problems = rig.replica.problems(rig.now);
-        assert!(problems[0].starts_with("its memory is nearly full") && problems.len() == 1, "{problems:?}");
-        rig.replica.on_memory(None);
-        rig.tick();
-        assert!(is_taken(&mut rig, put("b", 128)) && rig.replica.problems(rig.now).is_empty());
-    }
-
-    #[test]
-    fn the_status_warns_from_four_fifths_of_the_budget_on_also_on_a_follower() {
-        let mut rig = leader(10);
-        for key in 0..7 {
-            assert!(is_taken(&mut rig, put(&key.to_string(), 128)));
-        }
-        commit(&mut rig);
-        assert_eq!(rig.replica.data_problem(), None);
-        assert!(is_taken(&mut rig, put("8", 128)));
-        commit(&mut rig);
-        let problem = |rig: &Rig| rig.replica.data_problem().expect("a warning");
-        let said = problem(&rig);
-        assert!(said.contains(", 80 % of the") && said.contains("there is room for less than 0.1 MiB more"), "{said}");
-        rig.replica.on_memory(Some(MemoryUse { resident: 95_000, limit: 100_000 }));
-        rig.tick();
-        assert!(!problem(&rig).contains("room for"), "{}", problem(&rig));
-        rig.replica.on_memory(None);
-        rig.tick();
-        rig.receive(
-            4,
-            3,
-            Body::Append {
-                prev_index: rig.replica.view().last,
-                prev_term: raftkv_base::Term(2),
-                entries: Vec::new(),
-                commit: rig.replica.view().commit,
-                round: 0,
-            },
-        );
-        announce(&mut rig, 3, 7 * RECORD);
-        assert_eq!(rig.replica.view().leader, Some(node(4)));
-        let said = problem(&rig);
-        assert!(said.contains("for which node 3 has memory: writes that add data get no_space"), "{said}");
-        assert!(said.ends_with("or give node 3 more memory and a larger --data-mib"), "{said}");
-    }
-}
+mod tests;

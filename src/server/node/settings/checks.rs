@@ -185,6 +185,9 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         tls: _,
         tls_mode: _,
         leader_priority: _,
+        retention: _,
+        begins_at_revision_one: _,
+        call_limits: _,
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other
         history: _,                // with zero, the leader trims at each tick
         slow_threshold: _,         // with zero, the node lists each request

@@ -33,6 +33,9 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         memory_bytes_max,
         join,
         history,
+        retention,
+        begins_at_revision_one: _,
+        call_limits,
         slow_threshold,
         net_threads,
         leader_priority,
@@ -40,12 +43,17 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         tls_mode,
     } = more;
     let shown = |bytes: &Option<u64>| bytes.map_or("none".to_string(), mebibytes);
+    let history = match retention {
+        Some(policy) => format!("until a compaction, {policy:?}"),
+        None => format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs()),
+    };
     vec![
         fact("tuning", format!("{tuning:?}")),
         fact("log between two snapshots", shown(snapshot_log_bytes_min)),
         fact("budget for the data", shown(data_bytes_max)),
         fact("budget for the memory", shown(memory_bytes_max)),
-        fact("budget for the history", format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs())),
+        fact("budget for the history", history),
+        fact("limits for etcd's clients", format!("{call_limits:?}")),
         fact("threshold of slow requests", slow_threshold.map_or("adaptive".to_string(), raftkv_base::brief)),
         fact("threads for the clients of each port", net_threads.to_string()),
         fact("leader priority", leader_priority.to_string()),

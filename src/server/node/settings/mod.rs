@@ -15,7 +15,10 @@ use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
 use raftkv_net::NetLimits;
 #[doc(inline)]
 pub use raftkv_replica::HistoryBudget;
+#[doc(hidden)]
+pub use raftkv_replica::{AutoCompaction, RetentionPolicy};
 use raftkv_shared::audit::{AuditScope, AuditSink};
+use raftkv_shared::call_limits::CallLimits;
 use raftkv_tls::{TlsFiles, TlsMode};
 use raftkv_workers::scripts::NewInterpreter;
 
@@ -99,6 +102,14 @@ pub struct MoreSettings {
     pub join: Vec<String>,
     /// How much history the cluster keeps while this node leads.
     pub history: HistoryBudget,
+    /// Keeps the history until a compaction. `history` then has no effect.
+    #[doc(hidden)]
+    pub retention: Option<RetentionPolicy>,
+    /// The leader moves a new store to revision 1, at which etcd begins.
+    #[doc(hidden)]
+    pub begins_at_revision_one: bool,
+    #[doc(hidden)]
+    pub call_limits: CallLimits,
     /// The node lists a request as slow from this duration on. `None`: the duration follows that of the usual write. Has no
     /// effect in an embedded cluster.
     pub slow_threshold: Option<Duration>,
@@ -134,6 +145,9 @@ impl Default for MoreSettings {
             memory_bytes_max: None,
             join: Vec::new(),
             history: HistoryBudget::default(),
+            retention: None,
+            begins_at_revision_one: false,
+            call_limits: CallLimits::default(),
             slow_threshold: None,
             net_threads: 1,
             leader_priority: 0,

@@ -142,7 +142,7 @@ impl DataBudget {
     pub fn update_history(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
         self.history.least = None;
         self.history.surplus_bytes = 0;
-        if cluster.level() < LEAN_STORAGE_LEVEL || cluster.raft().lacks_state() {
+        if cluster.level() < LEAN_STORAGE_LEVEL || cluster.raft().lacks_state() || self.has_quota() {
             return;
         }
         let store = state.store();
