@@ -7,6 +7,8 @@ use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{Answer, CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
+use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::watch_index::WatchIndex;
 
 use crate::access::ReadNeeds;
@@ -36,6 +38,8 @@ pub trait CallHost {
     fn has_memory(&self) -> bool;
     /// Whether writes get `no_space`.
     fn is_full(&self) -> bool;
+    fn quota(&self) -> &SharedQuota;
+    fn limits(&self) -> &CallLimits;
     /// Whether the node's state differs from the majority's.
     fn is_diverged(&self) -> bool;
     /// Whether the cluster has removed this node. Its state then falls behind for ever.

@@ -1,11 +1,14 @@
 //! The short methods of the service Maintenance, and gRPC's probe. As in etcd, they need no leader.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use raftkv_api::access::Privilege;
 use raftkv_api::{KeyRange, Order, Outcome, Request, StoredData};
-use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
+use raftkv_base::{Moment, Revision};
 use raftkv_kv::{RangeWalk, Version, View};
+use raftkv_shared::quota::QuotaUsage;
 
 use crate::access::{ReadNeeds, require_root};
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
@@ -24,6 +27,8 @@ use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn
 pub const ETCD_VERSION: &str = "3.6.0";
 /// A slice of a hash ends after this many bytes of values.
 const HASHED_BYTES_MAX: usize = 1024 * 1024;
+/// How long a call waits for the end of the alarm that it has disarmed.
+const DISARM_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A node that can't report its storage still reports the rest.
 fn with_storage(then: impl Continuation<StoredData>) -> StepResult {
@@ -37,13 +42,16 @@ fn with_storage(then: impl Continuation<StoredData>) -> StepResult {
 /// Only a user who may monitor learns the size of the data.
 pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let may_monitor = cx.enforce(&ReadNeeds::Privilege("read the figures of the storage", Privilege::Monitor)).is_ok();
-    let report = |stored: StoredData| {
+    let report = move |stored: StoredData| {
         ask(Request::Status, move |answer, cx| {
             let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
             let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
             let alarm = cx.node.is_full().then(|| format!("memberID:{} alarm:NOSPACE ", status.id));
+            let quota = cx.node.quota().usage().filter(|_| may_monitor);
+            let usage =
+                quota.unwrap_or(QuotaUsage { used_bytes: stored.data_bytes, limit_bytes: stored.data_bytes_max });
             // etcd's database is never empty, so its clients rely on these fields.
-            let size = stored.data_bytes.max(1).cast_signed();
+            let size = usage.used_bytes.max(1).cast_signed();
             let for_gateway = StatusResponse {
                 header: cx.header(status.revision.max(cx.node.known_revision()).max(Revision(1))),
                 version: ETCD_VERSION.to_string(),
@@ -57,18 +65,19 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
                 is_learner: !cx.node.members().is_voter(status.id),
                 ..StatusResponse::default()
             };
-            if cx.is_gateway() {
+            // The released gateway lacks the other fields.
+            if cx.is_gateway() && quota.is_none() {
                 return cx.finish(&for_gateway);
             }
             let storage_version = ETCD_VERSION.to_string();
-            let db_size_quota = stored.data_bytes_max.cast_signed();
+            let db_size_quota = usage.limit_bytes.cast_signed();
             cx.finish(&StatusResponse { storage_version, db_size_quota, ..for_gateway })
         })
     };
     if may_monitor { with_storage(move |stored, _| report(stored)) } else { report(StoredData::default()) }
 }
 
-/// An alarm follows the state of the node, so nobody needs to raise or clear it.
+/// An alarm follows the state of the node, so no client can raise it. Only the alarm of a quota can be disarmed.
 pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
     let asked: AlarmRequest = request(cx)?;
     if asked.action != AlarmAction::Get as i32 {
@@ -78,12 +87,28 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
         let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
         return Err(CallError::new(Code::Unimplemented, message));
     }
+    let is_disarm = asked.action == AlarmAction::Deactivate as i32 && asked.alarm == AlarmType::Nospace as i32;
+    if is_disarm && cx.node.is_full() && cx.node.quota().usage().is_some() {
+        cx.node.quota().request_disarm();
+        let alarm = AlarmMember { member_id: asked.member_id, alarm: asked.alarm };
+        return await_disarm(alarm, cx.node.now() + DISARM_TIME_MAX, cx);
+    }
     let alarms = [(cx.node.is_full(), AlarmType::Nospace), (cx.node.is_diverged(), AlarmType::Corrupt)]
         .into_iter()
         .filter(|(is_active, _)| *is_active && asked.action == AlarmAction::Get as i32)
         .map(|(_, alarm)| AlarmMember { member_id: cx.node.header().member_id, alarm: alarm.into() })
         .collect();
     cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
+}
+
+/// The answer lists the alarm only if it has ended. A full disk keeps it raised, and so do further refused puts.
+fn await_disarm(alarm: AlarmMember, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
+    let has_ended = !cx.node.is_full();
+    if has_ended || cx.node.now() >= deadline {
+        let alarms = Vec::from_iter(has_ended.then_some(alarm));
+        return cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms });
+    }
+    wait(WakeOn::Pause, move |cx| await_disarm(alarm, deadline, cx))
 }
 
 pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {

@@ -11,6 +11,8 @@ use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds};
 use raftkv_kv::View;
 use raftkv_net::{CallTag, RequestContext};
+use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::status::NodeCondition;
 use raftkv_shared::watch_index::WatchIndex;
 
@@ -130,6 +132,14 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn is_full(&self) -> bool {
         self.context.shared().status.conditions.has(NodeCondition::Full)
+    }
+
+    fn quota(&self) -> &SharedQuota {
+        &self.site.shared.status.quota
+    }
+
+    fn limits(&self) -> &CallLimits {
+        &self.site.shared.call_limits
     }
 
     fn has_memory(&self) -> bool {

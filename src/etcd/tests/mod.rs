@@ -1,6 +1,7 @@
 //! Calls in situations that real nodes can't be brought into on purpose. `tests/interfaces` has the others.
 
 mod leaderless;
+mod limits;
 mod node;
 mod overload;
 mod resuming;

@@ -11,6 +11,8 @@ use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Outcome, Reques
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::{CommandResult, Store, View};
+use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::watch_index::WatchIndex;
 
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -38,6 +40,8 @@ pub struct Follower {
     pub is_overloaded: bool,
     pub queued: Vec<(Request, Option<Moment>)>,
     pub visits: usize,
+    pub limits: CallLimits,
+    quota: SharedQuota,
     /// The poll that waits for a change.
     poll: Option<Request>,
 }
@@ -71,6 +75,8 @@ impl Follower {
             is_overloaded: false,
             queued: Vec::new(),
             visits: 0,
+            limits: CallLimits::default(),
+            quota: SharedQuota::default(),
             poll: None,
         }
     }
@@ -233,6 +239,14 @@ impl CallHost for Follower {
 
     fn is_full(&self) -> bool {
         false
+    }
+
+    fn quota(&self) -> &SharedQuota {
+        &self.quota
+    }
+
+    fn limits(&self) -> &CallLimits {
+        &self.limits
     }
 
     fn has_memory(&self) -> bool {

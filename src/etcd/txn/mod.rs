@@ -15,6 +15,7 @@ mod outcome;
 mod plan;
 mod routine;
 
+use bytes::Bytes;
 use raftkv_api::{ErrorCode, ListingRestarts, Operation, Outcome, Request};
 use raftkv_base::Revision;
 use raftkv_kv::{RoutineError, View};
@@ -27,14 +28,26 @@ use crate::access::ReadNeeds;
 use crate::encoding::KeyResponse;
 use crate::messages::etcdserverpb::PutRequest;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
-use crate::methods::{only_message, request};
+use crate::methods::only_message;
 use crate::range::require_key;
 use crate::state::{SlicedRead, read_once, when_applied};
 use crate::status::CallError;
 use crate::step::{Answer, Context, HandlerStep, StepResult, ask, decode};
 
+/// The only request of the call, within the operator's limit.
+#[inline]
+fn write_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
+    let message = only_message(cx)?;
+    let bytes_max = cx.node.limits().write_bytes_max;
+    if message.len() > bytes_max {
+        let cause = format!("the request has {} bytes, and --max-request-bytes is {bytes_max}", message.len());
+        return Err(CallError::of(ErrorCode::TransactionTooLarge, cause));
+    }
+    Ok(message)
+}
+
 pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
-    let mut asked: PutRequest = request(cx)?;
+    let mut asked: PutRequest = decode(write_message(cx)?)?;
     if asked.lease != 0 || asked.prev_kv || asked.ignore_value || asked.ignore_lease {
         return begin(OperationRequest::RequestPut(asked), cx);
     }
@@ -50,11 +63,11 @@ pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
 }
 
 pub(crate) fn delete_range(cx: &mut Context<'_>) -> StepResult {
-    begin(OperationRequest::RequestDeleteRange(request(cx)?), cx)
+    begin(OperationRequest::RequestDeleteRange(decode(write_message(cx)?)?), cx)
 }
 
 pub(crate) fn txn(cx: &mut Context<'_>) -> StepResult {
-    let message = only_message(cx)?;
+    let message = write_message(cx)?;
     plan::check_element_count(&message)?;
     begin(OperationRequest::RequestTxn(decode(message)?), cx)
 }

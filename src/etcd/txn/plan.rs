@@ -17,8 +17,6 @@ use crate::range::{is_serializable, require_key, selected_in};
 use crate::status::{CallError, Code};
 use crate::step::Context;
 
-/// Most conditions or operations in one list, as in etcd. A nested transaction gets the rest of its parent's limit.
-const OPERATIONS_MAX: usize = raftkv_base::limits::GATEWAY_OPERATIONS_MAX;
 pub(super) const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 
 /// A checked `Compare`.
@@ -57,7 +55,7 @@ impl TxnPlan {
     pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<TxnPlan, CallError> {
         let is_serializable =
             matches!(&asked, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
-        let root = check_operation(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
+        let root = check_operation(asked, cx.node.limits().txn_operations_max, cx.call.options.dialect, cx.home())?;
         // etcd reports all other faults first.
         if root.may_run_several() {
             root.writes()?;
@@ -155,7 +153,7 @@ fn check_txn(
 ) -> Result<TxnOperation, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
     let left = operations_max.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
-    // The gateway has always given each list the whole limit.
+    // A nested transaction gets the rest of its parent's limit. The gateway has always given each list the whole limit.
     let left = if dialect == Dialect::Gateway { operations_max } else { left };
     let branch = |operations: Vec<RequestOp>| {
         let one = |RequestOp { request }| {
@@ -190,20 +188,24 @@ fn check_compare(compare: Compare, home: &Home) -> Result<TxnCompare, CallError>
 #[derive(Default)]
 struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
-    deletes: Vec<&'a KeyRange>,
+    deleted_keys: BTreeSet<&'a [u8]>,
+    deleted_ranges: Vec<&'a KeyRange>,
 }
 
 impl<'a> WriteSet<'a> {
     fn conflicts_with(&self, other: &WriteSet<'_>) -> bool {
         let deletes_put = |one: &WriteSet<'_>, other: &WriteSet<'_>| {
-            one.deletes.iter().any(|range| other.puts.range::<[u8], _>(range.bounds()).next().is_some())
+            let has_put = |range: &&KeyRange| other.puts.range::<[u8], _>(range.bounds()).next().is_some();
+            !other.puts.is_empty()
+                && (!one.deleted_keys.is_disjoint(&other.puts) || one.deleted_ranges.iter().any(has_put))
         };
         !self.puts.is_disjoint(&other.puts) || deletes_put(self, other) || deletes_put(other, self)
     }
 
     fn with(mut self, other: WriteSet<'a>) -> WriteSet<'a> {
         self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
+        self.deleted_keys.extend(other.deleted_keys);
+        self.deleted_ranges.extend(other.deleted_ranges);
         self
     }
 
@@ -230,8 +232,11 @@ impl TxnOperation {
     fn writes(&self) -> Result<WriteSet<'_>, CallError> {
         Ok(match self {
             TxnOperation::Range(_) => WriteSet::default(),
-            TxnOperation::Put(put) => WriteSet { puts: [&put.key[..]].into(), deletes: Vec::new() },
-            TxnOperation::Delete { range, .. } => WriteSet { puts: BTreeSet::new(), deletes: vec![range] },
+            TxnOperation::Put(put) => WriteSet { puts: [&put.key[..]].into(), ..WriteSet::default() },
+            TxnOperation::Delete { range, .. } => match range.only_key() {
+                Some(key) => WriteSet { deleted_keys: [&key[..]].into(), ..WriteSet::default() },
+                None => WriteSet { deleted_ranges: vec![range], ..WriteSet::default() },
+            },
             TxnOperation::Txn { success, failure, .. } => {
                 WriteSet::of_branch(success)?.with(WriteSet::of_branch(failure)?)
             }

@@ -41,8 +41,8 @@ use crate::step::{
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
-/// A quiet watch gets progress this often if it asks for that. kubeadm gives etcd the same interval.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// An idle stream checks at least this often that its node still applies the log.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 /// The stream ends if it can't read the state of its node for this time.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// Most messages of the client that one step takes.
@@ -94,7 +94,7 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
         next_id: 0,
         deliveries: VecDeque::new(),
         owed_progress: (0, Revision::ZERO),
-        progress_at: cx.node.now() + PROGRESS_INTERVAL,
+        progress_at: cx.node.now() + cx.node.limits().progress_interval,
         stalled_since: None,
     };
     Box::new(stream).go_on(cx)
@@ -352,7 +352,7 @@ impl WatchStream {
         }
         let now = cx.node.now();
         if now >= self.progress_at {
-            self.progress_at = now + PROGRESS_INTERVAL;
+            self.progress_at = now + cx.node.limits().progress_interval;
             for (id, watch) in self.set.iter_mut() {
                 if std::mem::replace(&mut watch.is_quiet, true) && watch.with_progress && watch.from <= complete.next()
                 {
@@ -368,12 +368,19 @@ impl WatchStream {
         let set = (self.owed_progress.0 == 0).then(|| self.set.id());
         let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
         let from = self.set.complete_revision().next();
-        await_set(range, set, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
+        let until = self.progress_at.min(now + IDLE_MAX);
+        await_set(range, set, from, until.since(now), move |signal, cx| self.on_signal(signal, from, until, cx))
     }
 
-    fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> StepResult {
+    fn on_signal(
+        mut self: Box<Self>,
+        signal: Signal,
+        from: Revision,
+        until: Moment,
+        cx: &mut Context<'_>,
+    ) -> StepResult {
         self.set.skip_to(signal.quiet_before);
-        if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < self.progress_at {
+        if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < until {
             return self.go_on(cx);
         }
         // A node that has stopped applying the log looks like an idle one. Only a read exposes it.

@@ -41,6 +41,7 @@ const MEMORY_MIB: RangeInclusive<u64> = 64..=64 * 1024 * 1024;
 const SEGMENT_MIB: RangeInclusive<u64> = limits::SEGMENT_BYTES_MIN / MIB..=1024;
 const LOG_MEMORY_MIB: RangeInclusive<u64> = 1..=1024 * 1024;
 pub(super) const CONNECTIONS: RangeInclusive<u64> = 1..=1_000_000;
+const TXN_OPERATIONS: RangeInclusive<u64> = 1..=limits::TRANSACTION_KEYS_MAX as u64;
 const REQUESTS: RangeInclusive<u64> = 1..=10_000_000;
 /// The minimum has room for one connection with the largest frame and its answer.
 const BUFFERED_MIB: RangeInclusive<u64> = limits::CONNECTION_BUFFERED_BYTES_MAX as u64 * 2 / MIB..=1024 * 1024;
@@ -216,6 +217,11 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::CONNECTION_REQUESTS_MAX)]
     pub connection_requests_max: usize,
 
+    /// Most conditions, or operations, in one list of a transaction of etcd's clients: 1 to 4096
+    #[arg(long, value_name = "COUNT", value_parser = number::<usize>(TXN_OPERATIONS))]
+    #[arg(default_value_t = limits::GATEWAY_OPERATIONS_MAX)]
+    pub max_txn_ops: usize,
+
     /// Memory for the buffers of all connections together, in MiB. At the limit, the node stops reading from clients
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
     #[arg(default_value_t = limits::BUFFERED_BYTES_MAX as u64 / MIB)]
@@ -259,6 +265,12 @@ fn net_threads(text: &str) -> Result<usize, String> {
 
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).expect("a default is a few seconds")
+}
+
+/// Installers often give etcd a far larger `--max-txn-ops` than their clients need. So such a value is no error.
+pub fn txn_operations_warning(wanted: usize) -> Option<String> {
+    let limit = limits::TRANSACTION_KEYS_MAX;
+    (wanted > limit).then(|| format!("--max-txn-ops {wanted} counts as {limit}, which is the limit of a transaction"))
 }
 
 /// Checks the name of a cluster, which `--cluster` gives.
@@ -397,6 +409,7 @@ impl NodeArgs {
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
+        more.call_limits.txn_operations_max = self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX);
         more.net_threads = self.net_threads;
         more.leader_priority = self.leader_priority;
         more.join = self.join.iter().map(Address::to_string).collect();
@@ -418,13 +431,14 @@ impl NodeArgs {
         within("--log-memory-mib", self.log_memory_mib, LOG_MEMORY_MIB)?;
         within("--connections-max", self.connections_max as u64, CONNECTIONS)?;
         within("--http-connections-max", self.http.http_connections_max as u64, CONNECTIONS)?;
+        within("--max-txn-ops", self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX) as u64, TXN_OPERATIONS)?;
         within("--requests-max", self.requests_max as u64, REQUESTS)?;
         within("--connection-requests-max", self.connection_requests_max as u64, 1..=self.requests_max as u64)?;
         within("--buffered-mib", self.buffered_mib, BUFFERED_MIB)
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(txn_operations_warning(self.max_txn_ops));
         let lease = self.leases().map(|leases| {
             let promise = leases.promise(Duration::from_millis(self.election_timeout_min_ms));
             promise * (100 - leases.drift_percent) / 100
