@@ -10,6 +10,7 @@
 //!   backup        the last backup of the data (see `last_backup`)
 //!   suspect       exists while the node can't vouch for its whole log (see `mark`)
 //!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)
+//!   member, member.before-raftkv/   the fence against etcd, and etcd's files (see `takeover_directory`)
 //! ```
 
 use std::fs::{DirBuilder, File, Permissions};
@@ -29,6 +30,7 @@ use super::real::{RealDisk, sync_directory};
 use super::recovery::ReadSoFar;
 use super::segment::{WAL_DIR, sequence_of};
 use super::slots::TERM_FILE;
+use super::takeover_directory::{check_no_etcd_data, is_fenced};
 use super::wal::{OpenedLog, Wal, WalSettings};
 
 /// `raftkv restore` makes the files in this folder. It is gone when the directory is complete.
@@ -237,7 +239,10 @@ fn check_is_ours(path: &Path) -> Result<(), OpenError> {
             path.display()
         )));
     }
+    check_no_etcd_data(path)?;
+    // etcd allows other files in its directory, and installers rely on that.
     if !has_node_files(&names)
+        && !is_fenced(path)
         && let Some(other) = names.iter().find(|name| !is_harmless(name))
     {
         return Err(OpenError::Configuration(format!(
@@ -254,7 +259,8 @@ fn close_to_others(path: &Path) -> Result<Option<String>, OpenError> {
     let mode = || Ok::<_, OpenError>(path.metadata().map_err(|error| shown("open", path, error))?.mode() & 0o7777);
     let is_closed = |mode| mode & 0o777 == MODE;
     let before = mode()?;
-    if is_closed(before) {
+    // A fenced directory may hold the files of other users. The node's own files have closed modes.
+    if is_closed(before) || is_fenced(path) {
         return Ok(None);
     }
     let refused = std::fs::set_permissions(path, Permissions::from_mode(MODE)).err();

@@ -37,6 +37,7 @@
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | the format of a backup |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
+//! | `takeover_directory` | the same for a takeover of etcd's directory; the fence against etcd |
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
@@ -93,6 +94,7 @@ mod sector;
 mod segment;
 mod slots;
 mod snapshot;
+mod takeover_directory;
 mod usage;
 mod wal;
 mod walk;
@@ -125,5 +127,6 @@ pub use snapshot::{
     LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
     SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
 };
+pub use takeover_directory::TakeoverDirectory;
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

@@ -36,7 +36,7 @@ use crate::slots::TERM_FILE;
 use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 
 /// The parts of a data directory, in the order in which they are moved.
-const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
+pub(super) const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
 /// The cluster id follows.
 const OLD_FILES: &str = "before-recovery-";
 
@@ -155,7 +155,7 @@ fn remove_emptied(folder: &Path) {
 }
 
 /// Moves the parts of a data directory that are still in `from`. The identity moves once all others have durably moved.
-fn move_parts(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn move_parts(from: &Path, to: &Path) -> io::Result<()> {
     let sync = || sync_directory(to).and_then(|_| sync_directory(from));
     for part in PARTS {
         if part == IDENTITY_FILE {
@@ -169,7 +169,7 @@ fn move_parts(from: &Path, to: &Path) -> io::Result<()> {
     sync().map(|_| ())
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to).map_err(|error| file_error("rename", from.display().to_string(), error))
 }
 

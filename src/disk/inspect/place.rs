@@ -11,6 +11,7 @@ use crate::error::OpenError;
 use crate::identity::IDENTITY_FILE;
 use crate::lock::LockState;
 use crate::read_only::ReadOnlyDisk;
+use crate::takeover_directory::check_no_etcd_data;
 
 /// The first bytes of a backup, and of an encrypted one.
 const BACKUPS: [&[u8]; 2] = [b"raftkvBK", b"raftkvEN"];
@@ -69,6 +70,7 @@ fn why_no_data_dir(path: &Path) -> Result<Option<String>, OpenError> {
     if has_node_files(&names) {
         return Ok(None);
     }
+    check_no_etcd_data(path)?;
     if let Some(part) = part_of(path) {
         return Ok(Some(part));
     }
