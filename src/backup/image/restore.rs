@@ -26,8 +26,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::access::AccessMode;
 use raftkv_api::restored_revision::RevisionFloor;
-use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PROFILES_LEVEL};
+use raftkv_base::{ClusterId, EntryId, HardState, Member, Members, Revision};
 use raftkv_disk::{
     DataDir, ImageError, Incoming, IncomingStep, OpenError, OpenedLog, SnapshotAbout, WalSettings, random_u128,
 };
@@ -84,6 +84,37 @@ impl<R: Read> Restoring<R> {
     ) -> Result<Restoring<R>, RestoreError> {
         let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
         let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
+        Restoring::begin_as(image, data_dir, settings, about)
+    }
+
+    /// Like [`Restoring::begin`], for one of the `members` that replace a stopped cluster. The image has the last state of that
+    /// cluster, so the revisions go on without a gap. The members have profiles.
+    pub fn begin_as_successor(
+        image: ImageReader<R>,
+        data_dir: DataDir,
+        settings: WalSettings,
+        members: Members,
+    ) -> Result<Restoring<R>, RestoreError> {
+        let old = image.about();
+        check_level(old)?;
+        // Members at index 1 would mark a cluster that has formed on empty directories.
+        let last = EntryId { index: old.last.index.next(), term: old.last.term };
+        let about = SnapshotAbout {
+            last,
+            readable_from: old.revision,
+            level: old.level.max(PROFILES_LEVEL),
+            members: (last.index, Arc::new(members)),
+            ..*old
+        };
+        Restoring::begin_as(image, data_dir, settings, about)
+    }
+
+    fn begin_as(
+        image: ImageReader<R>,
+        data_dir: DataDir,
+        settings: WalSettings,
+        about: SnapshotAbout,
+    ) -> Result<Restoring<R>, RestoreError> {
         let log = data_dir.open_log(settings, &mut |_| {})?;
         let first = part_of(&about, 0, raftkv_disk::about_chunk(&about).into());
         let mut incoming = log.snapshots.receive(&first)?;
@@ -140,13 +171,11 @@ fn part_of(about: &SnapshotAbout, offset: u64, data: Bytes) -> SnapshotPart {
     SnapshotPart { last: about.last, bytes_total: u64::MAX, offset, data }
 }
 
-fn in_new_cluster(
-    image: &SnapshotAbout,
-    revision: Option<Revision>,
-    data_dir: &DataDir,
-    address: &str,
-) -> Result<SnapshotAbout, RestoreError> {
-    let unsuitable = |what: String| RestoreError::Image(ImageError::Unsuitable(what));
+fn unsuitable(what: String) -> RestoreError {
+    RestoreError::Image(ImageError::Unsuitable(what))
+}
+
+fn check_level(image: &SnapshotAbout) -> Result<(), RestoreError> {
     if image.level > PEER_PROTOCOL_LEVEL {
         return Err(unsuitable(format!(
             "its cluster had feature level {}, and this program knows only levels up to {PEER_PROTOCOL_LEVEL}; use the \
@@ -154,6 +183,16 @@ fn in_new_cluster(
             image.level
         )));
     }
+    Ok(())
+}
+
+fn in_new_cluster(
+    image: &SnapshotAbout,
+    revision: Option<Revision>,
+    data_dir: &DataDir,
+    address: &str,
+) -> Result<SnapshotAbout, RestoreError> {
+    check_level(image)?;
     let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
     let cluster = ClusterId(random_u128()?);
     let own = Member { id: data_dir.node(), instance: Some(data_dir.instance()), address: address.into() };
