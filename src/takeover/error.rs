@@ -1,0 +1,50 @@
+//! The errors that end a takeover.
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+
+use raftkv_backup::RestoreError;
+use raftkv_disk::{ImageError, OpenError, TakeoverDirectory};
+
+pub(crate) const BY_SNAPSHOT: &str =
+    "move by a snapshot: etcdctl snapshot save, then etcdutl snapshot restore into a new directory for each member";
+
+#[derive(Debug, thiserror::Error)]
+pub enum TakeoverError {
+    /// A sentence with the way out.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{place}: {source}")]
+    File { place: String, source: io::Error },
+    #[error("etcd's database: {0}")]
+    Image(#[from] ImageError),
+    #[error(transparent)]
+    Staging(#[from] RestoreError),
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("etcd's data are not taken over: {source}. {consequence} (raftkv manual takeover)")]
+    Unfinished { source: Box<TakeoverError>, consequence: &'static str },
+}
+
+impl TakeoverError {
+    pub(crate) fn file(path: &Path, source: impl Into<io::Error>) -> TakeoverError {
+        TakeoverError::File { place: path.display().to_string(), source: source.into() }
+    }
+
+    pub(crate) fn damaged(path: &Path, what: impl Display) -> TakeoverError {
+        let path = path.display();
+        TakeoverError::Refused(format!("{path} is damaged: {what}; replace this member in etcd, or {BY_SNAPSHOT}"))
+    }
+
+    pub(crate) fn with_consequence(self, directory: &TakeoverDirectory) -> TakeoverError {
+        let consequence = if directory.is_fenced() {
+            "etcd's files are intact, but etcd can't start here until you undo the fence"
+        } else {
+            "etcd's files are unchanged"
+        };
+        TakeoverError::Unfinished { source: Box::new(self), consequence }
+    }
+}

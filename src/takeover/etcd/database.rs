@@ -1,0 +1,58 @@
+//! The facts of etcd's database that its image does not hold.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+
+use prost::Message;
+use raftkv_backup::EtcdDatabase;
+use raftkv_disk::ImageError;
+
+use super::records::invalid;
+use super::requests::CORRUPT_ALARM;
+use super::v2_store::V2Store;
+
+#[derive(Message)]
+struct StoredAlarm {
+    #[prost(int32, tag = "2")]
+    alarm: i32,
+}
+
+pub(super) struct DatabaseFacts {
+    /// The database has applied at least the entries up to this index.
+    pub applied: u64,
+    pub members: V2Store,
+    /// From version 3.6 on, etcd itself relies on `members`.
+    pub has_current_members: bool,
+    pub leases: BTreeSet<u64>,
+    pub has_corrupt_alarm: bool,
+}
+
+impl DatabaseFacts {
+    pub fn read(file: &File) -> Result<DatabaseFacts, ImageError> {
+        let mut database = EtcdDatabase::open(file, file.metadata()?.len())?;
+        let number = |bytes: &Vec<u8>| {
+            <[u8; 8]>::try_from(&bytes[..]).map(u64::from_be_bytes).map_err(|_| invalid("a number is malformed"))
+        };
+        let is_corrupt =
+            |key: &Vec<u8>| StoredAlarm::decode(&key[..]).ok().is_none_or(|stored| stored.alarm == CORRUPT_ALARM);
+        let meta = database.read_bucket("meta")?;
+        Ok(DatabaseFacts {
+            applied: meta.get(&b"consistent_index"[..]).map_or(Ok(0), number)?,
+            members: V2Store::of_buckets(&database.read_bucket("members")?, &database.read_bucket("members_removed")?)?,
+            has_current_members: meta.contains_key(&b"storageVersion"[..]),
+            leases: database.read_bucket("lease")?.keys().map(number).collect::<Result<_, _>>()?,
+            has_corrupt_alarm: database.read_bucket("alarm")?.keys().any(is_corrupt),
+        })
+    }
+}
+
+/// Whether etcd has only created the file, as in a first start that failed.
+pub(super) fn is_unused(file: &File) -> Result<bool, ImageError> {
+    let bytes = file.metadata()?.len();
+    if bytes == 0 {
+        return Ok(true);
+    }
+    let mut database = EtcdDatabase::open(file, bytes)?;
+    let is_empty = |name| database.read_bucket(name).is_ok_and(|bucket| bucket.is_empty());
+    Ok(["members", "lease", "authUsers", "key"].into_iter().all(is_empty))
+}

@@ -1,0 +1,88 @@
+//! Takes over the data directories of a stopped etcd. It runs before the node starts, and leaves an ordinary data directory.
+//!
+//! No member coordinates. Each member asks all others for their status, again and again, and takes these steps:
+//!
+//! | step | when | action |
+//! |---|---|---|
+//! | report | at the start | locks and reads etcd's files, converts the database, and checks the limits |
+//! | decide | all members have reported | computes the plan, a pure function of the reports |
+//! | stage | it has the plan's image | writes the node's files into a folder beside etcd's |
+//! | fence | all members have staged this plan | keeps etcd from starting on the directory |
+//! | publish | all have also fenced, or a node of the planned cluster calls | moves the node's files into place |
+//!
+//! The new cluster id is a hash of the reports, and so names the plan. If etcd runs again on a directory without a fence, that
+//! report changes, and all members stage again. A fenced member can do so, too, because etcd's files stay. Once all members have
+//! staged and fenced, no report can change. So at most one plan is ever published, and it has etcd's last state.
+//!
+//! | module | content |
+//! |---|---|
+//! | `etcd/` | reads etcd's files, and makes the report |
+//! | `image` | the converted database in a temporary file |
+//! | `report` | the messages between the members |
+//! | `decision`, `plan` | choose the database; name the new cluster and its members |
+//! | `protocol`, `port` | ask the other members; answer them |
+//! | `steps` | the steps above |
+//! | `error` | why a takeover ends |
+//!
+//! [`TakeoverDirectory`] makes each step safe across a crash. This crate never applies an entry of etcd's log, never writes to
+//! etcd's files, and never speaks etcd's peer protocol.
+
+mod decision;
+mod error;
+mod etcd;
+mod image;
+mod plan;
+mod port;
+mod protocol;
+mod report;
+mod steps;
+
+use std::net::TcpListener;
+use std::path::Path;
+
+pub use error::TakeoverError;
+use etcd::EtcdFiles;
+use raftkv_base::url::Url;
+use raftkv_disk::{DataDir, TakeoverDirectory};
+use raftkv_tls::Certificates;
+
+/// The settings of the node that will run on the directory.
+pub struct TakeoverSettings<'a> {
+    pub data_dir: &'a Path,
+    /// The folder of etcd's log, if the flags name one.
+    pub wal_dir: Option<&'a Path>,
+    pub cluster_name: &'a str,
+    pub segment_bytes: u64,
+    /// For dialing a peer URL with TLS.
+    pub dial_certificates: Option<Certificates>,
+    /// `None`: the peer port is plain.
+    pub port_certificates: Option<Certificates>,
+    /// Binds the peer port.
+    pub bind: &'a dyn Fn() -> Result<Vec<TcpListener>, String>,
+    /// Says why the node could not run. It is called before any change.
+    pub check: &'a dyn Fn(&Requirements) -> Result<(), String>,
+}
+
+/// The demands that etcd's data make on the node.
+pub struct Requirements {
+    /// The memory for the keys and values.
+    pub data_bytes: u64,
+    pub has_authentication: bool,
+    /// The peer URLs of all other members.
+    pub peer_urls: Vec<Url>,
+}
+
+/// Fences the directory, and takes over etcd's data if it has any. Waits for the other members without a time limit.
+pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<(), TakeoverError> {
+    let directory = TakeoverDirectory::open(settings.data_dir)?;
+    let files = match directory.etcd_folder() {
+        None if DataDir::has_log(settings.data_dir) => None,
+        folder => EtcdFiles::lock(settings, folder)?,
+    };
+    directory.check_movable()?;
+    let Some(files) = files else { return Ok(directory.fence_without_takeover()?) };
+    let result = steps::run(settings, &directory, &files);
+    // An etcd that already waits for these locks has passed the fence. So they stay until the process ends.
+    std::mem::forget(files);
+    result.map_err(|error| error.with_consequence(&directory))
+}

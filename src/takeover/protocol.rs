@@ -1,0 +1,107 @@
+//! The protocol between members that take over, and its dialing side. Each connection carries one request.
+//!
+//! ```text
+//! request                                     answer
+//! | "TAKEOVER/1 status\r\n" |                 | "TAKEOVER" | length u32, big-endian | MemberStatus |
+//! | "TAKEOVER/1 upload\r\n" | an image |      the same, after the image is stored
+//! ```
+//!
+//! A member believes only answers from the URLs in etcd's data, and sends its image only there. No request fetches data.
+//! A running etcd takes the request for bad HTTP, and its answer reveals it.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use prost::Message;
+use raftkv_base::url::Url;
+use raftkv_tls::{Certificates, PeerStream};
+
+use crate::image::ImageFile;
+use crate::report::{EtcdMember, MemberStatus};
+
+pub(crate) const STATUS_REQUEST: &[u8; 19] = b"TAKEOVER/1 status\r\n";
+pub(crate) const UPLOAD_REQUEST: &[u8; 19] = b"TAKEOVER/1 upload\r\n";
+const ANSWER_MAGIC: &[u8; 8] = b"TAKEOVER";
+const STATUS_BYTES_MAX: usize = 64 * 1024;
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for one read or write.
+pub(crate) const IO_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A connection, with or without TLS.
+pub(crate) trait Stream: Read + Write {}
+
+impl<S: Read + Write> Stream for S {}
+
+pub(crate) fn configure(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nonblocking(false)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(IO_TIMEOUT))?;
+    socket.set_write_timeout(Some(IO_TIMEOUT))
+}
+
+pub(crate) fn ask_status(peer: &EtcdMember, certificates: Option<&Certificates>) -> io::Result<MemberStatus> {
+    let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
+    stream.write_all(STATUS_REQUEST)?;
+    read_status(&mut *stream)
+}
+
+pub(crate) fn upload(peer: &EtcdMember, certificates: Option<&Certificates>, image: &ImageFile) -> io::Result<()> {
+    let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
+    stream.write_all(UPLOAD_REQUEST)?;
+    io::copy(&mut image.content()?, &mut stream)?;
+    read_status(&mut *stream).map(|_| ())
+}
+
+pub(crate) fn write_status(stream: &mut dyn Stream, status: &MemberStatus) -> io::Result<()> {
+    let message = status.encode_to_vec();
+    stream.write_all(&[&ANSWER_MAGIC[..], &(message.len() as u32).to_be_bytes(), &message].concat())?;
+    stream.flush()
+}
+
+fn read_status(stream: &mut dyn Stream) -> io::Result<MemberStatus> {
+    stream.flush()?;
+    let mut magic = [0; ANSWER_MAGIC.len()];
+    stream.read_exact(&mut magic).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => io::Error::other("it closes the connection; its log may say why"),
+        io::ErrorKind::WouldBlock => io::Error::other("it does not answer; it may still be reading its database"),
+        _ => error,
+    })?;
+    if magic.starts_with(b"HTTP/") {
+        return Err(io::Error::other("etcd still runs there; all members must stop, and then start as raftkv"));
+    }
+    if magic != *ANSWER_MAGIC {
+        return Err(io::Error::other("it runs without a takeover: it has finished, or has found no data of etcd"));
+    }
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let length = u32::from_be_bytes(length) as usize;
+    if length > STATUS_BYTES_MAX {
+        return Err(io::Error::other(format!("its answer has {length} bytes, and the limit is {STATUS_BYTES_MAX}")));
+    }
+    let mut message = vec![0; length];
+    stream.read_exact(&mut message)?;
+    Ok(MemberStatus::decode(&message[..])?)
+}
+
+fn dial(url: &Url, certificates: Option<&Certificates>) -> io::Result<Box<dyn Stream>> {
+    let addresses = url.address.to_socket_addrs()?;
+    let socket = first_success(addresses, |address| TcpStream::connect_timeout(&address, DIAL_TIMEOUT))?;
+    configure(&socket)?;
+    if !url.scheme.has_tls() {
+        return Ok(Box::new(socket));
+    }
+    let certificates = certificates.ok_or_else(|| io::Error::other("its URL needs --peer-cert-file"))?;
+    Ok(Box::new(PeerStream::connect(certificates, socket, &url.address)?))
+}
+
+fn first_success<A, T>(addresses: impl IntoIterator<Item = A>, attempt: impl Fn(A) -> io::Result<T>) -> io::Result<T> {
+    let mut last_error = io::Error::other("it has no address");
+    for address in addresses {
+        match attempt(address) {
+            Ok(connection) => return Ok(connection),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
