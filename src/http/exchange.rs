@@ -12,10 +12,10 @@
 //! | performing, calling | the end of the answer | idle |
 
 use std::mem::take;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raftkv_api::access::AccessMode;
 use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
 use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
@@ -24,11 +24,12 @@ use raftkv_shared::events::result_cost_bytes;
 
 use super::etcd_node::EtcdNode;
 use super::gateway::GatewayCall;
-use super::login::{HttpUser, after_login, challenge};
+use super::login::{HttpUser, after_login, challenge, check_certificate};
+use super::origin::{allowed_origin, share_with};
 use super::port::{PAUSE, SPARE_MEMORY_END_BYTES, SWEEP_INTERVAL, Site, has_memory};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
-use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_probe, is_watch, route};
+use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_watch, route};
 use crate::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX};
 
 /// A watch holds its prefix in both ends of its range, and in the node's index of polls.
@@ -59,6 +60,8 @@ pub struct HttpExchange {
     head_bytes: usize,
     user: HttpUser,
     is_from_page: bool,
+    /// The other site that may read the answer.
+    allowed_origin: Option<Arc<str>>,
 }
 
 #[derive(Default)]
@@ -118,10 +121,10 @@ impl HttpExchange {
                 + request.header("authorization").map_or(0, str::len);
             self.has_watch = is_watch(&request);
             self.is_from_page = request.header("x-raftkv") == Some("page");
-            let credentials = self.user.begin(&request, context);
-            let is_protected = is_probe(&request) && context.shared().served.access_mode() == AccessMode::On;
-            let handled =
-                route(request, if is_protected { ClientTrust::Untrusted } else { caller }, &context.port, node.site);
+            self.allowed_origin = allowed_origin(&request, node.site).cloned();
+            check_certificate(&request, &node.site.rules, context)?;
+            let credentials = self.user.begin(&request, &node.site.rules, context);
+            let handled = route(request, caller, &context.port, node.site);
             match credentials {
                 Some(credentials) => {
                     context.has_seen_secret = true;
@@ -203,6 +206,9 @@ impl HttpExchange {
                 if response.status == 401 {
                     response = response.with("WWW-Authenticate", challenge(self.is_from_page));
                 }
+                if let Some(origin) = self.allowed_origin.take() {
+                    response = share_with(&origin, response);
+                }
                 self.forget_request();
                 HttpProgress::Responds(response)
             }
@@ -223,7 +229,8 @@ impl HttpExchange {
                     Err(refusal) => self.take_answer(Err(refusal), then),
                 }
             }
-            HttpStep::Call(call) => {
+            HttpStep::Call(mut call) => {
+                call.allowed_origin = self.allowed_origin.take();
                 self.has_watch = call.is_long_lived();
                 self.run_call(call, out, node)
             }

@@ -8,6 +8,7 @@
 //! | `connection`, `http2` | a connection in HTTP/1, and in HTTP/2 |
 //! | `exchange` | takes a request of either version to its answer |
 //! | `request`, `query`, `response` | the forms of HTTP |
+//! | `rules` | the services of one listener, and the clients that it admits |
 //! | `origin` | keeps the pages of other sites out |
 //! | `login`, `user` | finds the user of a request; shows its rights |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
@@ -42,7 +43,9 @@ mod query;
 pub mod request;
 pub mod response;
 pub mod routes;
+mod rules;
 mod transaction;
 mod user;
 
-pub use port::{HttpSettings, Site, open_connection, serve};
+pub use port::{HttpListener, HttpSettings, Site, open_connection, serve};
+pub use rules::{HostRule, ListenerRules, Services};

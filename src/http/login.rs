@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftkv_api::access::{Caller, Identity};
+use raftkv_api::access::{AccessMode, Caller, Identity};
 use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
 use raftkv_net::RequestContext;
 use raftkv_shared::users::{UnmatchedCertificate, check_users_confirmed};
 
+use super::gateway;
 use super::request::HttpRequest;
-use super::routes::{Handled, HttpStep, ask, is_probe};
+use super::response::HttpError;
+use super::routes::{Handled, HttpStep, ask};
+use super::rules::{ListenerRules, Services};
 
 #[derive(Clone, Default)]
 pub struct HttpUser {
@@ -42,6 +45,27 @@ pub fn is_basic(header: &str) -> bool {
     header.trim().split_once(' ').is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))
 }
 
+/// See [`ListenerRules::refuses_named_certificates`]. Beside gRPC, `/v1/` gives such a client no further access, and so takes it.
+#[inline]
+pub fn check_certificate(
+    request: &HttpRequest,
+    rules: &ListenerRules,
+    context: &RequestContext<'_>,
+) -> Result<(), HttpError> {
+    if !rules.refuses_named_certificates || context.shared().served.access_mode() != AccessMode::On {
+        return Ok(());
+    }
+    let is_restricted = gateway::method_of(&request.path).is_some()
+        || (rules.services == Services::Http && request.path.starts_with("/v1/"));
+    if is_restricted && context.unmatched_certificate().is_some() {
+        return Err(HttpError::bad(
+            "while authentication is on, this path takes no certificate with a CommonName; use gRPC, or a token and a \
+             certificate without that name",
+        ));
+    }
+    Ok(())
+}
+
 fn credentials_of(header: &str) -> Result<Credentials, Error> {
     let malformed = || {
         let message =
@@ -63,13 +87,18 @@ impl HttpUser {
     }
 
     /// Takes the user of a new request. Returns the credentials if they need a login first.
-    pub fn begin(&mut self, request: &HttpRequest, context: &mut RequestContext<'_>) -> Option<HeaderLogin> {
+    pub fn begin(
+        &mut self,
+        request: &HttpRequest,
+        rules: &ListenerRules,
+        context: &mut RequestContext<'_>,
+    ) -> Option<HeaderLogin> {
         let changes = context.shared().served.access_changes();
         let has_lease = context.port.now < context.shared().served.until();
-        if changes == 0 && (has_lease || is_probe(request)) {
+        if changes == 0 && (has_lease || rules.is_public(request)) {
             return None;
         }
-        if is_probe(request) {
+        if rules.is_public(request) {
             *self = HttpUser {
                 identity: Some(Arc::new(Identity { caller: Caller::NODE, ..Identity::default() })),
                 ..HttpUser::default()

@@ -43,7 +43,8 @@ pub fn metrics() -> Handled {
         let text = metrics::text(status, stored, site);
         let finish = |text: String| respond(HttpResponse::new(200, "text/plain; version=0.0.4; charset=utf-8", text));
         // The same thread reports the storage and the shares. If it hangs, a scrape must not wait for it twice.
-        if stored.is_none() {
+        // The shares name users and addresses, so they are no part of open metrics.
+        if stored.is_none() || site.rules.has_open_metrics {
             return finish(text);
         }
         // The list names only the clients that the caller may see.

@@ -9,15 +9,18 @@
 //! etcd's clients send no such header. Under `/v3/`, `Origin` stops a form; browsers have sent it with each `POST` since 2019.
 //!
 //! A load balancer may send the name of its pool as `Host`. So the probes take any `Host`, and give no details to a request with a foreign `Host`.
+//!
+//! The rules of a listener can admit fewer or more hosts, and the pages of chosen sites (CORS).
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 
 use super::port::Site;
 use super::request::HttpRequest;
-use super::response::HttpError;
-use super::routes::is_probe;
+use super::response::{HttpError, HttpResponse};
+use super::rules::HostRule;
 
 /// Browsers always send the header. Clients of HTTP/1.0 need not.
 fn authority_of(request: &HttpRequest) -> &str {
@@ -28,14 +31,36 @@ pub fn has_own_host(request: &HttpRequest, site: &Site) -> bool {
     is_own(host_of(authority_of(request)), site)
 }
 
+/// The entry of the listener's origins that admits the request's page. raftkv's own paths admit no other site.
+#[inline]
+pub fn allowed_origin<'a>(request: &HttpRequest, site: &'a Site) -> Option<&'a Arc<str>> {
+    let admits = |allowed: &str| request.header("origin").is_some_and(|origin| allowed == "*" || allowed == origin);
+    site.rules.origins.iter().find(|allowed| admits(allowed) && !request.path.starts_with("/v1/"))
+}
+
+/// Lets the pages of `origin` read the answer.
+#[cold]
+pub fn share_with(origin: &str, response: HttpResponse) -> HttpResponse {
+    response
+        .with("Access-Control-Allow-Origin", origin)
+        .with("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE")
+        .with("Access-Control-Allow-Headers", "accept, content-type, authorization")
+}
+
+fn foreign_host(host: &str, site: &Site) -> HttpError {
+    let option = site.rules.hosts_option;
+    if site.rules.hosts == HostRule::Listed {
+        return HttpError::new(421, "forbidden", format!("{host:.255} is no name of this node; add it to {option}"));
+    }
+    let why = format!("{host:.255} is no name of this node; use its IP address, or start it with {option} NAME");
+    HttpError::new(403, "forbidden", why)
+}
+
 pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let forbidden = |message: &str| Err(HttpError::new(403, "forbidden", message));
     let authority = authority_of(request);
-    if !is_probe(request) && !has_own_host(request, site) && holds(Guard::HostChecked) {
-        return forbidden(&format!(
-            "{:.255} is no name of this node; use its IP address, or start it with --http-host NAME",
-            host_of(authority)
-        ));
+    if !has_own_host(request, site) && !site.rules.is_public(request) && holds(Guard::HostChecked) {
+        return Err(foreign_host(host_of(authority), site));
     }
     let is_same =
         |origin: &str| origin.split_once("://").is_some_and(|(_, other)| other.eq_ignore_ascii_case(authority));
@@ -43,7 +68,7 @@ pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let is_direct = |from: &str| from == "same-origin" || from == "none" || request.path == "/";
     let is_own_page =
         request.header("origin").is_none_or(is_same) && request.header("sec-fetch-site").is_none_or(is_direct);
-    if !is_own_page && holds(Guard::OriginChecked) {
+    if !is_own_page && allowed_origin(request, site).is_none() && holds(Guard::OriginChecked) {
         return forbidden("the pages of other sites can't use this port");
     }
     let needs_header = !request.only_reads() && request.path.starts_with("/v1/");
@@ -59,8 +84,16 @@ fn host_of(authority: &str) -> &str {
 }
 
 fn is_own(host: &str, site: &Site) -> bool {
-    let mut names = site.names.iter().map(|name| host_of(name)).chain(["localhost"]);
-    host.parse::<IpAddr>().is_ok()
-        || names.any(|name| name.eq_ignore_ascii_case(host))
-        || site.certificates.as_ref().is_some_and(|certificates| certificates.trust().names(host))
+    // An IPv6 address without brackets can look like a host with a port.
+    let is_listed = || site.names.iter().any(|name| name == host || host_of(name).eq_ignore_ascii_case(host));
+    match site.rules.hosts {
+        HostRule::Any => true,
+        HostRule::Listed => is_listed(),
+        HostRule::Own => {
+            host.parse::<IpAddr>().is_ok()
+                || host.eq_ignore_ascii_case("localhost")
+                || is_listed()
+                || site.certificates.as_ref().is_some_and(|certificates| certificates.trust().names(host))
+        }
+    }
 }

@@ -1,6 +1,5 @@
 //! Starts the loop of the HTTP port, and holds the state that its connections share.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
@@ -8,13 +7,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raftkv_base::Moment;
 use raftkv_metrics::{NetCounters, Stages};
-use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, PortState, SharedRoster};
+use raftkv_net::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
+use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, NodeTls, PortState, SharedRoster};
 use raftkv_server::node::start::{Node, NodeError};
 use raftkv_shared::SharedState;
 use raftkv_shared::audit::AuditSink;
-use raftkv_tls::Certificates;
+use raftkv_tls::{Certificates, TlsMode};
 
 use super::connection::HttpConnection;
+use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
 /// A connection that waits for memory, or for a leader, looks again after this time.
@@ -24,16 +25,40 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Between the limit of [`has_memory`] and this one, the port still serves small answers, and one large request at a time.
 pub const SPARE_MEMORY_END_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 32 * 23;
 
+pub struct HttpListener {
+    pub socket: ListeningSocket,
+    /// The mode in which the listener uses the node's certificates for clients. `None`: it has no TLS.
+    pub tls_mode: Option<TlsMode>,
+    pub rules: ListenerRules,
+}
+
+impl HttpListener {
+    fn into_settings(self, site: &Site) -> ListenerSettings {
+        let tls = self.tls_mode.map(|mode| {
+            let certificates =
+                site.certificates.clone().expect("only a node with certificates has a listener with TLS");
+            NodeTls { certificates, mode }
+        });
+        let pool = match self.rules.services {
+            Services::All | Services::Grpc | Services::Http => ConnectionPool::Clients,
+            Services::Monitoring => ConnectionPool::Monitoring,
+        };
+        ListenerSettings { socket: self.socket, tls, pool }
+    }
+}
+
 pub struct HttpSettings {
-    pub listener: TcpListener,
+    pub listeners: Vec<HttpListener>,
     /// See [`Site::names`].
     pub names: Vec<String>,
     pub connections_max: usize,
     pub request_timeout: Duration,
 }
 
-#[derive(Default)]
+/// Each listener has a clone with its own rules.
+#[derive(Clone, Default)]
 pub struct Site {
+    pub rules: ListenerRules,
     /// The host names of this node, with or without a port.
     pub names: Vec<String>,
     pub certificates: Option<Certificates>,
@@ -48,13 +73,13 @@ pub struct Site {
     /// The node answers each request within this time, unless it hangs.
     pub node_timeout: Duration,
     /// When the last write of `/ready?write` has succeeded.
-    pub ready_at: Mutex<Option<Instant>>,
+    pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The room that writes in progress hold for their answers.
-    pub promised_bytes: AtomicUsize,
+    pub promised_bytes: Arc<AtomicUsize>,
     /// The number of connections in HTTP/2 that have reserved memory for a large request.
-    pub uploading_connections: AtomicUsize,
+    pub uploading_connections: Arc<AtomicUsize>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
-    pub known_revision: AtomicU64,
+    pub known_revision: Arc<AtomicU64>,
 }
 
 impl Site {
@@ -76,10 +101,10 @@ pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProt
 
 /// The port is served until the node ends.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
-    let HttpSettings { listener, names, connections_max, request_timeout } = settings;
+    let HttpSettings { listeners, names, connections_max, request_timeout } = settings;
     let LocalAccess { counters, stages, tls, roster, shared, audit } = node.access.clone();
     let own_counters = Arc::<NetCounters>::default();
-    let site = Arc::new(Site {
+    let site = Site {
         names,
         certificates: tls.map(|tls| tls.certificates),
         connections_max: Some(connections_max),
@@ -90,13 +115,16 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         audit,
         node_timeout: 2 * request_timeout,
         ..Site::default()
-    });
+    };
+    let site_of = |listener: &HttpListener| Arc::new(Site { rules: listener.rules.clone(), ..site.clone() });
+    let sites: Vec<Arc<Site>> = listeners.iter().map(site_of).collect();
+    let listeners = listeners.into_iter().map(|listener| listener.into_settings(&site)).collect();
     let limits = NetLimits {
         connections_max,
         buffered_bytes_max: HTTP_BUFFERED_BYTES_MAX,
         write_deadline: HTTP_IDLE_DEADLINE,
         ..NetLimits::default()
     };
-    let open = Arc::new(move |now| open_connection(&site, now));
-    node.serve_multiplexed(MultiplexedSettings { listener, limits, counters: own_counters, open })
+    let open = Arc::new(move |listener: usize, now| open_connection(&sites[listener], now));
+    node.serve_multiplexed(MultiplexedSettings { listeners, limits, counters: own_counters, open })
 }

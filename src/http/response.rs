@@ -111,6 +111,7 @@ fn phrase(status: u16) -> &'static str {
         410 => "Gone",
         412 => "Precondition Failed",
         413 => "Content Too Large",
+        421 => "Misdirected Request",
         429 => "Too Many Requests",
         431 => "Request Header Fields Too Large",
         500 => "Internal Server Error",

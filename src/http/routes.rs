@@ -23,7 +23,7 @@ const TLS_REQUIRED: &str = "this node requires https, and a client's certificate
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientTrust {
     Trusted,
-    /// It lacks the required certificate or user, and may ask only for the node's health.
+    /// It lacks the required certificate, and may ask for the node's health at most.
     Untrusted,
 }
 
@@ -64,12 +64,21 @@ pub fn is_probe(request: &HttpRequest) -> bool {
     request.path == "/health" || request.path == "/ready" || probes::has_checks(request)
 }
 
+pub fn is_metrics(request: &HttpRequest) -> bool {
+    request.path == "/metrics"
+}
+
 pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: &Site) -> Handled {
     let path = request.path.as_str();
-    if caller == ClientTrust::Untrusted && !is_probe(&request) {
+    if caller == ClientTrust::Untrusted && (site.rules.has_strict_probes || !is_probe(&request)) {
         return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
     }
+    site.rules.check_path(&request)?;
     origin::check(&request, site)?;
+    // A browser's preflight request needs only the headers that the exchange adds.
+    if origin::allowed_origin(&request, site).is_some() && request.method == "OPTIONS" {
+        return respond(HttpResponse::new(200, "text/plain; charset=utf-8", ""));
+    }
     let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
         "/" => ("GET, HEAD", &|_| page()),
         // HAProxy probes with OPTIONS by default.

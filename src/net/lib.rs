@@ -18,6 +18,7 @@
 //! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
 //! | `dispatcher` | admission in fair shares, local reads, runs, and the way to consensus and back, for all protocols. Pure |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
+//! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
 //! | `mailbox` | the inbox of a loop |
 //! | `traffic` | the count of the bytes on all sockets |
 //! | `local`, `roster` | the handles for other threads; the members for them |
@@ -47,6 +48,7 @@ mod dispatcher;
 mod event_loop;
 #[doc(hidden)]
 pub mod limits;
+pub mod listening;
 mod local;
 mod mailbox;
 #[cfg(feature = "mutants")]
@@ -105,8 +107,8 @@ pub struct NetConfig {
     pub me: Me,
     /// The addresses of peers in the options. They count more than the addresses in the log, so that a peer can move.
     pub optional_addresses: Vec<(NodeId, Arc<str>)>,
-    /// The socket is bound already, so that a port in use keeps the node from starting. `None`: another loop accepts.
-    pub listener: Option<TcpListener>,
+    /// The sockets are bound already, so that a port in use keeps the node from starting.
+    pub listeners: Vec<TcpListener>,
     pub tls: Option<NodeTls>,
     pub limits: NetLimits,
     /// How long the thread polls for the next event before it sleeps.

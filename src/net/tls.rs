@@ -9,7 +9,6 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
-use mio::net::TcpStream;
 use parking_lot::Mutex;
 use raftkv_api::access::AccessMode;
 use raftkv_api::{Outcome, Reply};
@@ -55,6 +54,11 @@ impl TlsPolicy {
         TlsPolicy { tls, ..TlsPolicy::default() }
     }
 
+    /// The policy for one listener of the port. The share of an address holds for all these listeners together.
+    pub fn for_listener(&self, tls: Option<NodeTls>) -> TlsPolicy {
+        TlsPolicy { tls, ..self.clone() }
+    }
+
     /// `None`: the node has no certificates.
     #[inline]
     pub fn settings(&self) -> Option<&NodeTls> {
@@ -64,12 +68,11 @@ impl TlsPolicy {
     /// Fails with `QuotaExceeded` if the address has used up its share.
     pub fn admit(
         &self,
-        stream: TcpStream,
+        socket: Socket,
         remote: SocketAddr,
         kind: PortKind,
         connections_max: usize,
     ) -> io::Result<Transport> {
-        let socket = Socket::accepted(stream)?;
         let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
         let slot = (tls.mode != TlsMode::Optional).then(|| self.take_slot(remote.ip(), connections_max)).transpose();
         let slot = slot.inspect_err(|error| self.report(remote, error))?;

@@ -2,7 +2,8 @@
 
 use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
-use raftkv_http::HttpSettings;
+use raftkv_http::{HttpListener, HttpSettings, ListenerRules};
+use raftkv_server::node::listen::BindOptions;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::descriptors::effective_connections;
 use raftkv_server::node::start::{Node, NodeError, listen};
@@ -12,7 +13,7 @@ use super::args::{CONNECTIONS, number};
 use crate::limits::HTTP_CONNECTIONS_MAX;
 
 /// The HTTP port may take this part of the open files, even if the other port needs them.
-const PARTS_OF_DESCRIPTORS: usize = 6;
+pub const PARTS_OF_DESCRIPTORS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct HttpArgs {
@@ -61,10 +62,28 @@ impl HttpArgs {
         Some(format!("{option} has no effect without --http"))
     }
 
-    /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
+    /// Binds the port, and takes its share of the open files from `settings`.
     pub fn bind(&self, settings: &mut Settings, net_threads: usize) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, net_threads, &mut Vec::new())?;
+        let connections_max = self.take_connections(settings, descriptors);
+        let socket = listen::bind_tcp("--http", &address, BindOptions::default())?;
+        let listeners = vec![HttpListener { socket, tls_mode: None, rules: ListenerRules::default() }];
+        let mut names = vec![address, settings.advertise.clone()];
+        names.extend(self.advertised(settings));
+        names.extend(self.further_names());
+        Ok(Some(HttpSettings { listeners, names, connections_max, request_timeout: settings.tuning.request_timeout }))
+    }
+
+    /// The machine's name, and the names in `--http-host`.
+    pub fn further_names(&self) -> Vec<String> {
+        let mut names = Servers::addresses(&self.http_host);
+        names.push(rustix::system::uname().nodename().to_string_lossy().into_owned());
+        names
+    }
+
+    /// Divides `descriptors` between the two ports, and returns the HTTP port's share. The log must always be able to open a file.
+    pub fn take_connections(&self, settings: &mut Settings, descriptors: usize) -> usize {
         let connections_max = share_of(descriptors, settings.net.connections_max).clamp(1, self.http_connections_max);
         if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
             settings.warnings.push(format!(
@@ -81,15 +100,7 @@ impl HttpArgs {
             ));
         }
         settings.net.connections_max = left.clamp(1, settings.net.connections_max);
-        let listener = listen::bind("--http", &address)?;
-        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names = [
-            vec![address, settings.advertise.clone(), machine],
-            Vec::from_iter(self.advertised(settings)),
-            Servers::addresses(&self.http_host),
-        ]
-        .concat();
-        Ok(Some(HttpSettings { listener, names, connections_max, request_timeout: settings.tuning.request_timeout }))
+        connections_max
     }
 }
 
@@ -103,13 +114,17 @@ fn descriptors_for(share: usize, of_other_port: usize) -> usize {
     (share * PARTS_OF_DESCRIPTORS).min(share + of_other_port)
 }
 
-pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
-    let failed = |source| NodeError::Io { what: "the HTTP thread can't be started".to_string(), source };
-    let (bound, tls) = (settings.listener.local_addr().map_err(failed)?, node.access.tls.as_ref());
-    if let Some(warning) = listen::about_open_port("--http", &bound.to_string(), bound, tls) {
-        log::warn!("{warning}");
+/// Serves the port with the TLS that the node has loaded.
+pub fn serve(mut settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
+    let tls = node.access.tls.as_ref();
+    for listener in &mut settings.listeners {
+        listener.tls_mode = tls.map(|tls| tls.mode);
+        let Some(bound) = listener.socket.address() else { continue };
+        if let Some(warning) = listen::about_open_port("--http", &bound.to_string(), bound, tls) {
+            log::warn!("{warning}");
+        }
+        log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
     }
-    log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
     log::info!("the HTTP port takes at most {} connections", settings.connections_max);
     raftkv_http::serve(settings, node)
 }

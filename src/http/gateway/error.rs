@@ -38,10 +38,14 @@ fn object(status: &CallError) -> Value {
     object
 }
 
+/// The fields have etcd's order, because scripts compare the text.
 pub fn response(status: &CallError) -> HttpResponse {
-    let mut object = object(status);
-    object["error"] = json!(status.message);
-    HttpResponse::json(http_status(status.code), &object)
+    let message = json!(status.message);
+    let mut text = format!(r#"{{"error":{message},"code":{},"message":{message}"#, status.code as u8);
+    if !status.cause.is_empty() {
+        text += &format!(r#","raftkv":{}"#, json!(status.cause));
+    }
+    HttpResponse::new(http_status(status.code), super::JSON, text + "}\n")
 }
 
 /// The last line of a stream.

@@ -14,6 +14,7 @@ mod error;
 mod requests;
 
 use std::fmt::Write;
+use std::sync::Arc;
 
 use answers::JsonWriter;
 use raftkv_base::Moment;
@@ -27,6 +28,7 @@ use raftkv_net::PortState;
 use super::events::{check_room, stream_head};
 use super::grpc::parse_timeout;
 use super::login::is_basic;
+use super::origin::share_with;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use super::request::{HttpRequest, HttpVersion};
 use super::response::{HttpProgress, HttpResponse, ResponseSink};
@@ -37,7 +39,20 @@ const JSON: &str = "application/json";
 /// The longest answer that is gathered for its `Content-Length`. Base64 and names enlarge it.
 const GATHERED_BYTES_MAX: usize = GATEWAY_RANGE_BYTES_MAX / 2 * 3;
 
+/// The paths of [`crate::ListenerRules::has_administration`], each with its method of gRPC.
+const ADMINISTRATION: [(&str, &str); 7] = [
+    ("cluster/member/add", "/etcdserverpb.Cluster/MemberAdd"),
+    ("cluster/member/update", "/etcdserverpb.Cluster/MemberUpdate"),
+    ("cluster/member/promote", "/etcdserverpb.Cluster/MemberPromote"),
+    ("cluster/member/remove", "/etcdserverpb.Cluster/MemberRemove"),
+    ("maintenance/transfer-leadership", "/etcdserverpb.Maintenance/MoveLeader"),
+    ("maintenance/snapshot", "/etcdserverpb.Maintenance/Snapshot"),
+    ("maintenance/downgrade", "/etcdserverpb.Maintenance/Downgrade"),
+];
+
 pub struct GatewayCall {
+    /// The other site that may read the answer.
+    pub(crate) allowed_origin: Option<Arc<str>>,
     call: Call,
     shape: CallShape,
     version: HttpVersion,
@@ -59,6 +74,13 @@ pub fn method_of(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"))
 }
 
+fn find_method(path: &str, site: &Site) -> Result<Method, CallError> {
+    Method::in_gateway(path).or_else(|unknown| match ADMINISTRATION.iter().find(|(known, _)| *known == path) {
+        Some((_, method)) if site.rules.has_administration => Method::at(method.as_bytes()),
+        _ => Err(unknown),
+    })
+}
+
 pub fn version() -> HttpResponse {
     HttpResponse::json(200, &serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION }))
 }
@@ -72,7 +94,7 @@ pub fn serve(request: &HttpRequest, port: &PortState, site: &Site) -> HttpStep {
 
 impl GatewayCall {
     fn new(request: &HttpRequest, port: &PortState, site: &Site) -> Result<GatewayCall, CallError> {
-        let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
+        let method = find_method(method_of(&request.path).unwrap_or_default(), site)?;
         let [asked, answered] = SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
         let shape = method.shape();
         if shape.is_endless() {
@@ -96,6 +118,7 @@ impl GatewayCall {
         messages.into_iter().for_each(|message| call.on_message(message));
         call.on_input_end();
         Ok(GatewayCall {
+            allowed_origin: None,
             call,
             shape,
             version: request.version,
@@ -143,7 +166,7 @@ impl GatewayCall {
         };
         let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
-            if self.shape.is_endless() && self.shape.has_output_stream() {
+            if matches!(self.shape, CallShape::Download | CallShape::Subscription | CallShape::Watch) {
                 self.send_text(out);
             }
         }
@@ -152,9 +175,12 @@ impl GatewayCall {
         let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_room;
         match self.end.take() {
             Some(Ok(())) if !self.is_streaming => {
-                HttpProgress::Responds(HttpResponse::new(200, JSON, std::mem::take(&mut self.text)))
+                let response = HttpResponse::new(200, JSON, std::mem::take(&mut self.text));
+                HttpProgress::Responds(self.with_origin(response))
             }
-            Some(Err(status)) if !self.is_streaming => HttpProgress::Responds(error::response(&status)),
+            Some(Err(status)) if !self.is_streaming => {
+                HttpProgress::Responds(self.with_origin(error::response(&status)))
+            }
             Some(Err(_)) if !has_messages || self.writer.is_within_message() => HttpProgress::Aborted,
             Some(end) => {
                 self.text.extend(end.err().map(|status| error::in_stream(&status)));
@@ -170,6 +196,13 @@ impl GatewayCall {
                 }
                 if self.call.is_ready() { HttpProgress::Works } else { HttpProgress::Waits(wakes_at) }
             }
+        }
+    }
+
+    fn with_origin(&self, response: HttpResponse) -> HttpResponse {
+        match &self.allowed_origin {
+            Some(origin) => share_with(origin, response),
+            None => response,
         }
     }
 
@@ -209,7 +242,7 @@ impl GatewayCall {
     fn send_text(&mut self, out: &mut dyn ResponseSink) {
         let has_chunks = self.version == HttpVersion::Http11;
         if !std::mem::replace(&mut self.is_streaming, true) {
-            let head = stream_head(JSON);
+            let head = self.with_origin(stream_head(JSON));
             out.begin(if has_chunks { head.with("Transfer-Encoding", "chunked") } else { head });
         }
         let text = std::mem::take(&mut self.text);

@@ -113,7 +113,8 @@ impl GrpcStream {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.status.clone());
         }
-        if node.context.port.lacks_certificate && self.needs_certificate {
+        node.site.rules.check_grpc()?;
+        if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
         if self.is_long_lived() {

@@ -78,7 +78,7 @@ pub struct Http2Connection {
 impl Http2Connection {
     pub fn new(site: Arc<Site>) -> Http2Connection {
         let http2 = Connection::new(Http2Settings {
-            streams_max: GRPC_STREAMS_MAX,
+            streams_max: site.rules.streams_max,
             stream_window_bytes: GRPC_STREAM_WINDOW_BYTES as u32,
             connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
             resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),

@@ -1,6 +1,7 @@
 //! The probes that etcd has too: `/health`, `/livez` and `/readyz`. Anyone may ask, so a failure shows only an error's code.
 
-use raftkv_api::{Outcome, Request, Status};
+use raftkv_api::{ErrorCode, Outcome, Request, Status};
+use raftkv_etcd::CallError;
 use raftkv_shared::status::NodeCondition;
 use serde_json::json;
 
@@ -10,6 +11,8 @@ use crate::query::values_of;
 use crate::request::HttpRequest;
 use crate::response::{HttpError, HttpResponse};
 use crate::routes::{Handled, ask, respond, unexpected};
+
+const TEXT: &str = "text/plain; charset=utf-8";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProbeCheck {
@@ -77,21 +80,43 @@ fn excludes(query: &str, name: &str) -> bool {
     values_of(query, "exclude").any(|value| value == name)
 }
 
-/// Without one of etcd's parameters, status 200 only shows that the loop of this port and the consensus thread run.
-/// Supervisors restart a node by that status.
+/// A strict probe shows etcd's sentence in place of an error's code.
+fn describe(failure: &str, site: &Site) -> String {
+    let code = ErrorCode::ALL.iter().find(|code| site.rules.has_strict_probes && code.as_str() == failure);
+    code.map_or_else(|| failure.to_string(), |code| CallError::of(*code, failure).message)
+}
+
+/// Scripts compare the whole body with etcd's.
+fn strict_health(reason: Option<String>) -> HttpResponse {
+    match reason {
+        None => HttpResponse::new(200, TEXT, r#"{"health":"true","reason":""}"#),
+        Some(reason) => HttpResponse::new(503, TEXT, format!("{}\n", json!({ "health": "false", "reason": reason }))),
+    }
+}
+
+/// Without strict probes or one of etcd's parameters, status 200 only shows that the loop of this port and the consensus thread
+/// run. Supervisors restart a node by that status.
 pub fn health(HttpRequest { query, .. }: HttpRequest, site: &Site) -> Handled {
     let serializable = values_of(&query, "serializable").next();
-    let is_strict = serializable.is_some() || values_of(&query, "exclude").next().is_some();
+    let is_strict =
+        site.rules.has_strict_probes || serializable.is_some() || values_of(&query, "exclude").next().is_some();
     let needs_leader = serializable.is_none_or(|value| value != "true");
     let must_read = is_strict && needs_leader && site.shared.status.leaderless_since().is_none();
     examine(must_read.then(probing_read), move |ProbeFindings { status, read_failure }, site| {
-        let lacks_leader = status?.leader.is_none() && needs_leader;
+        let (lacks_leader, read_failure) = match status {
+            Ok(status) => (status.leader.is_none() && needs_leader, read_failure),
+            Err(error) if site.rules.has_strict_probes => (false, Some(error.code)),
+            Err(error) => return Err(error),
+        };
         let reason = [(NodeCondition::Full, "NOSPACE"), (NodeCondition::Diverged, "CORRUPT")]
             .into_iter()
             .find(|(condition, name)| site.shared.status.conditions.has(*condition) && !excludes(&query, name))
             .map(|(_, name)| format!("ALARM {name}"))
             .or_else(|| lacks_leader.then(|| "RAFT NO LEADER".to_string()))
-            .or_else(|| read_failure.map(|code| format!("RANGE ERROR:{code}")));
+            .or_else(|| read_failure.map(|code| format!("RANGE ERROR:{}", describe(code, site))));
+        if site.rules.has_strict_probes {
+            return respond(strict_health(reason));
+        }
         let is_ok = reason.is_none() || !is_strict;
         let body = json!({ "ok": is_ok, "health": reason.is_none().to_string(), "reason": reason.unwrap_or_default() });
         respond(HttpResponse::json(if is_ok { 200 } else { 503 }, &body))
@@ -121,7 +146,7 @@ pub fn run_checks(request: &HttpRequest) -> Handled {
     examine(checks.contains(&ProbeCheck::LinearizableRead).then(probing_read), move |findings, site| {
         let results = Vec::from_iter(checks.iter().map(|check| (check.name(), check.failure(&findings, site))));
         let lines = String::from_iter(results.iter().map(|(name, failure)| match failure {
-            Some(why) => format!("[-]{name} failed: {why}\n"),
+            Some(why) => format!("[-]{name} failed: {}\n", describe(why, site)),
             None => format!("[+]{name} ok\n"),
         }));
         let (status, text) = if results.iter().any(|(_, failure)| failure.is_some()) {
@@ -131,6 +156,6 @@ pub fn run_checks(request: &HttpRequest) -> Handled {
         } else {
             (200, "ok\n".to_string())
         };
-        respond(HttpResponse::new(status, "text/plain; charset=utf-8", text))
+        respond(HttpResponse::new(status, TEXT, text))
     })
 }

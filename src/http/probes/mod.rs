@@ -1,10 +1,11 @@
-//! `/ready`, and in `etcd` the other probes. They need no certificate and no user, and take any `Host`.
+//! `/ready`, and in `etcd` the other probes. They need no user, and take any `Host`. Only strict probes need a certificate.
 
 mod etcd;
 
 use std::time::{Duration, Instant};
 
 pub use etcd::{has_checks, health, run_checks};
+use raftkv_api::access::AccessMode;
 use raftkv_api::{Action, Error, ErrorCode, Outcome, Request, Status, Transaction};
 use raftkv_base::Role;
 use raftkv_shared::status::NodeCondition;
@@ -27,7 +28,8 @@ fn probing_read() -> Request {
 
 pub fn ready(request: &HttpRequest, caller: ClientTrust, site: &Site) -> Handled {
     // A page of another site can read the answer if its DNS name points at this node.
-    let caller = if origin::has_own_host(request, site) { caller } else { ClientTrust::Untrusted };
+    let shows_details = origin::has_own_host(request, site) && site.shared.served.access_mode() != AccessMode::On;
+    let caller = if shows_details { caller } else { ClientTrust::Untrusted };
     let must_write = wants_write(&request.query)?;
     // The status comes after the read, because a node that has lost its data learns from the log that it does not count.
     ask(probing_read(), move |read, _| {

@@ -161,10 +161,10 @@ impl Clients {
     }
 
     /// The role of a new connection that will get this id.
-    pub fn open(&self, id: ConnectionId, remote: IpAddr) -> ConnectionRole {
+    pub fn open(&self, id: ConnectionId, remote: IpAddr, listener: usize) -> ConnectionRole {
         match &self.port {
             ClientPort::Ordered(port) => ConnectionRole::Ordered(Box::new(port.open(id, remote, &self.dispatcher))),
-            ClientPort::Multiplexed(port) => ConnectionRole::Multiplexed(Box::new(port.open())),
+            ClientPort::Multiplexed(port) => ConnectionRole::Multiplexed(Box::new(port.open(listener))),
         }
     }
 

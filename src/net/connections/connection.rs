@@ -17,6 +17,7 @@ use raftkv_wire::input;
 use crate::clients::multiplexed::MultiplexedClient;
 use crate::connections::earliest;
 use crate::connections::transport::Transport;
+use crate::listening::ConnectionPool;
 use crate::peers::duplicates::ProcessIdentity;
 use crate::{NetLimits, OrderedClient, UnreadAnswer};
 
@@ -28,6 +29,7 @@ pub struct OpenConnection {
     pub transport: Transport,
     pub remote: SocketAddr,
     pub role: ConnectionRole,
+    pub pool: ConnectionPool,
     /// An event sets this flag. It stays set until a read has emptied the socket, since the poll is edge-triggered.
     pub readable: bool,
     /// An event sets this flag. It stays set until the socket accepts no more bytes.
@@ -63,8 +65,9 @@ pub struct OpenConnection {
 
 #[derive(Debug)]
 pub enum ConnectionRole {
-    /// A connection on its way to a loop of clients, accepted at the time `since`. Only its handshake may run.
-    Arriving { since: Moment },
+    /// A connection on its way to a loop of clients, accepted at the time `since` by the listener with this index. Only its
+    /// handshake may run.
+    Arriving { since: Moment, listener: usize },
     /// A client of the node's own port. A peer starts with this role too, until its first frame has come.
     Ordered(Box<OrderedClient>),
     /// A client of the HTTP port.
@@ -110,6 +113,7 @@ impl OpenConnection {
             transport,
             remote,
             role,
+            pool: ConnectionPool::Clients,
             readable: true,
             writable: true,
             input_ended: false,
@@ -150,7 +154,17 @@ impl OpenConnection {
         Requester::new(caller, self.remote.ip())
     }
 
-    /// Whether the connection counts towards the limit on client connections.
+    /// `Some`: this connection of the HTTP port may give way to a new one.
+    pub fn idle_since(&self) -> Option<Moment> {
+        match &self.role {
+            _ if self.readable => None,
+            ConnectionRole::Arriving { since, .. } => Some(*since),
+            ConnectionRole::Multiplexed(client) => client.idle_since(),
+            _ => None,
+        }
+    }
+
+    /// Whether the connection counts towards the limit of its pool.
     pub fn counts_as_client(&self) -> bool {
         !self.is_peer()
     }

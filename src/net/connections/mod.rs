@@ -35,6 +35,7 @@ use raftkv_shared::fair_queue::Flow;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::memory_budget::MemoryBudget;
 use crate::connections::work_queues::{QueueKind, WorkQueues};
+use crate::listening::ConnectionPool;
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
 use crate::{BudgetShare, Memory, NetLimits};
@@ -191,13 +192,16 @@ impl ConnectionTable {
         let Some(connection) = self.remove(id) else { return };
         log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);
+        self.has_closed = true;
+        if connection.pool == ConnectionPool::Monitoring {
+            return;
+        }
         if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
             self.counts.count_refusal(reason);
         }
         if connection.counts_as_client() {
             self.counts.remove_client();
         }
-        self.has_closed = true;
     }
 
     /// Whether a close has freed a descriptor and memory since the last call.

@@ -4,11 +4,11 @@
 //! not change that.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use mio::net::TcpStream;
+use mio::net::{TcpStream, UnixStream};
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::net::RecvFlags;
@@ -45,6 +45,16 @@ impl Socket {
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
         Ok(Socket(stream))
+    }
+
+    /// Both kinds of sockets take the same system calls for their input and output, so one type serves both.
+    pub fn accepted_unix(stream: UnixStream) -> Socket {
+        Socket(TcpStream::from_std(OwnedFd::from(stream).into()))
+    }
+
+    /// The address to which the other side has connected. `None` for a Unix domain socket.
+    pub fn local_ip(&self) -> Option<IpAddr> {
+        Some(self.0.local_addr().ok()?.ip().to_canonical())
     }
 
     /// Keeps the kernel's queue short, so that the protocol decides which stream sends next. A failure costs only latency.

@@ -11,9 +11,10 @@ use raftkv_wire::Hello;
 
 use crate::clients::multiplexed::idle_connections;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::connections::transport::Transport;
+use crate::connections::socket::Socket;
 use crate::event_loop::group::GroupMessage;
-use crate::event_loop::listener::Accepted;
+use crate::event_loop::listener::{Accepted, Listener};
+use crate::listening::{ConnectionPool, MONITORING_CONNECTIONS_MAX};
 use crate::port::PortKind;
 use crate::{LoopRole, Net};
 
@@ -40,35 +41,37 @@ impl Net {
         self.port.counts.clients() < self.port.limits.connections_max + reserve
     }
 
+    fn has_room(&self, pool: ConnectionPool) -> bool {
+        pool == ConnectionPool::Monitoring || self.may_take_another()
+    }
+
     /// A connection waits to be accepted. At a full port, its client sees no difference from a refusal.
-    pub(super) fn on_listener_event(&mut self) {
-        self.listener.on_ready();
-        if !self.may_take_another() {
+    pub(super) fn on_listener_event(&mut self, listener: usize) {
+        self.listeners.on_ready(listener);
+        if !self.has_room(self.listeners.get(listener).pool) {
             self.port.counts.count_refusal(CloseReason::TooManyConnections);
         }
     }
 
     #[inline]
     pub(super) fn may_accept(&self) -> bool {
-        self.listener.may_accept(self.table.now()) && self.may_take_another()
+        self.listeners.is_any_ready() && self.next_listener().is_some()
+    }
+
+    #[inline(never)]
+    fn next_listener(&self) -> Option<usize> {
+        self.listeners.next_ready(self.table.now(), |pool| self.has_room(pool))
     }
 
     pub(super) fn maybe_accept(&mut self) {
+        if !self.listeners.is_any_ready() {
+            return;
+        }
         for _ in 0..self.port.limits.turn_accepts_max {
-            if !self.may_accept() {
-                break;
-            }
-            match self.listener.accept(self.table.now(), self.port.limits.accept_retry) {
-                Accepted::Connection(stream, remote) => {
-                    match self.port.tls.admit(stream, remote, self.port.kind, self.port.limits.connections_max) {
-                        Ok(transport) => self.on_accepted(transport, remote),
-                        Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
-                            self.port.shared.refusals.count(CapacityLimit::Address)
-                        }
-                        Err(error) => log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
-                    }
-                }
-                Accepted::Nothing => return,
+            let Some(listener) = self.next_listener() else { return };
+            match self.listeners.accept(listener, self.table.now(), self.port.limits.accept_retry) {
+                Accepted::Connection(socket, remote) => self.on_accepted(listener, socket, remote),
+                Accepted::Nothing => {}
                 Accepted::OutOfDescriptors => {
                     self.port.shared.refusals.count(CapacityLimit::OpenFiles);
                     self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
@@ -78,11 +81,40 @@ impl Net {
         }
     }
 
-    fn on_accepted(&mut self, transport: Transport, remote: SocketAddr) {
-        let mut connection =
-            OpenConnection::new(transport, remote, ConnectionRole::Arriving { since: (self.port.clock)() });
-        self.port.counts.add_client();
+    fn on_accepted(&mut self, listener: usize, socket: Socket, remote: SocketAddr) {
+        let Listener { tls, pool, .. } = self.listeners.get(listener);
+        let transport = match tls.admit(socket, remote, self.port.kind, self.port.limits.connections_max) {
+            Ok(transport) => transport,
+            Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
+                return self.port.shared.refusals.count(CapacityLimit::Address);
+            }
+            Err(error) => return log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
+        };
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        let role = ConnectionRole::Arriving { since: (self.port.clock)(), listener };
+        let mut connection = OpenConnection::new(transport, remote, role);
+        connection.pool = *pool;
+        match pool {
+            ConnectionPool::Clients => self.take_client(connection),
+            ConnectionPool::Monitoring => self.take_monitoring(connection),
+        }
+    }
+
+    /// These few connections stay in the loop that accepts them. A new one never waits, so silent ones can't block a probe.
+    fn take_monitoring(&mut self, connection: OpenConnection) {
+        self.monitoring.retain(|id| self.table.get(*id).is_some());
+        if self.monitoring.len() >= MONITORING_CONNECTIONS_MAX {
+            let is_idle = |id: &ConnectionId| self.table.get(*id).and_then(OpenConnection::idle_since).is_some();
+            let displaced = self.monitoring.iter().copied().find(is_idle).unwrap_or(self.monitoring[0]);
+            self.close(displaced, CloseReason::TooManyConnections);
+        }
+        self.counters.open.fetch_add(1, Ordering::Relaxed);
+        let id = self.add_client(connection);
+        self.monitoring.extend(id);
+    }
+
+    fn take_client(&mut self, mut connection: OpenConnection) {
+        self.port.counts.add_client();
         if self.port.kind == PortKind::Multiplexed && self.port.counts.clients() >= self.port.limits.connections_max {
             self.report_full();
         }
@@ -99,7 +131,7 @@ impl Net {
             self.add_client(connection);
         }
         if !self.may_take_another() {
-            self.listener.rearm(self.table.registry());
+            self.listeners.rearm(self.table.registry());
             self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -144,7 +176,7 @@ impl Net {
     pub(super) fn next_idle_search(&self) -> Option<Instant> {
         let group = self.group.as_ref()?;
         let needs_room =
-            self.port.kind == PortKind::Multiplexed && self.listener.is_ready() && self.port.counts.is_overfull();
+            self.port.kind == PortKind::Multiplexed && self.listeners.is_any_ready() && self.port.counts.is_overfull();
         needs_room.then(|| group.next_search())
     }
 
@@ -159,14 +191,14 @@ impl Net {
     #[inline(never)]
     pub(super) fn on_group_message(&mut self, message: GroupMessage) {
         match message {
-            GroupMessage::Client(connection) => self.add_client(*connection),
+            GroupMessage::Client(connection) => _ = self.add_client(*connection),
             GroupMessage::Peer(connection, hello) => {
                 self.counters.open.fetch_add(1, Ordering::Relaxed);
                 if let Some(id) = self.add_connection(*connection) {
                     self.peers.on_hello(&mut self.table, &mut *self.consensus, id, &hello);
                 }
             }
-            GroupMessage::Room => self.listener.retry_now(),
+            GroupMessage::Room => self.listeners.retry_now(),
             GroupMessage::FindIdle(longest) => {
                 if let Some(group) = &self.group {
                     group.continue_idle_search(longest, idle_connections(&self.table).map(|(since, _)| since).min());
@@ -177,11 +209,13 @@ impl Net {
         }
     }
 
-    fn add_client(&mut self, mut connection: OpenConnection) {
-        if self.serves_clients() {
-            connection.role = self.clients.open(self.table.next_id(), connection.remote.ip());
+    fn add_client(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
+        if let ConnectionRole::Arriving { listener, .. } = connection.role
+            && self.role() != Some(LoopRole::Handshakes)
+        {
+            connection.role = self.clients.open(self.table.next_id(), connection.remote.ip(), listener);
         }
-        self.add_connection(connection);
+        self.add_connection(connection)
     }
 
     fn add_connection(&mut self, connection: OpenConnection) -> Option<ConnectionId> {

@@ -1,11 +1,11 @@
 //! Takes the events of a turn from the poll and from the inbox, and passes each to its component.
 
-use mio::Events;
 use mio::event::Event;
+use mio::{Events, Token};
 use raftkv_api::CloseReason;
 use raftkv_shared::events::{ConnectionId, ToNet};
 
-use super::{LISTENER, Net, WAKER};
+use super::{FIRST_LISTENER, Net, WAKER};
 use crate::LoopMessage;
 use crate::connections::id_of;
 use crate::peers::ForwardedRequest;
@@ -16,9 +16,9 @@ impl Net {
         for event in &events {
             self.saturation.counts.events += 1;
             match event.token() {
-                LISTENER => self.on_listener_event(),
+                token @ Token(..FIRST_LISTENER) => self.note_event(id_of(token), event),
                 WAKER => {}
-                token => self.note_event(id_of(token), event),
+                Token(number) => self.on_listener_event(number - FIRST_LISTENER),
             }
         }
         self.events = events;

@@ -5,25 +5,38 @@
 //! time, because another thread may have closed a file. The poll reports a waiting connection only once, so the
 //! listener remembers that event during the pause.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
-use mio::net::{TcpListener, TcpStream};
+use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use raftkv_base::guard::{Guard, holds};
+
+use super::FIRST_LISTENER;
+use crate::connections::socket::Socket;
+use crate::listening::{ConnectionPool, LISTENERS_MAX, ListeningSocket};
+use crate::tls::TlsPolicy;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::listener";
 
-/// The default never accepts a connection.
-#[derive(Debug, Default)]
 pub struct Listener {
-    /// `None` after the listener has stopped.
-    socket: Option<TcpListener>,
-    /// Connections may wait. An event sets this flag, and it stays set until `accept` returns `WouldBlock`.
-    ready: bool,
-    /// No descriptor was free. The listener tries again at this time.
+    pub socket: ListeningSocket,
+    pub tls: TlsPolicy,
+    pub pool: ConnectionPool,
+}
+
+/// The listeners of a loop. Each is known by its index.
+pub struct Listeners {
+    /// Empty after the loop has stopped.
+    all: Vec<Listener>,
+    /// The listeners at which connections may wait, in round-robin order. An event adds a listener, and it stays until `accept`
+    /// returns `WouldBlock`.
+    ready: VecDeque<usize>,
+    /// No descriptor was free. The listeners try again at this time.
     paused_until: Option<Instant>,
     /// The log already has a warning about the missing descriptor. The next successful `accept` resets this flag.
     lack_logged: bool,
@@ -31,30 +44,44 @@ pub struct Listener {
 
 /// The result of one `accept`.
 pub enum Accepted {
-    Connection(TcpStream, SocketAddr),
-    /// No connection waits, or the listener has stopped.
+    Connection(Socket, SocketAddr),
+    /// No connection waits.
     Nothing,
-    /// Descriptors or memory ran out. The listener pauses.
+    /// Descriptors or memory ran out. All listeners pause.
     OutOfDescriptors,
 }
 
-impl Listener {
-    pub fn new(listener: std::net::TcpListener, registry: &Registry, token: Token) -> io::Result<Listener> {
-        listener.set_nonblocking(true)?;
-        let mut socket = TcpListener::from_std(listener);
-        registry.register(&mut socket, token, Interest::READABLE)?;
-        Ok(Listener { socket: Some(socket), ready: true, paused_until: None, lack_logged: false })
+impl Listeners {
+    pub fn new(all: Vec<Listener>, registry: &Registry) -> io::Result<Listeners> {
+        if all.len() > LISTENERS_MAX {
+            return Err(io::Error::other(format!(
+                "a port has {} listeners, and the limit is {LISTENERS_MAX}",
+                all.len()
+            )));
+        }
+        for (index, listener) in all.iter().enumerate() {
+            let descriptor = listener.socket.as_fd().as_raw_fd();
+            registry.register(&mut SourceFd(&descriptor), Token(FIRST_LISTENER + index), Interest::READABLE)?;
+        }
+        Ok(Listeners { ready: (0..all.len()).collect(), all, paused_until: None, lack_logged: false })
     }
 
-    pub fn on_ready(&mut self) {
-        self.ready = true;
+    pub fn get(&self, index: usize) -> &Listener {
+        &self.all[index]
+    }
+
+    pub fn on_ready(&mut self, index: usize) {
+        if !self.ready.contains(&index) {
+            self.ready.push_back(index);
+        }
     }
 
     /// Makes the poll report anew whether a connection waits. Only `accept` could tell that otherwise.
     pub fn rearm(&mut self, registry: &Registry) {
-        if let Some(socket) = &mut self.socket {
-            self.ready = registry.reregister(socket, super::LISTENER, Interest::READABLE).is_err();
-        }
+        self.ready.retain(|index| {
+            let descriptor = self.all[*index].socket.as_fd().as_raw_fd();
+            registry.reregister(&mut SourceFd(&descriptor), Token(FIRST_LISTENER + index), Interest::READABLE).is_err()
+        });
     }
 
     /// Ends a pause, because a descriptor became free.
@@ -62,42 +89,44 @@ impl Listener {
         self.paused_until = None;
     }
 
-    /// The time at which a paused listener tries again.
+    /// The time at which the paused listeners try again.
     pub fn retry_at(&self) -> Option<Instant> {
-        self.paused_until.filter(|_| self.is_ready())
+        self.paused_until.filter(|_| self.is_any_ready())
     }
 
     /// Whether a connection may wait.
-    pub fn is_ready(&self) -> bool {
-        self.ready && self.socket.is_some()
+    pub fn is_any_ready(&self) -> bool {
+        !self.ready.is_empty()
     }
 
-    /// Whether a connection may wait and can be accepted.
-    pub fn may_accept(&self, now: Instant) -> bool {
-        self.is_ready() && self.paused_until.is_none_or(|until| until <= now)
+    /// The next listener at which a connection may wait and can be accepted.
+    pub fn next_ready(&self, now: Instant, has_room: impl Fn(ConnectionPool) -> bool) -> Option<usize> {
+        if self.paused_until.is_some_and(|until| now < until) {
+            return None;
+        }
+        self.ready.iter().copied().find(|index| has_room(self.all[*index].pool))
     }
 
-    pub fn accept(&mut self, now: Instant, retry: Duration) -> Accepted {
-        let Some(socket) = &self.socket else { return Accepted::Nothing };
-        loop {
-            match socket.accept() {
-                Ok((stream, remote)) => {
+    pub fn accept(&mut self, index: usize, now: Instant, retry: Duration) -> Accepted {
+        self.ready.retain(|ready| *ready != index);
+        let accepted = loop {
+            match self.all[index].socket.accept() {
+                Ok((socket, remote)) => {
                     self.lack_logged = false;
                     self.paused_until = None;
-                    return Accepted::Connection(stream, remote);
+                    break Accepted::Connection(socket, remote);
                 }
                 Err(error) => match error.kind() {
-                    io::ErrorKind::WouldBlock => {
-                        self.ready = false;
-                        return Accepted::Nothing;
-                    }
+                    io::ErrorKind::WouldBlock => return Accepted::Nothing,
                     // The connection ended before it was accepted. The next one may be sound.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset => {}
                     // EMFILE, ENFILE, ENOBUFS or ENOMEM. For an unknown error, a pause does no harm either.
-                    _ => return self.on_lack(&error, now, retry),
+                    _ => break self.on_lack(&error, now, retry),
                 },
             }
-        }
+        };
+        self.ready.push_back(index);
+        accepted
     }
 
     fn on_lack(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
@@ -110,12 +139,13 @@ impl Listener {
         Accepted::OutOfDescriptors
     }
 
-    /// Closes the listening socket, which frees the port.
+    /// Closes the listening sockets, which frees their addresses.
     pub fn stop(&mut self, registry: &Registry) {
-        if let Some(mut socket) = self.socket.take()
-            && let Err(error) = registry.deregister(&mut socket)
-        {
-            log::debug!(target: LOG_TARGET, "net: the listener can't be deregistered: {error}");
+        self.ready.clear();
+        for listener in self.all.drain(..) {
+            if let Err(error) = registry.deregister(&mut SourceFd(&listener.socket.as_fd().as_raw_fd())) {
+                log::debug!(target: LOG_TARGET, "net: the listener can't be deregistered: {error}");
+            }
         }
     }
 }

@@ -59,8 +59,9 @@ use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::event_loop::group::LoopGroup;
-use crate::event_loop::listener::Listener;
+use crate::event_loop::listener::Listeners;
 use crate::event_loop::saturation::Saturation;
+use crate::listening::LISTENERS_MAX;
 use crate::peers::Peers;
 use crate::port::PortHandles;
 use crate::tls::{CertificateChecks, why_unproved};
@@ -70,8 +71,9 @@ use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
-const LISTENER: Token = Token(usize::MAX);
-const WAKER: Token = Token(usize::MAX - 1);
+const WAKER: Token = Token(usize::MAX);
+/// The tokens of the listeners begin here.
+const FIRST_LISTENER: usize = WAKER.0 - LISTENERS_MAX;
 /// The loop asks whether it is saturated only in one of this many turns.
 const TURNS_PER_SAMPLE: u64 = 256;
 /// A turn for deferred clients has this fraction of the budgets, because each write waits for about four turns.
@@ -94,7 +96,9 @@ pub struct Net {
     messages_taken: usize,
     events: Events,
     spin: Spin,
-    listener: Listener,
+    listeners: Listeners,
+    /// The connections of the pool for monitoring, the oldest first. Some may have closed.
+    monitoring: Vec<ConnectionId>,
     full_warnings: WarningLimit,
     certificate_checks: CertificateChecks,
     counters: Arc<NetCounters>,
@@ -198,7 +202,7 @@ impl Net {
         let has_closed = self.table.take_has_closed();
         if has_closed {
             // The listener may have waited for a free descriptor.
-            self.listener.retry_now();
+            self.listeners.retry_now();
         }
         if has_closed || self.group.is_some() {
             self.settle_budgets();
@@ -259,7 +263,7 @@ impl Net {
 
     fn on_stop(&mut self) {
         log::debug!(target: LOG_TARGET, "net: stopping");
-        self.listener.stop(self.table.registry());
+        self.listeners.stop(self.table.registry());
         self.clients.stop(&mut self.table, &mut *self.consensus);
         self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);
 

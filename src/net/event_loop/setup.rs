@@ -1,7 +1,6 @@
 //! Builds the loops of a port, before any of them runs.
 
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
@@ -11,18 +10,19 @@ use raftkv_metrics::NetCounters;
 use raftkv_shared::events::{Deliver, KnownMembers, LoopId, PeerCredit};
 use raftkv_threads::{Spin, inbox_with};
 
-use super::{LISTENER, WAKER};
+use super::WAKER;
 use crate::clients::multiplexed::{MultiplexedPort, ProtocolFactory};
 use crate::clients::ordered::OrderedPort;
 use crate::clients::resp_host::resp_host;
 use crate::clients::{ClientPort, Clients};
 use crate::connections::ConnectionTable;
 use crate::event_loop::group::{GroupMember, LoopGroup};
-use crate::event_loop::listener::Listener;
+use crate::event_loop::listener::{Listener, Listeners};
 use crate::event_loop::saturation::Saturation;
+use crate::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
 use crate::peers::Peers;
 use crate::port::{PortHandles, PortKind};
-use crate::tls::CertificateChecks;
+use crate::tls::{CertificateChecks, TlsPolicy};
 use crate::warning_limit::WarningLimit;
 use crate::{BudgetShare, HostParts, LoopRole, Mailbox, Me, Net, NetConfig, SharedRoster};
 
@@ -32,7 +32,7 @@ const EVENTS_AT_ONCE: usize = 1024;
 struct LoopSettings {
     id: LoopId,
     me: Me,
-    listener: Option<TcpListener>,
+    listeners: Vec<Listener>,
     spin: Spin,
     seed: u64,
     counters: Arc<NetCounters>,
@@ -44,39 +44,51 @@ impl Net {
     /// The first loop of the node's own port. It calls `consensus`, which must not block.
     pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
         let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
-        let NetConfig { me, optional_addresses, listener, spin, seed, shared, .. } = config;
+        let NetConfig { me, optional_addresses, listeners, spin, seed, shared, .. } = config;
+        let listener = |socket| Listener { socket, tls: port.tls.clone(), pool: ConnectionPool::Clients };
+        let listeners = listeners.into_iter().map(|socket| ListeningSocket::tcp(socket).map(listener));
+        let listeners = listeners.collect::<io::Result<_>>()?;
         let counters = Arc::<NetCounters>::default();
         let parts = HostParts { shared, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
         let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
-        let settings = LoopSettings { id: LoopId::FIRST, me, listener, spin, seed, counters, clients, peer_credit };
+        let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;
         net.peers.add_optional_addresses(optional_addresses);
         Ok((net, mailbox))
     }
 
-    /// The first loop of the HTTP port. `config` names no peers. Each loop of the port calls `after_drain` once, and the last call must
-    /// make the node stop.
+    /// The first loop of the HTTP port. `config` names no peers and no listeners. Each loop of the port calls `after_drain` once, and
+    /// the last call must make the node stop.
     pub fn multiplexed(
         config: NetConfig,
+        listeners: Vec<ListenerSettings>,
         open: ProtocolFactory,
         (roster, counters): (SharedRoster, Arc<NetCounters>),
         consensus: Box<dyn Deliver>,
         after_drain: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<(Net, Mailbox)> {
         let port = PortHandles::new(PortKind::Multiplexed, &config, roster);
-        let NetConfig { me, listener, spin, seed, .. } = config;
+        let NetConfig { me, spin, seed, .. } = config;
+        let listener = |ListenerSettings { socket, tls, pool }| {
+            let tls = match pool {
+                ConnectionPool::Clients => port.tls.for_listener(tls),
+                ConnectionPool::Monitoring => TlsPolicy::new(tls),
+            };
+            Listener { socket, tls, pool }
+        };
+        let listeners = listeners.into_iter().map(listener).collect();
         let clients = ClientPort::Multiplexed(MultiplexedPort::new(&port, open, after_drain));
         let peer_credit = PeerCredit::default();
         let settings =
-            LoopSettings { id: LoopId::FIRST_OF_HTTP, me, listener, spin, seed, counters, clients, peer_credit };
+            LoopSettings { id: LoopId::FIRST_OF_HTTP, me, listeners, spin, seed, counters, clients, peer_credit };
         Net::build(port, settings, consensus)
     }
 
     fn build(port: PortHandles, settings: LoopSettings, consensus: Box<dyn Deliver>) -> io::Result<(Net, Mailbox)> {
-        let LoopSettings { id, me, listener, spin, seed, counters, clients, peer_credit } = settings;
+        let LoopSettings { id, me, listeners, spin, seed, counters, clients, peer_credit } = settings;
         let poll = Poll::new()?;
         let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
-        let listener = listener.map(|socket| Listener::new(socket, poll.registry(), LISTENER)).transpose()?;
+        let listeners = Listeners::new(listeners, poll.registry())?;
         let net = Net {
             id,
             table: ConnectionTable::new(poll, &port, Arc::clone(&counters)),
@@ -90,7 +102,8 @@ impl Net {
             messages_taken: 0,
             events: Events::with_capacity(EVENTS_AT_ONCE),
             spin,
-            listener: listener.unwrap_or_default(),
+            listeners,
+            monitoring: Vec::new(),
             full_warnings: WarningLimit::default(),
             certificate_checks: CertificateChecks::default(),
             counters,
@@ -140,7 +153,7 @@ impl Net {
         let settings = LoopSettings {
             id,
             me: Me { known: KnownMembers::default(), ..self.peers.me().clone() },
-            listener: None,
+            listeners: Vec::new(),
             spin: if role == LoopRole::Clients { self.spin } else { Spin::OFF },
             seed: 0,
             counters: Arc::default(),

@@ -58,7 +58,7 @@ impl Net {
             self.table.deadline(),
             self.peers.deadline(now),
             self.clients.deadline(now),
-            self.listener.retry_at(),
+            self.listeners.retry_at(),
             self.next_idle_search(),
             self.port.tls.settings().map(|_| self.certificate_checks.deadline(now)),
             self.stopping,

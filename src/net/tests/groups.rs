@@ -19,7 +19,7 @@ struct Group {
 impl Group {
     fn start(config: NetConfig) -> Group {
         let (id, shared) = (config.me.id.get(), Arc::clone(&config.shared));
-        let address = config.listener.as_ref().unwrap().local_addr().unwrap();
+        let address = config.listeners[0].local_addr().unwrap();
         let (to_test, from_net) = unbounded();
         let deliver = || -> Box<dyn Deliver> {
             let to_test = to_test.clone();

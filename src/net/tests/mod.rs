@@ -148,7 +148,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
             known: known(peers.iter().map(|(id, address)| member(*id, address.to_string())).collect()),
         },
         optional_addresses: Vec::new(),
-        listener: Some(listener),
+        listeners: vec![listener],
         limits,
         // With this setting, the tests also cover polling.
         spin: Spin::new(Duration::from_micros(100)),
@@ -162,7 +162,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
 impl Node {
     /// Starts a net thread. Its events for consensus wait in `from_net`.
     fn start(config: NetConfig) -> Node {
-        let (id, address) = (config.me.id.get(), config.listener.as_ref().unwrap().local_addr().unwrap());
+        let (id, address) = (config.me.id.get(), config.listeners[0].local_addr().unwrap());
         let (to_test, from_net) = unbounded();
         let credit = PeerCredit::default();
         let deliver = Box::new(move |event: FromNet| drop(to_test.send(event)));

@@ -292,7 +292,7 @@ fn what_an_answer_sets_free_is_followed_by_the_end_of_a_turn() {
     }
     let (to_test, from_net) = unbounded();
     let config = config(1, listener(), &[], NetLimits::default());
-    let address = config.listener.as_ref().unwrap().local_addr().unwrap();
+    let address = config.listeners[0].local_addr().unwrap();
     let (mut net, mailbox) = Net::new(config, Box::new(Ear(to_test)), PeerCredit::default()).unwrap();
     let mut client = Client::connect(address);
     client.write("PUT a 1\nGET a\n");

@@ -7,7 +7,6 @@
 
 pub(crate) mod protocol;
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +22,7 @@ use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::socket::Socket;
 use crate::dispatcher::write_pattern::WritePattern;
+use crate::listening::{ConnectionPool, ListenerSettings, MONITORING_BUFFERED_BYTES_MAX};
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
 use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, PortState, Remote, RequestContext};
@@ -36,11 +36,11 @@ const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 /// It keeps none while the buffers of the port hold more. Otherwise thousands of quiet connections would fill the budget.
 const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
-/// Makes the protocol of a connection that was accepted at this time.
-pub type ProtocolFactory = Arc<dyn Fn(Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
+/// Makes the protocol of a connection that the listener with this index has accepted at this time.
+pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
 
 pub struct MultiplexedSettings {
-    pub listener: TcpListener,
+    pub listeners: Vec<ListenerSettings>,
     pub limits: NetLimits,
     /// The first loop of the port writes them.
     pub counters: Arc<NetCounters>,
@@ -175,9 +175,9 @@ impl MultiplexedPort {
         self.drains_until
     }
 
-    pub fn open(&self) -> MultiplexedClient {
+    pub fn open(&self, listener: usize) -> MultiplexedClient {
         MultiplexedClient {
-            protocol: (self.open)(self.now),
+            protocol: (self.open)(listener, self.now),
             output: BytesMut::new(),
             written_bytes: 0,
             wake: None,
@@ -295,6 +295,10 @@ impl MultiplexedPort {
         port_bytes: usize,
         phase: LoopPhase,
     ) -> NextStep {
+        if connection.pool == ConnectionPool::Monitoring && connection.buffered_bytes() > MONITORING_BUFFERED_BYTES_MAX
+        {
+            return NextStep::Close(CloseReason::BufferBudgetFull);
+        }
         let may_write_more = connection.may_write_more();
         let has_unread_input = connection.has_wanted_input();
         let Some(client) = connection.multiplexed() else { return NextStep::Wait };
@@ -312,11 +316,8 @@ impl MultiplexedPort {
     }
 }
 
-/// The connections that may give way to a new one, each with the time since which it is idle.
+/// The clients' connections that may give way to a new one, each with the time since which it is idle.
 pub fn idle_connections(table: &ConnectionTable) -> impl Iterator<Item = (Moment, ConnectionId)> {
-    table.iter().filter(|(_, connection)| !connection.readable).filter_map(|(id, connection)| match &connection.role {
-        ConnectionRole::Arriving { since } => Some((*since, id)),
-        ConnectionRole::Multiplexed(client) => Some((client.idle_since()?, id)),
-        _ => None,
-    })
+    let of_clients = table.iter().filter(|(_, connection)| connection.pool == ConnectionPool::Clients);
+    of_clients.filter_map(|(id, connection)| Some((connection.idle_since()?, id)))
 }

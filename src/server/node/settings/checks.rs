@@ -192,6 +192,8 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         history: _,                // with zero, the leader trims at each tick
         slow_threshold: _,         // with zero, the node lists each request
         net_threads,
+        further_listen: _,
+        bind_options: _,
         data_bytes_max,
         memory_bytes_max,
         join: _, // the client library says which address it can't use

@@ -38,6 +38,8 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         call_limits,
         slow_threshold,
         net_threads,
+        further_listen: _,
+        bind_options: _,
         leader_priority,
         tls,
         tls_mode,

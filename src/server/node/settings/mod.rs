@@ -22,6 +22,8 @@ use raftkv_shared::call_limits::CallLimits;
 use raftkv_tls::{TlsFiles, TlsMode};
 use raftkv_workers::scripts::NewInterpreter;
 
+use crate::node::start::listen::BindOptions;
+
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -116,6 +118,11 @@ pub struct MoreSettings {
     /// The number of event loops that serve the clients of each port, from 1 to [`bounds::NET_THREADS_MAX`]. With several, one
     /// more loop accepts the connections and keeps the links of peers. Has no effect in an embedded cluster.
     pub net_threads: usize,
+    /// The node's own port listens on these addresses too.
+    #[doc(hidden)]
+    pub further_listen: Vec<String>,
+    #[doc(hidden)]
+    pub bind_options: BindOptions,
     /// The lead moves to the healthy voter with the highest priority. Has no effect in an embedded cluster, whose nodes share
     /// their settings.
     pub leader_priority: u32,
@@ -150,6 +157,8 @@ impl Default for MoreSettings {
             call_limits: CallLimits::default(),
             slow_threshold: None,
             net_threads: 1,
+            further_listen: Vec::new(),
+            bind_options: BindOptions::default(),
             leader_priority: 0,
             tls: None,
             http_url: String::new(),

@@ -2,15 +2,28 @@
 //! host name can resolve to an address that only this machine can reach. Debian's `/etc/hosts` has such an entry for
 //! the machine's own name.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::io::{self, ErrorKind};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 
 use raftkv_client::loopback::{is_local, is_local_host};
 use raftkv_net::NodeTls;
+use raftkv_net::listening::ListeningSocket;
 use raftkv_tls::TlsMode;
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::NodeError;
 use crate::limits::LISTEN_BACKLOG;
-use crate::node::settings::Settings;
+use crate::node::settings::{MoreSettings, Settings};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BindOptions {
+    /// `0.0.0.0` and `[::]` each stand for all addresses of IPv4 and IPv6, as in Go's programs.
+    pub is_dual_stack: bool,
+    /// Sets `SO_REUSEPORT`.
+    pub reuses_port: bool,
+}
 
 /// Whether `HOST:PORT` resolves only to addresses of this machine that others can't reach.
 pub fn resolves_to_this_machine(address: &str) -> bool {
@@ -66,8 +79,36 @@ pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls) -> Option<String
     })
 }
 
+/// Binds [`Settings::listen`], and then the further addresses of the node's own port.
+pub fn bind_own_port(settings: &Settings, more: &MoreSettings) -> Result<Vec<TcpListener>, NodeError> {
+    let addresses = [&settings.listen].into_iter().chain(&more.further_listen);
+    addresses.map(|address| bind("--listen", address, more.bind_options)).collect()
+}
+
+/// Like [`bind`], for the HTTP port.
+pub fn bind_tcp(option: &str, listen: &str, options: BindOptions) -> Result<ListeningSocket, NodeError> {
+    ListeningSocket::tcp(bind(option, listen, options)?)
+        .map_err(|source| super::io(&format!("can't listen on {listen}"), source))
+}
+
+/// Replaces the socket that a killed process has left, but no socket in use and no other file.
+pub fn bind_unix(path: &Path) -> Result<ListeningSocket, NodeError> {
+    let failed = |error| NodeError::Configuration(format!("can't listen on the socket {}: {error}", path.display()));
+    let is_socket = path.symlink_metadata().is_ok_and(|about| about.file_type().is_socket());
+    if is_socket && try_connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+        std::fs::remove_file(path).map_err(failed)?;
+    }
+    ListeningSocket::bind_unix(path).map_err(failed)
+}
+
+fn try_connect(path: &Path) -> io::Result<()> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    socket.connect(&SockAddr::unix(path)?)
+}
+
 /// `option` names the source of the address in errors.
-pub fn bind(option: &str, listen: &str) -> Result<TcpListener, NodeError> {
+pub fn bind(option: &str, listen: &str, options: BindOptions) -> Result<TcpListener, NodeError> {
     let mut last = None;
     let addresses = listen.to_socket_addrs().map_err(|error| {
         NodeError::Configuration(format!(
@@ -75,19 +116,19 @@ pub fn bind(option: &str, listen: &str) -> Result<TcpListener, NodeError> {
         ))
     })?;
     for address in addresses {
-        match listen_on(address) {
+        match listen_on(address, options) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = Some(error),
         }
     }
     let why = match last {
-        Some(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+        Some(error) if error.kind() == ErrorKind::AddrInUse => {
             "the address is in use; stop what listens there or choose another port".to_string()
         }
-        Some(error) if error.kind() == std::io::ErrorKind::AddrNotAvailable => {
+        Some(error) if error.kind() == ErrorKind::AddrNotAvailable => {
             "no interface of this machine has the address; choose one that has".to_string()
         }
-        Some(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+        Some(error) if error.kind() == ErrorKind::PermissionDenied => {
             "permission denied; ports below 1024 need a privilege, choose a higher one".to_string()
         }
         Some(error) => error.to_string(),
@@ -96,8 +137,26 @@ pub fn bind(option: &str, listen: &str) -> Result<TcpListener, NodeError> {
     Err(NodeError::Configuration(format!("can't listen on {listen}: {why}")))
 }
 
-fn listen_on(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+/// Fails on a machine without IPv6.
+fn dual_stack_socket() -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    socket.set_only_v6(false)?;
+    Ok(socket)
+}
+
+fn listen_on(mut address: SocketAddr, options: BindOptions) -> io::Result<TcpListener> {
+    let socket = if options.is_dual_stack
+        && address.ip().is_unspecified()
+        && let Ok(socket) = dual_stack_socket()
+    {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        socket
+    } else {
+        Socket::new(Domain::for_address(address), Type::STREAM, None)?
+    };
+    if options.reuses_port {
+        socket.set_reuse_port(true)?;
+    }
     // Without this option, a restarted node could not bind its port while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
@@ -114,6 +173,15 @@ mod tests {
     fn about(listen: &str, advertise: &str, bound: &str) -> Option<String> {
         let settings = Settings::new(NodeId::new(1).unwrap(), listen.to_string(), Vec::new(), "d1".into());
         about_reach(&Settings { advertise: advertise.to_string(), ..settings }, bound.parse().unwrap(), None)
+    }
+
+    #[test]
+    fn two_sockets_share_an_address_only_on_request() {
+        for reuses_port in [false, true] {
+            let options = BindOptions { reuses_port, ..BindOptions::default() };
+            let first = bind("--listen", "127.0.0.1:0", options).unwrap();
+            assert_eq!(bind("--listen", &first.local_addr().unwrap().to_string(), options).is_ok(), reuses_port);
+        }
     }
 
     #[test]

@@ -120,12 +120,12 @@ impl Node {
     /// Starts the loops of the HTTP port. Call this once at most.
     #[doc(hidden)]
     pub fn serve_multiplexed(&mut self, settings: MultiplexedSettings) -> Result<(), NodeError> {
-        let MultiplexedSettings { listener, limits, counters, open } = settings;
+        let MultiplexedSettings { listeners, limits, counters, open } = settings;
         let failed = |source| super::io("the HTTP thread can't be started", source);
         let config = NetConfig {
             me: Me { known: KnownMembers::default(), ..self.me.clone() },
             optional_addresses: Vec::new(),
-            listener: Some(listener),
+            listeners: Vec::new(),
             tls: self.access.tls.clone(),
             limits,
             spin: Spin::OFF,
@@ -143,7 +143,7 @@ impl Node {
             }
         });
         let (port, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
-        let first = Net::multiplexed(config, open, port, to_consensus, after_drain).map_err(failed)?;
+        let first = Net::multiplexed(config, listeners, open, port, to_consensus, after_drain).map_err(failed)?;
         let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
         assert!(self.mailboxes.http.set(loops.mailboxes.clone()).is_ok(), "a node has one HTTP port");
         self.loops.extend(loops.spawn("http", &self.core.shutdown).map_err(failed)?);

@@ -158,8 +158,8 @@ impl Node {
         let (mut limits, mut warnings) = (settings.net.clone(), settings.warnings.clone());
         limits.connections_max = effective_connections(limits.connections_max, more.net_threads, &mut warnings)?;
         let tls = load_tls(settings, more, &mut warnings)?;
-        let listener = listen::bind("--listen", &settings.listen)?;
-        let address = listener.local_addr().map_err(|source| io("the listening address can't be read", source))?;
+        let listeners = listen::bind_own_port(settings, more)?;
+        let address = listeners[0].local_addr().map_err(|source| io("the listening address can't be read", source))?;
         warnings.extend(listen::about_reach(settings, address, tls.as_ref()));
         let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
         let data_dir = DataDir::open(&settings.data_dir, &wanted)?;
@@ -199,7 +199,7 @@ impl Node {
         let config = NetConfig {
             me: me(settings, &more, instance, cluster, known),
             optional_addresses: flags.clone(),
-            listener: Some(listener),
+            listeners,
             tls,
             limits,
             spin: opened.wakes.spin(),

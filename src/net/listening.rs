@@ -1,0 +1,95 @@
+//! The sockets on which a port listens, and the settings in which they differ.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+
+use crate::NodeTls;
+use crate::connections::socket::Socket;
+
+/// Most listeners of one port. Reached: the node does not start.
+pub const LISTENERS_MAX: usize = 64;
+/// Most connections of [`ConnectionPool::Monitoring`]. Reached: the oldest idle one closes, or else the oldest one.
+pub const MONITORING_CONNECTIONS_MAX: usize = 32;
+/// Most buffers of one such connection. Reached: it closes.
+pub const MONITORING_BUFFERED_BYTES_MAX: usize = 1024 * 1024;
+
+/// The limit against which the connections of a listener count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionPool {
+    /// [`crate::NetLimits::connections_max`].
+    Clients,
+    /// A small pool for probes and metrics. Anyone may reach such a listener, so it must not displace clients. Clients must not
+    /// block it either, because a supervisor restarts a node whose probe fails.
+    Monitoring,
+}
+
+/// One listener of the HTTP port.
+#[derive(Debug)]
+pub struct ListenerSettings {
+    pub socket: ListeningSocket,
+    /// All listeners with TLS have the same certificates, and may differ in their mode.
+    pub tls: Option<NodeTls>,
+    pub pool: ConnectionPool,
+}
+
+/// A bound socket that does not block. A drop removes the file of a Unix domain socket.
+#[derive(Debug)]
+pub enum ListeningSocket {
+    Tcp(mio::net::TcpListener),
+    Unix(mio::net::UnixListener, PathBuf),
+}
+
+impl ListeningSocket {
+    pub fn tcp(listener: TcpListener) -> io::Result<ListeningSocket> {
+        listener.set_nonblocking(true)?;
+        Ok(ListeningSocket::Tcp(mio::net::TcpListener::from_std(listener)))
+    }
+
+    pub fn bind_unix(path: &Path) -> io::Result<ListeningSocket> {
+        Ok(ListeningSocket::Unix(mio::net::UnixListener::bind(path)?, path.to_path_buf()))
+    }
+
+    /// `None` for a Unix domain socket.
+    pub fn address(&self) -> Option<SocketAddr> {
+        match self {
+            ListeningSocket::Tcp(listener) => listener.local_addr().ok(),
+            ListeningSocket::Unix(..) => None,
+        }
+    }
+
+    /// The client of a Unix domain socket is on this machine, so it gets the loopback address and port 0.
+    pub(crate) fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
+        match self {
+            ListeningSocket::Tcp(listener) => {
+                let (stream, remote) = listener.accept()?;
+                // Some systems refuse the options of a connection that has ended already.
+                let socket = Socket::accepted(stream).map_err(|_| io::ErrorKind::ConnectionAborted)?;
+                Ok((socket, remote))
+            }
+            ListeningSocket::Unix(listener, _) => {
+                let (stream, _) = listener.accept()?;
+                Ok((Socket::accepted_unix(stream), (Ipv4Addr::LOCALHOST, 0).into()))
+            }
+        }
+    }
+}
+
+impl AsFd for ListeningSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            ListeningSocket::Tcp(listener) => listener.as_fd(),
+            ListeningSocket::Unix(listener, _) => listener.as_fd(),
+        }
+    }
+}
+
+impl Drop for ListeningSocket {
+    fn drop(&mut self) {
+        if let ListeningSocket::Unix(_, path) = self {
+            // The next start replaces a file that stays.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
