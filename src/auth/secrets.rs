@@ -8,6 +8,7 @@
 //! The state keeps only the BLAKE2b-256 of a program's token. Nobody can guess such a token, so it needs no slow hash.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use orion::hazardous::hash::blake2::blake2b::Hasher;
 use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
@@ -72,6 +73,35 @@ pub fn keyed_hash(key: &Secret, parts: &[&[u8]]) -> [u8; 32] {
         state.update(&(part.len() as u64).to_be_bytes()).and_then(|()| state.update(part)).expect("it is not finished");
     }
     state.finalize().expect("it is not finished").unprotected_as_ref().try_into().expect("it has 32 bytes")
+}
+
+/// The demands of one node on signed logins. They are no part of the replicated state.
+#[derive(Debug, Default)]
+pub struct TokenRules {
+    /// `None`: a token lasts as long as its credential.
+    pub lifetime: Option<Duration>,
+    /// A signature needs this key beside the cluster's.
+    pub key: Option<Secret>,
+}
+
+impl TokenRules {
+    pub(crate) fn signing_key(&self, of_cluster: &Secret) -> Secret {
+        match &self.key {
+            Some(key) => Secret::new(keyed_hash(of_cluster, &[b"token key", key.expose()])),
+            None => of_cluster.clone(),
+        }
+    }
+
+    /// The expiry of a new token in Unix seconds, rounded up.
+    pub(crate) fn until_s(&self, now_unix_ms: u64) -> u64 {
+        let Some(lifetime) = self.lifetime else { return u64::MAX };
+        now_unix_ms.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)).div_ceil(1000)
+    }
+
+    /// A lifetime also ends the tokens that were signed without an expiry.
+    pub(crate) fn allows_expiry(&self, until_s: u64) -> bool {
+        self.lifetime.is_none() || until_s < u64::MAX
+    }
 }
 
 pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {

@@ -10,7 +10,7 @@ use raftkv_base::guard::{Guard, holds};
 use crate::items::Items;
 use crate::quotas::Quotas;
 use crate::rights::{Rights, RoleKeys};
-use crate::secrets;
+use crate::secrets::{self, TokenRules};
 
 static OF_NODE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(node)", Some(Privilege::Node)));
 static OF_RESCUE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(rescue)", None));
@@ -177,17 +177,19 @@ impl Access {
         Some((user.by_password, user.password.clone()?))
     }
 
-    /// Signs a token for etcd's clients. Each node accepts the token until the credential ends.
+    /// Signs a token for etcd's clients. By default, each node accepts the token until the credential ends.
     ///
     /// etcd renews a token at each use, so many clients never log in again. A node doesn't see the uses at other nodes, so it can't
     /// expire an idle token either.
-    pub fn sign_login(&self, caller: Caller) -> Option<String> {
-        Some(secrets::sign_login(self.signing_key.as_ref()?, caller, u64::MAX))
+    pub fn sign_login(&self, caller: Caller, rules: &TokenRules, now_unix_ms: u64) -> Option<String> {
+        Some(secrets::sign_login(&rules.signing_key(self.signing_key.as_ref()?), caller, rules.until_s(now_unix_ms)))
     }
 
-    /// The user of a token from [`Access::sign_login`], and the token's expiry in Unix seconds. Only older nodes sign tokens that expire.
-    pub fn identify_signed(&self, token: &[u8]) -> Option<(Identity, u64)> {
-        let (caller, until_s) = secrets::read_signed(self.signing_key.as_ref()?, token)?;
+    /// The user of a token from [`Access::sign_login`], and the token's expiry in Unix seconds.
+    pub fn identify_signed(&self, token: &[u8], rules: &TokenRules) -> Option<(Identity, u64)> {
+        let key = rules.signing_key(self.signing_key.as_ref()?);
+        let (caller, until_s) =
+            secrets::read_signed(&key, token).filter(|(_, until_s)| rules.allows_expiry(*until_s))?;
         Some((self.identity_of(caller)?, until_s))
     }
 

@@ -52,7 +52,8 @@ impl EtcdNode<'_, '_> {
     fn look_up(&self, token: &Secret) -> Option<KnownToken> {
         let access = Some(self.context.shared().served.access()).filter(|access| !access.ignores_logins())?;
         let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
-        let (identity, until_s) = access.identify_signed(token.expose()).or_else(of_program)?;
+        let rules = self.context.shared().served.token_rules();
+        let (identity, until_s) = access.identify_signed(token.expose(), rules).or_else(of_program)?;
         Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
     }
 }
@@ -218,7 +219,8 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn sign_login(&self, caller: Caller) -> Option<String> {
-        self.context.shared().served.access().sign_login(caller)
+        let served = &self.context.shared().served;
+        served.access().sign_login(caller, served.token_rules(), self.unix_ms())
     }
 
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {

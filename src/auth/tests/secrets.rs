@@ -3,6 +3,8 @@
 use super::*;
 use crate::secrets::*;
 
+const USUAL: &TokenRules = &TokenRules { lifetime: None, key: None };
+
 #[test]
 fn a_hash_fits_only_its_password() {
     let hash = hash_password(&Secret::new("right"), 4, [7; 16]);
@@ -31,17 +33,21 @@ fn a_hash_of_another_kind_or_of_an_extreme_cost_is_not_usable() {
 fn a_signed_login_needs_its_key_each_of_its_digits_and_its_credential() {
     let with_key = |key| protected([add_user("ann", b"", &[]), SetSigningKey(Secret::new(key))]);
     let mut access = with_key("one");
-    let token = access.sign_login(caller_of(&access, "ann")).unwrap().into_bytes();
+    let token = access.sign_login(caller_of(&access, "ann"), USUAL, 0).unwrap().into_bytes();
     apply(&mut access, [SetSigningKey(Secret::new("a second key has no effect"))]);
-    assert_eq!(access.identify_signed(&token), Some((access.identify_certificate("ann").unwrap(), u64::MAX)));
-    assert_eq!(with_key("other").identify_signed(&token), None);
+    assert_eq!(access.identify_signed(&token, USUAL), Some((access.identify_certificate("ann").unwrap(), u64::MAX)));
+    assert_eq!(with_key("other").identify_signed(&token, USUAL), None);
     for at in 0..token.len() {
         let mut forged = token.clone();
         forged[at] = if token[at] == b'3' { b'2' } else { b'3' };
-        assert_eq!([access.identify_signed(&forged), access.identify_signed(&token[..at])], [None, None], "{at}");
+        assert_eq!(
+            [access.identify_signed(&forged, USUAL), access.identify_signed(&token[..at], USUAL)],
+            [None, None],
+            "{at}"
+        );
     }
     apply(&mut access, [RemoveUser { user: "ann".into() }]);
-    assert_eq!(access.identify_signed(&token), None);
+    assert_eq!(access.identify_signed(&token, USUAL), None);
 }
 
 #[test]
@@ -49,5 +55,21 @@ fn a_token_of_an_older_node_keeps_its_expiry() {
     let key = Secret::new("key");
     let access = protected([add_user("ann", b"", &[]), SetSigningKey(key.clone())]);
     let token = crate::secrets::sign_login(&key, caller_of(&access, "ann"), 77);
-    assert_eq!(access.identify_signed(token.as_bytes()), Some((access.identify_certificate("ann").unwrap(), 77)));
+    assert_eq!(
+        access.identify_signed(token.as_bytes(), USUAL),
+        Some((access.identify_certificate("ann").unwrap(), 77))
+    );
+}
+
+#[test]
+fn the_rules_of_a_node_limit_the_lifetime_of_a_token_and_bind_it_to_a_key() {
+    let access = protected([add_user("ann", b"", &[]), SetSigningKey(Secret::new("key"))]);
+    let expiry = |signer: &TokenRules, reader: &TokenRules| {
+        let token = access.sign_login(caller_of(&access, "ann"), signer, 7_001).unwrap();
+        access.identify_signed(token.as_bytes(), reader).map(|(_, until_s)| until_s)
+    };
+    let expiring = TokenRules { lifetime: Some(std::time::Duration::from_secs(60)), key: None };
+    assert_eq!([expiry(&expiring, &expiring), expiry(USUAL, &expiring)], [Some(68), None]);
+    let [one, other] = ["one", "other"].map(|key| TokenRules { key: Some(Secret::new(key)), ..expiring });
+    assert_eq!([expiry(&one, &one), expiry(&other, &one), expiry(&expiring, &one)], [Some(68), None, None]);
 }

@@ -6,6 +6,7 @@
 //! | `flags` | the table of flags, and their three sources |
 //! | `node_options` | the timings, and the options of `raftkv node` that etcd lacks |
 //! | `logging` | etcd's log formats and outputs |
+//! | `logins` | the lifetime and the key of tokens, and the cost of hashes |
 //! | `tls` | the certificates of clients and peers |
 //! | `storage` | the quota, compaction, and the limits of requests |
 //! | `ports` | the URLs on which the node listens |
@@ -16,6 +17,7 @@
 mod cluster;
 mod flags;
 mod logging;
+mod logins;
 mod node_options;
 mod ports;
 mod readiness;
@@ -105,6 +107,8 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     for warning in flags::checks::check(&flags)? {
         log::warn!("{warning}");
     }
+    logins::check_hash_cost(&flags)?;
+    let token_rules = logins::token_rules(&flags)?;
     let args = node_options::read(&flags)?;
     let mut setup = Setup { settings: args.settings()?, more: args.more_settings()?, http: args.http.clone() };
     let tls = tls::load(&flags, &setup.settings.data_dir)?;
@@ -117,6 +121,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     checks::members(&setup.settings, Audience::Operator)?;
     let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
     let mut node = node::start_node(&setup.settings, &setup.more).map_err(|error| error.to_string())?;
+    node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;
     stop.started(node.stopper());
     readiness::announce_later(flags, node.access.clone())?;

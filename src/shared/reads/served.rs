@@ -33,12 +33,14 @@
 //! writer, and its later steps can't move before it. So the clock sample and the second load are never older than the
 //! value.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::MappedRwLockReadGuard;
 use raftkv_api::access::{AccessMode, Caller, Needs, UserId};
 use raftkv_api::{Error, Leader, Record, Reply, Request};
 use raftkv_auth::Access;
+use raftkv_auth::secrets::TokenRules;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::{Store, View};
@@ -62,6 +64,7 @@ pub struct Served {
     access_mode: AtomicU32,
     /// The node has applied the log as far as it was at the start.
     has_caught_up: AtomicBool,
+    token_rules: OnceLock<TokenRules>,
 }
 
 #[derive(Debug, Default)]
@@ -170,6 +173,15 @@ impl Served {
     /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
     pub fn access(&self) -> MappedRwLockReadGuard<'_, Access> {
         MappedRwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
+    }
+
+    /// Call it before the HTTP port serves. No other port signs or accepts such tokens.
+    pub fn set_token_rules(&self, rules: TokenRules) {
+        self.token_rules.set(rules).expect("no token has been signed or checked yet");
+    }
+
+    pub fn token_rules(&self) -> &TokenRules {
+        self.token_rules.get_or_init(TokenRules::default)
     }
 
     /// It takes the lock of the state, unless the caller is anonymous.

@@ -1,0 +1,119 @@
+//! The flags for the tokens of Authenticate, and for the hashes of passwords.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::time::Duration;
+
+use raftkv_api::access::Secret;
+use raftkv_auth::secrets::{COST, TokenRules, keyed_hash};
+
+use super::flags::{Flags, values};
+
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
+const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
+const JWT_OPTIONS: [&str; 4] = ["priv-key", "pub-key", "sign-method", "ttl"];
+
+/// A lower cost is met, because the hashes are then stronger than the flag demands.
+pub fn check_hash_cost(flags: &Flags) -> Result<(), String> {
+    let wanted = flags.number("bcrypt-cost");
+    if wanted > i64::from(COST) {
+        return Err(format!(
+            "--bcrypt-cost {wanted} can't take effect: raftkv hashes new passwords with the cost {COST}"
+        ));
+    }
+    if wanted < i64::from(COST) {
+        log::warn!("--bcrypt-cost {wanted} is raised to {COST}");
+    }
+    Ok(())
+}
+
+pub fn token_rules(flags: &Flags) -> Result<TokenRules, String> {
+    match flags.list("auth-token")[..] {
+        ["simple"] => Ok(simple(flags)),
+        ["jwt", ref options @ ..] => jwt(options).map_err(|why| format!("--auth-token: {why}")),
+        _ => Err("--auth-token must be simple, or jwt with its options".to_string()),
+    }
+}
+
+fn simple(flags: &Flags) -> TokenRules {
+    if !flags.is_given("auth-token-ttl") {
+        return TokenRules::default();
+    }
+    let lifetime = match flags.number("auth-token-ttl").unsigned_abs() {
+        0 => DEFAULT_LIFETIME,
+        seconds => Duration::from_secs(seconds),
+    };
+    log::warn!(
+        "--auth-token-ttl: a token ends {} s after its login. Unlike in etcd, its use does not renew it",
+        lifetime.as_secs()
+    );
+    TokenRules { lifetime: Some(lifetime), key: None }
+}
+
+/// The tokens keep raftkv's form, and get the properties of etcd's: they expire, and a new private key ends them.
+fn jwt(options: &[&str]) -> Result<TokenRules, String> {
+    let mut given = BTreeMap::new();
+    for option in options {
+        let known = option.split_once('=').filter(|(name, _)| JWT_OPTIONS.contains(name) && !given.contains_key(name));
+        given.extend([
+            known.ok_or_else(|| format!("jwt takes each of {} once, as NAME=VALUE", JWT_OPTIONS.join(", ")))?
+        ]);
+    }
+    let path = given.get("priv-key").ok_or("jwt needs priv-key, because raftkv accepts no tokens of other issuers")?;
+    let lifetime = given.get("ttl").map_or(Ok(DEFAULT_LIFETIME), |ttl| values::duration(ttl))?;
+    let key = read_key(path).map_err(|why| format!("the file in priv-key can't be used: {why}"))?;
+    log::warn!(
+        "--auth-token: tokens end after {lifetime:?}, or when priv-key changes. They are no JWTs: raftkv signs them with \
+         BLAKE2b in place of sign-method and pub-key, and accepts no tokens of other issuers"
+    );
+    Ok(TokenRules { lifetime: Some(lifetime), key: Some(key) })
+}
+
+/// The copies of a PEM file on several members may differ in their line ends.
+fn read_key(path: &str) -> Result<Secret, String> {
+    let mut content = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut content));
+    let bytes = read.map_err(|error| error.to_string())?;
+    content.retain(|byte| !byte.is_ascii_whitespace());
+    if content.is_empty() || bytes as u64 > KEY_FILE_BYTES_MAX {
+        return Err(format!("it needs 1 to {KEY_FILE_BYTES_MAX} bytes"));
+    }
+    Ok(Secret::new(keyed_hash(&Secret::new(content), &[])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_expire_only_if_a_flag_asks_for_it() {
+        for (line, seconds) in [
+            ("--auth-token simple", None),
+            ("--auth-token-ttl 60", Some(60)),
+            ("--auth-token-ttl 0", Some(300)),
+            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256", Some(300)),
+            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256,ttl=10m", Some(600)),
+        ] {
+            let rules = token_rules(&Flags::of(line)).unwrap();
+            assert_eq!(rules.lifetime, seconds.map(Duration::from_secs), "{line}");
+            assert_eq!(rules.key.is_some(), line.contains("jwt"));
+        }
+    }
+
+    #[test]
+    fn a_demand_that_the_node_cannot_meet_stops_the_start() {
+        for (value, said) in [
+            ("", "must be simple"),
+            ("jwt,pub-key=Cargo.toml,sign-method=RS256", "other issuers"),
+            ("jwt,priv-key=absent", "can't be used"),
+            ("jwt,priv-key=/dev/null", "needs 1 to"),
+            ("jwt,priv-key=Cargo.toml,tll=1s", "once"),
+            ("jwt,priv-key=Cargo.toml,ttl=1", "with a unit"),
+        ] {
+            assert!(token_rules(&Flags::of(&format!("--auth-token={value}"))).unwrap_err().contains(said), "{value}");
+        }
+        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 11")).is_err());
+        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 4")).is_ok());
+    }
+}
