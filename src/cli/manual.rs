@@ -35,7 +35,9 @@ fn find(wanted: &str) -> Result<String, String> {
     let names = |pages: &[&Page]| pages.iter().map(|page| page.name).collect::<Vec<_>>().join(", ");
     let pages: Vec<&Page> = PAGES.iter().filter(|page| !wanted.is_empty() && page.name.starts_with(wanted)).collect();
     match &pages[..] {
-        [page] => Ok(page.text.to_string()),
+        [page, longer @ ..] if longer.iter().all(|other| other.name.starts_with(page.name)) => {
+            Ok(page.text.to_string())
+        }
         [] => sections(wanted).ok_or_else(|| {
             let all = names(&PAGES.iter().collect::<Vec<_>>());
             format!("the manual has no page {wanted:?}, and does not mention this word; its pages are {all}")
@@ -79,6 +81,7 @@ mod tests {
     #[test]
     fn a_page_is_found_by_its_first_letters_and_a_section_by_its_words() {
         assert!(find("trouble").unwrap().starts_with("# Troubleshooting"));
+        assert_ne!(find("etcd").unwrap(), find("etcd-").unwrap());
         for (word, heading) in
             [("snapshot", "## Snapshots\n"), ("memory", "## Memory\n"), ("full disk", "## Full disk\n")]
         {

@@ -29,7 +29,9 @@ fn link_modules(page: &str) -> String {
     for part in parts {
         let (target, text) = part.split_once(')').unwrap_or((part, ""));
         let target = match target.split_once(".md") {
-            Some((name, anchor)) if !name.contains(['/', ':']) => format!("../{name}/index.html{anchor}"),
+            Some((name, anchor)) if !name.contains(['/', ':']) => {
+                format!("../{}/index.html{anchor}", name.replace('-', "_"))
+            }
             _ => target.to_string(),
         };
         linked.extend(["](", &target, ")", text]);

@@ -18,18 +18,28 @@ impl Page {
     }
 }
 
+/// A page has the name of its module, unless a name with a hyphen follows.
+macro_rules! page_name {
+    ($module:ident) => {
+        stringify!($module)
+    };
+    ($module:ident $name:literal) => {
+        $name
+    };
+}
+
 macro_rules! pages {
-    ($($name:ident)*) => {
+    ($($module:ident $(= $name:literal)?)*) => {
         /// All pages, in the order in which a new user needs them.
         pub const PAGES: &[Page] =
-            &[$(Page { name: stringify!($name), text: include_str!(concat!(stringify!($name), ".md")) }),*];
+            &[$(Page { name: page_name!($module $($name)?), text: include_str!(concat!(page_name!($module $($name)?), ".md")) }),*];
 
         $(
             // The build script's copy, whose links lead to these modules.
-            #[doc = include_str!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".md"))]
-            pub mod $name {}
+            #[doc = include_str!(concat!(env!("OUT_DIR"), "/", page_name!($module $($name)?), ".md"))]
+            pub mod $module {}
         )*
     };
 }
 
-pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }
+pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd swap etcd_flags = "etcd-flags" kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }

@@ -45,3 +45,33 @@ pub fn text() -> String {
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tables() -> String {
+        let mut text = String::new();
+        for (title, dashes, flags) in sections() {
+            text += &format!("\n## {title}\n\n| name | etcd's default | here it | explanation |\n|---|---|---|---|\n");
+            for flag in flags {
+                let (effect, explanation) = describe(flag.effect);
+                let default = if flag.default.is_empty() { String::new() } else { format!("`{}` ", flag.default) };
+                text +=
+                    &format!("| `{}` | {default}| {effect} | {explanation} |\n", spellings(dashes, flag).join("`, `"));
+            }
+        }
+        text
+    }
+
+    #[test]
+    fn the_page_of_the_manual_is_the_table() {
+        let path = "../manual/etcd-flags.md";
+        let page = std::fs::read_to_string(path).unwrap();
+        let expected = page.split("\n## ").next().unwrap().to_string() + &tables();
+        if std::env::var_os("RAFTKV_REGENERATE").is_some() {
+            return std::fs::write(path, expected).unwrap();
+        }
+        assert!(page == expected, "{path} is out of date; run this test with RAFTKV_REGENERATE=1");
+    }
+}
