@@ -18,6 +18,7 @@ const FROM_VARIABLES: &[&str] = &[
     "buffered-mib",
     "connection-requests-max",
     "connections-max",
+    "data-mib",
     "http-connections-max",
     "leader-priority",
     "lease-drift-percent",
@@ -41,7 +42,6 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("advertise", "--initial-advertise-peer-urls"),
     ("certs", "--cert-file and --peer-cert-file"),
     ("data-dir", "--data-dir"),
-    ("data-mib", "--quota-backend-bytes"),
     ("election-timeout-max-ms", "--election-timeout"),
     ("election-timeout-min-ms", "--election-timeout"),
     ("heartbeat-ms", "--heartbeat-interval"),
@@ -106,4 +106,40 @@ pub fn translate(message: &str) -> String {
 fn precedes_node_option(text: &str) -> bool {
     let clause = text.rsplit([';', ',', ')']).next().unwrap_or_default();
     (text.is_empty() || text.ends_with([' ', '('])) && !clause.contains("raftkv ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_name_only_options_of_a_node() {
+        let command = NodeArgs::augment_args(Command::new("node"));
+        for name in FROM_VARIABLES.iter().chain(COUNTERPARTS.iter().map(|(option, _)| option)) {
+            assert!(command.get_arguments().any(|option| option.get_long() == Some(name)), "{name}");
+        }
+    }
+
+    #[test]
+    fn given_timings_take_effect_and_pass_the_checks_of_a_node() {
+        for (line, expected_ms) in [
+            ("", [50, 150, 300]),
+            ("--heartbeat-interval 200", [200, 1000, 2000]),
+            ("--election-timeout 50000", [100, 50_000, 60_000]),
+            ("--heartbeat-interval 1 --election-timeout 5", [1, 5, 10]),
+            ("--heartbeat-interval 1000 --election-timeout 5000", [1000, 5000, 10_000]),
+        ] {
+            let tuning = read(&Flags::of(line)).unwrap().settings().unwrap().tuning;
+            let times = [tuning.heartbeat, tuning.election_timeout_min, tuning.election_timeout_max];
+            assert_eq!(times.map(|time| time.as_millis()), expected_ms, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_message_names_the_flag_or_the_variable_in_place_of_an_option() {
+        assert_eq!(translate("--listen x (--net-threads)"), "--listen-peer-urls x (RAFTKV_NODE_NET_THREADS)");
+        for right in ["--listen-client-urls, --peer-cert-file", "run raftkv restore --id 1", "/a--peer/b ---"] {
+            assert_eq!(translate(right), right);
+        }
+    }
 }

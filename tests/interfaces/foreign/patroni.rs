@@ -12,6 +12,8 @@ use crate::common::{free_ports, report};
 use crate::foreign::libraries::installed;
 use crate::foreign::original::Original;
 use crate::foreign::rest::Gateway;
+use crate::swap::Member;
+use crate::swap::flags::ServiceManager;
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
@@ -28,6 +30,10 @@ impl Database {
     /// `etcd3` has further settings for the store.
     fn start(name: &str, site: &Site, mut etcd3: Value) -> Database {
         etcd3["hosts"] = json!([1, 2, 3].map(|node| site.http(node)));
+        Database::start_with(name, etcd3)
+    }
+
+    fn start_with(name: &str, etcd3: Value) -> Database {
         let (folder, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
         let [address, api] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
         // JSON is a form of YAML.
@@ -113,6 +119,18 @@ fn primary(databases: &[Database], site: &Site) -> usize {
     writable[0]
 }
 
+/// Waits until the replica of two servers runs and follows. Returns the primary.
+fn streaming_primary(databases: &[Database; 2]) -> usize {
+    let mut replica = None;
+    eventually("a replica follows the primary", || {
+        replica = databases
+            .iter()
+            .position(|database| database.query("select status from pg_stat_wal_receiver") == "streaming");
+        replica.is_some()
+    });
+    1 - replica.unwrap()
+}
+
 /// Adds a row on the primary, and waits until each running server has all `rows`. Returns the primary.
 fn replicate(rows: usize, databases: &[Database], site: &Site) -> usize {
     let at = primary(databases, site);
@@ -183,7 +201,33 @@ fn postgresql_replicates_with_a_user_that_has_only_its_prefix() {
     }
     let login = json!({ "username": "patroni", "password": "test" });
     let databases = ["a", "b"].map(|name| Database::start(name, &site, login.clone()));
-    eventually("a replica follows the primary", || {
-        databases.iter().any(|database| database.query("select state from pg_stat_replication") == "streaming")
-    });
+    streaming_primary(&databases);
+}
+
+/// Debian's unit runs `etcd` without arguments, sets the first two variables, and reads the others from `/etc/default/etcd`.
+#[test]
+#[ignore = "needs tools/clients"]
+fn postgresql_fails_over_on_a_node_that_starts_like_the_etcd_of_debian() {
+    let mut member = Member::new("db1");
+    for (name, value) in [
+        ("ETCD_NAME", member.name.clone()),
+        ("ETCD_DATA_DIR", member.data_dir().display().to_string()),
+        ("ETCD_LISTEN_PEER_URLS", member.peer_url.clone()),
+        ("ETCD_INITIAL_ADVERTISE_PEER_URLS", member.peer_url.clone()),
+        ("ETCD_LISTEN_CLIENT_URLS", member.client_url.clone()),
+        ("ETCD_ADVERTISE_CLIENT_URLS", member.client_url.clone()),
+    ] {
+        member.variable(name, value);
+    }
+    let systemd = ServiceManager::of(&mut member);
+    member.spawn_command(member.command());
+    assert_eq!(systemd.next_notice(), "READY=1");
+    let mut databases = ["a", "b"].map(|name| Database::start_with(name, json!({ "host": member.client_address() })));
+    let first = streaming_primary(&databases);
+
+    assert!(member.stop().success());
+    member.spawn_command(member.command());
+    member.wait_until_ready();
+    databases[first].crash();
+    eventually("the replica takes over", || databases[1 - first].query("select pg_is_in_recovery()") == "f");
 }

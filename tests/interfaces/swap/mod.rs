@@ -1,6 +1,6 @@
 //! The program under the name `etcd`.
 
-mod flags;
+pub mod flags;
 mod members;
 mod metrics;
 mod ports;

@@ -14,6 +14,8 @@ pub mod command_line;
 mod file;
 pub mod help;
 mod table;
+#[cfg(test)]
+mod tests;
 pub mod values;
 mod variables;
 mod yaml;
@@ -74,7 +76,7 @@ impl Flags {
                 continue;
             }
             let fact = format!("{source} has no effect beside a configuration file");
-            if flag.is_about_security() && !flag.is_neutral(&value) {
+            if flag.is_about_security() && !flag.kind.are_equal(flag.default, &value) {
                 return Err(format!("{fact}, and is about security; move it into the file, or remove it"));
             }
             self.warnings.push(fact);
