@@ -53,6 +53,7 @@ impl Request {
             | Request::Snapshot { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
+            | Request::EtcdImage { .. }
             | Request::OfMember { .. }
             | Request::Log(_)
             | Request::Storage

@@ -133,7 +133,7 @@ impl Request {
             Request::Changes(poll) => row(LocalRead, Subject::Changes(poll), EXPIRY_LEVEL),
             Request::WatchSet(call) => row(LocalRead, Subject::WatchSet(call), EXPIRY_LEVEL),
             Request::Image { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
-            Request::WholeImage | Request::Log(_) => row(LocalRead, Subject::NoKey, 0),
+            Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_) => row(LocalRead, Subject::NoKey, 0),
 
             Request::Login(_) | Request::HashPassword(_) => Description {
                 overhead_bytes: REQUEST_OVERHEAD_BYTES + SECRET_BYTES_MAX,

@@ -114,6 +114,10 @@ pub enum Request {
     /// signing key of logins is blank.
     #[doc(hidden)]
     WholeImage,
+    /// Like [`Request::Image`], but the chunks together are a snapshot in etcd's format. The first chunks are empty. The snapshot
+    /// records the Unix time `taken_ms` and the name of the cluster.
+    #[doc(hidden)]
+    EtcdImage { taken_ms: u64, cluster_name: String },
     /// Reads the committed log of the node that gets this request.
     #[doc(hidden)]
     Log(Box<LogPoll>),
@@ -146,7 +150,7 @@ impl Request {
     /// Whether the request reads the state or the log of the node that gets it, so that no other node can answer.
     #[doc(hidden)]
     pub fn is_for_backup(&self) -> bool {
-        matches!(self, Request::Image { .. } | Request::WholeImage | Request::Log(_))
+        matches!(self, Request::Image { .. } | Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_))
     }
 
     /// Whether a session applies this write once, however often it is sent.

@@ -92,6 +92,7 @@ view! {
         HashPassword(password: Secret),
         Script(call: Arc<ScriptCall>),
         WholeImage,
+        EtcdImage { taken_ms: u64, cluster_name: String },
         Log(poll: LogPoll),
         OfMember { node: NodeId, question: MemberQuestion },
     }

@@ -49,5 +49,5 @@ pub use lockout::may_lock_out;
 pub use quotas::{QuotaDelta, Quotas};
 pub use rates::Rates;
 pub use reports::RoleGrant;
-pub use rights::{BACKUP, BUILT_IN_ROLES, ROOT, Rights};
+pub use rights::{BACKUP, BUILT_IN_ROLES, HOME, ROOT, Rights};
 pub use state::Access;

@@ -13,7 +13,7 @@ pub const ROOT: &str = "root";
 pub const BACKUP: &str = "backup";
 const MONITOR: &str = "monitor";
 const COMPACT: &str = "compact";
-const HOME: &str = "home";
+pub const HOME: &str = "home";
 /// It exists from `REDIS_LEVEL` on.
 pub const SCRIPTS: &str = "scripts";
 

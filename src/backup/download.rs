@@ -16,7 +16,8 @@ use raftkv_clock::unix_ms;
 use raftkv_disk::{ChunkContent, ImageHead, ImageKind, records_of_chunk};
 
 use crate::encryption::Encryption;
-use crate::error::BackupError;
+use crate::error::{BackupError, ReadError};
+use crate::etcd::EtcdOutput;
 use crate::host::{Cancellation, ProgressReporter};
 use crate::image::ImageReader;
 use crate::inventory::Fingerprint;
@@ -33,10 +34,12 @@ pub struct Backup {
     pub revision: Revision,
     pub keys: u64,
     pub bytes: u64,
-    /// The node that gave the image.
+    /// The node that gave the image, or the backup that was converted.
     pub address: String,
+    /// For etcd's format: one sentence for each way in which etcd will differ.
+    pub warnings: Vec<&'static str>,
     /// The CRC-32 of the file.
-    checksum: u32,
+    pub(crate) checksum: u32,
 }
 
 impl fmt::Display for Backup {
@@ -151,7 +154,9 @@ impl Download {
         progress: Option<ProgressReporter>,
     ) -> Result<Backup, BackupError> {
         let mut writer = encryption.begin(ChecksumWriter::new(file))?;
-        self.copy_to(&mut writer, cancellation, progress)?;
+        self.read_image(&mut writer, cancellation, progress, |image| {
+            image.verify(|_| Ok(())).map_err(|error| ReadError::in_file(&name, error).into())
+        })?;
         let ChecksumWriter { output, bytes, checksum } = writer.finish()?;
         output.publish()?;
         Ok(Backup {
@@ -161,16 +166,30 @@ impl Download {
             keys: self.image.keys(),
             bytes,
             address: self.address().to_string(),
+            warnings: Vec::new(),
             checksum: checksum.finalize(),
         })
     }
 
-    fn copy_to(
+    /// Like [`Download::save`], in etcd's format. The node sends its usual image, so it may run an older version.
+    pub fn save_for_etcd(
+        &mut self,
+        output: EtcdOutput<'_>,
+        cancellation: &Cancellation,
+    ) -> Result<Backup, BackupError> {
+        let address = self.address().to_string();
+        let image_bytes = self.image.bytes();
+        self.read_image(&mut io::sink(), cancellation, None, |image| output.save(image, &address, image_bytes))
+    }
+
+    /// Lets `read` read the image, and copies the checked parts to `output`. Damage counts as a failure of the node.
+    fn read_image<T>(
         &mut self,
         output: &mut impl Write,
         cancellation: &Cancellation,
         progress: Option<ProgressReporter>,
-    ) -> Result<(), BackupError> {
+        read: impl FnOnce(&mut ImageReader<&mut dyn Read>) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
         let mut copy = CheckedCopy {
             image: &mut self.image,
             output,
@@ -183,13 +202,18 @@ impl Download {
             failure: None,
         };
         copy.left = copy.part.clone();
-        let checked = ImageReader::open_as(&mut copy, self.kind).and_then(|mut reader| reader.verify(|_| Ok(())));
+        let result = ImageReader::open_as(&mut copy as &mut dyn Read, self.kind).map(|mut image| read(&mut image));
         let failure = copy.failure.take();
         drop(copy);
         if let Some(failure) = failure {
             return Err(failure);
         }
-        checked.map_err(|error| damaged(&self.image, &error.to_string()))
+        match result {
+            Err(source) | Ok(Err(BackupError::Input(ReadError::Image { source, .. }))) => {
+                Err(damaged(&self.image, &source.to_string()))
+            }
+            Ok(result) => result,
+        }
     }
 
     /// Tells the node that the backup is durable.
@@ -299,14 +323,14 @@ fn checksum_on_disk(path: &Path, cancellation: &Cancellation) -> Result<u32, Bac
 }
 
 /// Counts the bytes on their way to `output`, and remembers their checksum.
-struct ChecksumWriter<W> {
-    output: W,
-    bytes: u64,
-    checksum: crc32fast::Hasher,
+pub(crate) struct ChecksumWriter<W> {
+    pub output: W,
+    pub bytes: u64,
+    pub checksum: crc32fast::Hasher,
 }
 
 impl<W> ChecksumWriter<W> {
-    fn new(output: W) -> ChecksumWriter<W> {
+    pub fn new(output: W) -> ChecksumWriter<W> {
         ChecksumWriter { output, bytes: 0, checksum: crc32fast::Hasher::new() }
     }
 }

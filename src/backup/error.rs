@@ -19,6 +19,9 @@ pub enum BackupError {
     /// Another node may still give an image.
     #[error("{address} failed in the middle of the backup: {why}")]
     Node { address: String, why: String },
+    /// The backup that is to be converted can't be read.
+    #[error(transparent)]
+    Input(#[from] ReadError),
     /// The backup can't be written.
     #[error(transparent)]
     Output(#[from] io::Error),

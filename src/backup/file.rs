@@ -9,9 +9,10 @@ use raftkv_disk::{ImageError, ImageHead};
 use raftkv_kv::Store;
 
 use crate::continuous::ReplayPosition;
+use crate::download::Backup;
 use crate::encryption::{Keyring, decrypt};
-use crate::error::ReadError;
-use crate::etcd::{EtcdImage, begins_like_etcd, convert_file};
+use crate::error::{BackupError, ReadError};
+use crate::etcd::{EtcdImage, EtcdOutput, begins_like_etcd, convert_file};
 use crate::hash::{HashChecked, has_hash};
 use crate::host::ReadObserver;
 use crate::image::ImageReader;
@@ -26,7 +27,7 @@ pub struct BackupFile {
     /// The size of the image, to show progress. 0: it is unknown.
     pub bytes: u64,
     pub image: ImageReader<Box<dyn Read + Send>>,
-    /// `None`: the file is a backup of raftkv.
+    /// `None`: the file is a backup of raftkv, in its own format or in etcd's.
     pub etcd: Option<FromEtcd>,
     /// The moment that was built from a continuous backup.
     pub position: Option<ReplayPosition>,
@@ -57,10 +58,11 @@ impl BackupFile {
             error => ReadError::in_file(&name, error),
         };
         let stream = decrypt(Cursor::new(beginning).chain(rest), &name, keyring)?;
-        let EtcdImage { source, bytes, leases, warnings } =
+        let EtcdImage { source, bytes, leases, warnings, is_original } =
             convert_file(stream, regular, temporary_folder, observer).map_err(refuse)?;
         let image = ImageReader::open(Box::new(source) as Box<dyn Read + Send>).map_err(refuse)?;
-        Ok(BackupFile { name, bytes, image, etcd: Some(FromEtcd { leases, warnings }), position: None })
+        let etcd = (!is_original).then_some(FromEtcd { leases, warnings });
+        Ok(BackupFile { name, bytes, image, etcd, position: None })
     }
 
     /// Like [`BackupFile::open`], but refuses a snapshot of etcd.
@@ -81,6 +83,11 @@ impl BackupFile {
         let source: Box<dyn Read + Send> = Box::new(position.image_of(store));
         let image = ImageReader::open(source).map_err(|error| ReadError::in_file(&name, error))?;
         Ok(BackupFile { name, bytes: 0, image, etcd: None, position: Some(position) })
+    }
+
+    /// Checks every byte, and writes the backup in etcd's format.
+    pub fn save_for_etcd(mut self, output: EtcdOutput<'_>) -> Result<Backup, BackupError> {
+        output.save(&mut self.image, &self.name, self.bytes)
     }
 
     /// Checks every byte. `on_progress` gets the checked and the total bytes, and can end the check with an error.

@@ -9,7 +9,7 @@
 //! | `download` | copies an image from a node to a file |
 //! | `file` | opens a backup of any format: plain, encrypted, or a snapshot of etcd |
 //! | [`encryption`] | the format of encrypted files, and their keys |
-//! | `etcd`, `hash` | convert a snapshot of etcd; check the SHA-256 that `etcdctl snapshot save` appends |
+//! | `etcd`, `hash` | convert from and to etcd's format; check the SHA-256 that `etcdctl snapshot save` appends |
 //! | `service`, `names` | the service for periodic backups, and the names of its files |
 //! | [`continuous`] | the service for continuous backups, and point-in-time recovery |
 //! | `directory`, `inventory`, `relogin` | let both services survive a lost directory, a lost file, and a changed password |
@@ -38,7 +38,7 @@ mod service;
 pub use directory::{DirectoryError, LockError, LockedDirectory};
 pub use download::{Backup, Download, retry_on_node_failure};
 pub use error::{BackupError, ReadError};
-pub use etcd::{EtcdDatabase, EtcdImage, Workspace, convert_etcd};
+pub use etcd::{EtcdDatabase, EtcdImage, EtcdOutput, Workspace, convert_etcd};
 pub use file::{BackupFile, BackupInput, FromEtcd};
 pub use host::{Cancellation, ProgressReporter, ReadObserver, ServiceHost, ServiceSetup};
 pub use image::{ImageReader, ImageSource, RestoreError, Restored, Restoring};

@@ -15,6 +15,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
 
 use super::auxiliary::{AuxiliaryCursor, AuxiliaryState};
+use super::expiry::tables::KeyExpiry;
 use super::history::block::FrozenHistory;
 use super::keys::KEYS_MAX;
 use super::store::Store;
@@ -79,6 +80,16 @@ impl Frozen {
     /// key.
     pub fn records_after<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = &'a Record> + use<'a> {
         self.records.iter_from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// The record that has `rank` records before it.
+    pub fn record_at(&self, rank: usize) -> Option<&Record> {
+        self.records.at(rank)
+    }
+
+    /// `None`: the key is absent or permanent.
+    pub fn expiry_of(&self, key: &[u8]) -> Option<KeyExpiry> {
+        self.auxiliary.expiries.keys.get(key).map(|expiring| expiring.end)
     }
 
     /// Hands the records from `start` on to [`Frozen::take_records`]. The copy is empty for all other readers from then on.

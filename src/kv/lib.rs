@@ -26,6 +26,7 @@
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `auxiliary` | the copy for a snapshot; its loader; the format of the state besides the records |
+//! | `backup_item` | decodes the auxiliary items of a backup for other crates |
 //! | `snapshot` | the place of a state in the log |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
@@ -39,6 +40,7 @@ mod access;
 pub mod apply;
 mod auxiliary;
 mod backlog;
+mod backup_item;
 mod builder;
 mod changes;
 mod cursors;
@@ -76,9 +78,11 @@ mod tree;
 mod view;
 
 pub use auxiliary::{AuxiliaryCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
+pub use backup_item::BackupItem;
 pub use builder::{BadRecord, RecordBatch, StoreBuilder};
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;
+pub use expiry::tables::{KeyExpiry, LeaseHead};
 pub use frozen::Frozen;
 pub use history::block::{FrozenHistory, HistoryBlock, HistorySpan};
 pub use history::compression::buffer::CompressedRecord;

@@ -5,7 +5,6 @@
 //!
 //! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
 
-use bytes::Bytes;
 use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
 use raftkv_base::Moment;
 use raftkv_base::limits::FETCH_BYTES_MAX;
@@ -13,7 +12,7 @@ use raftkv_base::limits::FETCH_BYTES_MAX;
 use crate::access::auditing::Auditor;
 use crate::cluster::ClusterState;
 use crate::effects::Recipient;
-use crate::jobs::{FrozenState, ImageStart, NodeRequest};
+use crate::jobs::{FrozenState, ImageFormat, ImageStart, NodeRequest};
 use crate::log_pages::{LogRead, blank_signing_keys, checksum_of_first};
 use crate::reply;
 use crate::snapshots::freeze::why_no_image;
@@ -33,7 +32,7 @@ pub fn begin_image(
     budget: &DataBudget,
     auditor: &mut Auditor,
     recipient: Recipient,
-    prefix: Bytes,
+    format: ImageFormat,
     freeze: fn(&ClusterState, &StateMachine) -> Option<FrozenState>,
 ) -> BackupStep {
     // Even a copy that the background thread refuses at once could make the leader refuse all puts: see `budget`.
@@ -42,8 +41,8 @@ pub fn begin_image(
         return BackupStep::Reply(reply::busy(why, cluster.leader()));
     }
     if let Some(frozen) = freeze(cluster, state) {
-        auditor.on_image(state, recipient, &prefix);
-        let start = ImageStart { prefix, state: frozen, data_bytes: state.data_bytes() };
+        auditor.on_image(state, recipient, &format.prefix());
+        let start = ImageStart { format, state: frozen, data_bytes: state.data_bytes() };
         return BackupStep::AskBackground(NodeRequest::Image(Box::new(start)));
     }
     BackupStep::Reply(match why_no_image(cluster) {

@@ -29,11 +29,28 @@ pub enum NodeRequest {
 /// Everything that an image needs at its beginning.
 #[derive(Debug)]
 pub struct ImageStart {
-    /// The image has only keys with this prefix.
-    pub prefix: Bytes,
+    pub format: ImageFormat,
     pub state: FrozenState,
     /// See [`View::bytes`](raftkv_kv::View::bytes).
     pub data_bytes: u64,
+}
+
+#[derive(Debug)]
+pub enum ImageFormat {
+    /// The chunks of raftkv's snapshots, with only the keys that have this prefix.
+    Chunks { prefix: Bytes },
+    /// See [`Request::EtcdImage`](raftkv_api::Request::EtcdImage).
+    Etcd { taken_ms: u64, cluster_name: String },
+}
+
+impl ImageFormat {
+    /// The image has only keys with this prefix.
+    pub fn prefix(&self) -> Bytes {
+        match self {
+            ImageFormat::Chunks { prefix } => prefix.clone(),
+            ImageFormat::Etcd { .. } => Bytes::new(),
+        }
+    }
 }
 
 /// A copy of the state for a snapshot.

@@ -44,6 +44,7 @@ fn serve(mut stream: TcpStream, keys: &Keys, own: &str) -> Option<()> {
                     | Request::Image { .. }
                     | Request::ImageChunk { .. }
                     | Request::WholeImage
+                    | Request::EtcdImage { .. }
                     | Request::OfMember { .. }
                     | Request::Log(_)
                     | Request::Storage

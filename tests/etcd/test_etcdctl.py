@@ -260,13 +260,15 @@ def test_a_command_without_an_equivalent_names_the_way_of_raftkv(raftkv: Raftkv)
         assert re.search(r"raftkv (member|node|certs|manual)", comparable(result.stderr)), f"{line}: {result.stderr}"
 
 
-def test_snapshot_save_gives_a_backup_that_raftkv_verifies_and_restores(raftkv: Raftkv, stores: Stores) -> None:
+def test_snapshot_save_gives_a_file_that_etcd_checks_and_raftkv_restores(raftkv: Raftkv, stores: Stores) -> None:
     client = raftkv.client()
     client.call("LeaseGrant", ID=LEASE, TTL=3600)
     client.call("Put", key=b"k/leased", lease=LEASE)
     client.call("Put", key=b"k/large", value=b"v" * 1_500_000)
     snapshot = raftkv.site.new_path("snapshot")
     assert run(raftkv, f"snapshot save {snapshot}", raftkv.nodes[1]) == f"Snapshot saved at {snapshot}\n"
+    revision = client.call("Range", key=b"k/leased")["header"]["revision"]
+    assert f'"revision":{revision},' in run(raftkv, f"snapshot status {snapshot} -w json")
     raftkv.site.run([raftkv.raftkv, "verify", snapshot])
     restored = stores.unstarted(size=1)
     restored.start_from(snapshot)

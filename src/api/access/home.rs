@@ -118,6 +118,7 @@ impl Home {
             | Request::Snapshot { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
+            | Request::EtcdImage { .. }
             | Request::OfMember { .. }
             | Request::Log(_)
             | Request::Storage

@@ -35,6 +35,7 @@ impl Command {
             | Request::Image { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
+            | Request::EtcdImage { .. }
             | Request::OfMember { .. }
             | Request::Log(_)
             | Request::ChangeMembers { .. }

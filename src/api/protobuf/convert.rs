@@ -88,6 +88,9 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::OfMember { node, question } => {
             Op::OfMember(proto::AskMember { node: node.get(), question: *question as u32 })
         }
+        Request::EtcdImage { taken_ms, cluster_name } => {
+            Op::EtcdImage(proto::AskEtcdImage { taken_ms: *taken_ms, cluster_name: cluster_name.clone() })
+        }
         Request::WholeImage => Op::WholeImage(proto::AskWholeImage {}),
         Request::Log(poll) => Op::Log(super::log::poll_to_proto(poll)),
         Request::Storage => Op::Storage(proto::AskStorage {}),
@@ -161,7 +164,9 @@ pub fn if_not_leading(request: &proto::ClientRequest) -> IfNotLeading {
             | Op::Scan(proto::AskScan { by, .. })
             | Op::Routine(proto::AskRoutine { by, .. }),
         ) if by == proto::ReadBy::Any as i32 => IfNotLeading::Read,
-        Some(Op::Image(_) | Op::WholeImage(_) | Op::Log(_) | Op::Changes(_) | Op::WatchSet(_)) => IfNotLeading::Read,
+        Some(Op::Image(_) | Op::WholeImage(_) | Op::EtcdImage(_) | Op::Log(_) | Op::Changes(_) | Op::WatchSet(_)) => {
+            IfNotLeading::Read
+        }
         _ if request.no_forward => IfNotLeading::Refuse,
         _ => IfNotLeading::Forward,
     }
@@ -213,6 +218,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
             node: NodeId::new(node)?,
             question: crate::MemberQuestion::ALL.into_iter().find(|known| *known as u32 == question)?,
         },
+        Op::EtcdImage(proto::AskEtcdImage { taken_ms, cluster_name }) => Request::EtcdImage { taken_ms, cluster_name },
         Op::WholeImage(proto::AskWholeImage {}) => Request::WholeImage,
         Op::Log(poll) => Request::Log(Box::new(super::log::poll_from_proto(poll))),
         Op::Storage(proto::AskStorage {}) => Request::Storage,

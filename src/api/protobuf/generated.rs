@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 60, 61, 62, 70, 71, 72"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 60, 61, 62, 63, 70, 71, 72"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -173,6 +173,9 @@ pub mod client_request {
         Log(super::LogPoll),
         #[prost(message, tag = "62")]
         OfMember(super::AskMember),
+        /// Like `image`, for etcd's method Snapshot. The content of the answers is no part of the interface for programs.
+        #[prost(message, tag = "63")]
+        EtcdImage(super::AskEtcdImage),
         /// The answer is a SlowList. An older node answers this request and the next one with the error bad_frame.
         #[prost(message, tag = "70")]
         Slow(super::AskSlow),
@@ -583,6 +586,13 @@ pub struct AskMember {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskWholeImage {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskEtcdImage {
+    #[prost(uint64, tag = "1")]
+    pub taken_ms: u64,
+    #[prost(string, tag = "2")]
+    pub cluster_name: ::prost::alloc::string::String,
+}
 /// Asks for the committed entries after `after`. The node that gets this request answers it, like AskImage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogPoll {

@@ -141,7 +141,14 @@ pub fn request(random: &mut Random) -> Request {
     match random.below(33) {
         31 => Request::Slow(if flag(random) { SlowCommand::List } else { SlowCommand::Reset }),
         32 => Request::Trace(if flag(random) { TraceCommand::Begin } else { TraceCommand::End }),
-        9 if flag(random) => one_of([Request::WholeImage, Request::Log(Box::new(log_poll(random)))], random),
+        9 if flag(random) => one_of(
+            [
+                Request::WholeImage,
+                Request::EtcdImage { taken_ms: 7, cluster_name: "name".into() },
+                Request::Log(Box::new(log_poll(random))),
+            ],
+            random,
+        ),
         30 => Request::Script(script_call(random).into()),
         29 => Request::HashPassword(secret(random)),
         28 => Request::Login(Box::new(credentials(random))),

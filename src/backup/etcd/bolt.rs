@@ -1,37 +1,17 @@
 //! Reads the buckets of a bbolt database, the storage engine of etcd. Never writes, and trusts no number of the file.
 //!
-//! ```text
-//! little-endian; each page begins with this head, and continues over `overflow` further pages:
-//!   0        8          10          12             16
-//!   | id u64 | kind u16 | count u16 | overflow u32 | `count` elements of 16 bytes | their keys and values |
-//!
-//! pages 0 and 1, after the head; the page with the greater transaction id counts:
-//!   16          20            24              28          32                48             56
-//!   | magic u32 | version u32 | page size u32 | flags u32 | the root bucket | freelist u64 |
-//!   56                    64                   72
-//!   | number of pages u64 | transaction id u64 | FNV-1a u64 of the bytes 16 to 72 |
-//!
-//! element of a branch, kind 1:   | distance to the key u32 | key length u32 | id of the child u64 |
-//! element of a leaf, kind 2:     | flags u32 | distance to the key u32 | key length u32 | value length u32 |
-//! bucket, a value with flag 1:   | id of its root page u64 | sequence u64 | with root 0: a leaf, stored inline |
-//! ```
+//! [`raftkv_bbolt::page`] has the format.
 //!
 //! Only pages 0 and 1 have a checksum. So this code finds a damaged structure, but not a damaged byte within a value.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::ops::RangeInclusive;
 
+use raftkv_bbolt::page::{BRANCH, BUCKET_FLAG, ELEMENT_BYTES, HEAD_BYTES, LEAF, MAGIC, VERSION, fnv1a};
 use raftkv_disk::ImageError;
 
 use super::damaged;
 
-const MAGIC: u32 = 0xED0C_DAED;
-const VERSION: u32 = 2;
-const BRANCH: u16 = 1;
-const LEAF: u16 = 2;
-const BUCKET_FLAG: u32 = 1;
-const HEAD_BYTES: u64 = 16;
-const ELEMENT_BYTES: u64 = 16;
 const BUCKET_BYTES: u64 = 16;
 const META_BYTES: u64 = 80;
 const META_CHECKSUM: usize = 72;
@@ -324,10 +304,4 @@ fn le_u32(bytes: &[u8], at: usize) -> u32 {
 
 fn le_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has read the whole structure"))
-}
-
-fn fnv1a(bytes: &[u8]) -> u64 {
-    const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0100_0000_01b3;
-    bytes.iter().fold(BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }

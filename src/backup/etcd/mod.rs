@@ -5,7 +5,8 @@
 //!
 //! 1. It reads the history, and sorts the places of the newest changes by their keys.
 //! 2. It reads the current versions from these places, and writes them as chunks into a temporary file.
-//! 3. It appends the leases, the keys that have a lease, and the users and roles.
+//! 3. It appends the leases, the keys that have a lease, and the users and roles. If raftkv has written the database, and
+//!    etcd has not run on it, they come from the bucket `raftkv`. The result is then the original image.
 //!
 //! | file | content |
 //! |---|---|
@@ -14,15 +15,20 @@
 //! | `schema` | the meaning of etcd's buckets |
 //! | `sort` | the external sort |
 //! | `users` | users and roles |
+//! | `extension` | the bucket `raftkv` |
 //! | `snapshot_file` | checks the SHA-256 of a snapshot, and provides the temporary files |
+//! | `output`, `spool` | the opposite direction: write an image in etcd's format, through temporary files |
 //!
-//! The image has no history and no members.
+//! The image has no history. Only an original image has members.
 
 mod bolt;
 mod buckets;
+mod extension;
+mod output;
 mod schema;
 mod snapshot_file;
 mod sort;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -32,13 +38,16 @@ use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
 pub use buckets::EtcdDatabase;
+use extension::ExtensionBucket;
+pub use output::EtcdOutput;
 use raftkv_api::packing::Pack;
 use raftkv_auth::Access;
 use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
-use raftkv_disk::{ChunkSink, ImageError, ImageHead, SnapshotAbout};
+use raftkv_bbolt::schema::{KeyValue, Lease};
+use raftkv_disk::{ChunkSink, ImageError, ImageHead, SnapshotAbout, WRONG_DIGEST};
 use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
-use schema::{ChangeKind, KeyValue, Lease};
+use schema::ChangeKind;
 pub(crate) use snapshot_file::convert_file;
 use sort::{Put, SORT_BYTES_MAX, SortedRun, Sorter};
 use users::ConvertedUsers;
@@ -82,6 +91,8 @@ pub struct EtcdImage<F> {
     pub leases: u64,
     /// One sentence for each way in which the image differs from etcd's state.
     pub warnings: Vec<String>,
+    /// The image is that of the raftkv cluster that wrote the database, with its head, its level and its members.
+    pub is_original: bool,
 }
 
 /// Converts the database in the first `bytes` of `file`.
@@ -105,51 +116,86 @@ fn convert<W: Workspace>(
     workspace: &mut W,
 ) -> Result<EtcdImage<W::File>, ImageError> {
     let least_revision = schema::least_revision(database)?;
-    let leases = schema::read_leases(database)?;
-    let ConvertedUsers { access, mut warnings, .. } = ConvertedUsers::read(database)?;
-    let revision = read_history(database, &mut sorter, workspace)?.max(least_revision);
+    let history = read_history(database, &mut sorter, workspace)?;
+    let extension = ExtensionBucket::open(database, history.last_change)?;
     let mut newest = sorter.finish(workspace)?;
 
-    let mut state = ConvertedState::new(workspace.temporary_file()?, revision);
+    let mut state = ConvertedState::new(workspace.temporary_file()?, history.last_entry.max(least_revision));
     while let Some((_, put)) = newest.next()? {
         let Some(Put { place, .. }) = put else { continue };
         workspace.on_progress(place.bytes)?;
-        state.add_record(&KeyValue::read(database, place)?, place)?;
+        state.add_record(&schema::read_version(database, place)?, place)?;
+    }
+    match extension {
+        Some(extension) => finish_original(database, state, &extension),
+        None => finish_translated(database, state, head, newest),
+    }
+}
+
+/// Takes the auxiliary state from the bucket `raftkv`.
+fn finish_original<F: Read + Write + Seek>(
+    database: &mut Database<impl Read + Seek>,
+    mut state: ConvertedState<F>,
+    extension: &ExtensionBucket,
+) -> Result<EtcdImage<F>, ImageError> {
+    let leases = extension.try_each_item(database, |item| state.add_item(item))?;
+    if state.digest != extension.digest() {
+        return Err(damaged(0, WRONG_DIGEST));
+    }
+    let about = extension.about(state.revision);
+    Ok(EtcdImage { is_original: true, ..state.into_image(&extension.head, &about, leases)? })
+}
+
+/// Makes the auxiliary state from etcd's leases and users.
+fn finish_translated<F: Read + Write + Seek>(
+    database: &mut Database<impl Read + Seek>,
+    mut state: ConvertedState<F>,
+    head: &ImageHead,
+    mut newest: SortedRun<F>,
+) -> Result<EtcdImage<F>, ImageError> {
+    let leases = schema::read_leases(database)?;
+    let ConvertedUsers { access, mut warnings, .. } = ConvertedUsers::read(database)?;
+    if database.bucket(raftkv_bbolt::extension::BUCKET)?.is_some() {
+        warnings.push(extension::STALE.to_string());
     }
     warnings.extend(state.add_leases(&leases)?);
     newest.rewind()?;
     warnings.extend(state.attach_keys(&mut newest, &leases)?);
     access.items().try_for_each(|item| state.add_item(item))?;
-
-    let level = feature_level(state.longest_value_bytes, &access);
-    let beginning = [head.encode(), raftkv_disk::about_chunk(&state.about(level))].concat();
-    let mut chunks = state.chunks.finish()?;
-    let bytes = beginning.len() as u64 + chunks.stream_position()?;
-    chunks.rewind()?;
-    Ok(EtcdImage { source: Cursor::new(beginning).chain(chunks), bytes, leases: leases.len() as u64, warnings })
+    let about = state.about(feature_level(state.longest_value_bytes, &access));
+    Ok(EtcdImage { warnings, ..state.into_image(head, &about, leases.len() as u64)? })
 }
 
-/// Passes each change to `sorter`. Returns the revision of the last change.
+/// The last revisions in the bucket `key`.
+#[derive(Default)]
+struct HistoryEnd {
+    last_entry: Revision,
+    /// The last entry that names a key.
+    last_change: Revision,
+}
+
+/// Passes each change to `sorter`.
 fn read_history<W: Workspace>(
     database: &mut Database<impl Read + Seek>,
     sorter: &mut Sorter<W::File>,
     workspace: &mut W,
-) -> Result<Revision, ImageError> {
+) -> Result<HistoryEnd, ImageError> {
     let history = schema::required_bucket(database, "key")?;
     let mut cursor = database.cursor(history)?;
-    let mut last = Revision::ZERO;
+    let mut end = HistoryEnd::default();
     let mut reported_bytes = 0;
     while let Some(pair) = cursor.next(database)? {
         workspace.on_progress(cursor.visited_bytes() - reported_bytes)?;
         reported_bytes = cursor.visited_bytes();
         let place = pair.value;
         let (revision, kind) = schema::decode_revision(&pair.key, place.at)?;
-        last = revision;
-        // `etcdutl snapshot restore --bump-revision` raises the revision by an empty entry.
+        end.last_entry = revision;
+        // `etcdutl snapshot restore --bump-revision` and raftkv's writer raise the revision by an empty entry.
         if place.bytes == 0 {
             continue;
         }
-        let version = KeyValue::read(database, place)?;
+        end.last_change = revision;
+        let version = schema::read_version(database, place)?;
         let put = match kind {
             ChangeKind::Put => Some(Put { place, lease: version.lease() }),
             ChangeKind::Delete => None,
@@ -159,10 +205,10 @@ fn read_history<W: Workspace>(
         }
         sorter.add(&version.key, put, workspace)?;
     }
-    Ok(last)
+    Ok(end)
 }
 
-/// The chunks so far, and the facts about them that the first chunk states. The cluster time of the state is 0.
+/// The chunks so far, and the facts about them that the first chunk states.
 struct ConvertedState<F> {
     chunks: ChunkSink<F>,
     revision: Revision,
@@ -236,7 +282,16 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
         self.chunks.add_item(item)
     }
 
-    /// A restore replaces the cluster id and the members.
+    fn into_image(self, head: &ImageHead, about: &SnapshotAbout, leases: u64) -> io::Result<EtcdImage<F>> {
+        let beginning = [head.encode(), raftkv_disk::about_chunk(about)].concat();
+        let mut chunks = self.chunks.finish()?;
+        let bytes = beginning.len() as u64 + chunks.stream_position()?;
+        chunks.rewind()?;
+        let source = Cursor::new(beginning).chain(chunks);
+        Ok(EtcdImage { source, bytes, leases, warnings: Vec::new(), is_original: false })
+    }
+
+    /// A restore replaces the cluster id and the members. The deadlines of etcd's leases count from the cluster time 0.
     fn about(&self, level: u32) -> SnapshotAbout {
         let last = EntryId { index: LogIndex(1), term: Term(1) };
         SnapshotAbout {

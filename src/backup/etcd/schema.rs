@@ -1,81 +1,25 @@
 //! Decodes the buckets of etcd. Knows nothing about raftkv's images.
 //!
-//! ```text
-//! big-endian:
-//! bucket     key                                                                  value
-//! key        | revision u64 | "_" | number in the revision u64 | "t" for a delete |  KeyValue, in protobuf
-//! lease      | id u64 |                                                           Lease, in protobuf
-//! meta       "scheduledCompactRev", "finishedCompactRev"                          | revision u64 | "_" | 0 u64 |
-//! auth       "authEnabled"                                                        one byte, 1 for on
-//! authUsers  a name                                                               User, in protobuf
-//! authRoles  a name                                                               Role, in protobuf
-//! ```
+//! [`raftkv_bbolt::schema`] has the format.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
 use prost::Message;
-use raftkv_api::RecordParts;
 use raftkv_base::limits::LEASES_MAX;
 use raftkv_base::{LeaseId, Revision};
+use raftkv_bbolt::schema::{FIRST_REVISION, KeyValue, Lease, REVISION_BYTES};
 use raftkv_disk::ImageError;
 
 use super::bolt::{Bucket, Database, Extent};
 use super::{be_u64, damaged};
 
-const REVISION_BYTES: usize = 17;
 /// etcd's clients read revisions as signed numbers, so the new cluster needs room above the snapshot.
 const REVISION_MAX: u64 = 1 << 62;
-/// A new etcd has this revision before its first write.
-const FIRST_REVISION: Revision = Revision(1);
 
-/// One version of a key. For a delete, etcd stores only the key. etcd declares the numbers as signed.
-#[derive(Message)]
-pub(super) struct KeyValue {
-    #[prost(bytes = "vec", tag = "1")]
-    pub key: Vec<u8>,
-    #[prost(uint64, tag = "2")]
-    create_revision: u64,
-    #[prost(uint64, tag = "3")]
-    mod_revision: u64,
-    #[prost(uint64, tag = "4")]
-    version: u64,
-    #[prost(bytes = "vec", tag = "5")]
-    value: Vec<u8>,
-    #[prost(uint64, tag = "6")]
-    lease: u64,
-}
-
-impl KeyValue {
-    pub fn read(database: &mut Database<impl Read + Seek>, place: Extent) -> Result<KeyValue, ImageError> {
-        let decoded = KeyValue::decode(database.read(place)?);
-        decoded.map_err(|error| damaged(place.at, format!("a version of a key is malformed: {error}")))
-    }
-
-    pub fn record(&self) -> RecordParts<'_> {
-        RecordParts {
-            key: &self.key,
-            value: &self.value,
-            create_revision: Revision(self.create_revision),
-            mod_revision: Revision(self.mod_revision),
-            version: self.version,
-        }
-    }
-
-    pub fn lease(&self) -> Option<LeaseId> {
-        (self.lease != 0).then_some(LeaseId(self.lease))
-    }
-}
-
-#[derive(Message)]
-pub(super) struct Lease {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(int64, tag = "2")]
-    pub ttl_s: i64,
-    /// 0 unless etcd has written a checkpoint of the lease.
-    #[prost(int64, tag = "3")]
-    pub remaining_s: i64,
+pub(super) fn read_version(database: &mut Database<impl Read + Seek>, place: Extent) -> Result<KeyValue, ImageError> {
+    let decoded = KeyValue::decode(database.read(place)?);
+    decoded.map_err(|error| damaged(place.at, format!("a version of a key is malformed: {error}")))
 }
 
 pub(super) enum ChangeKind {
@@ -105,14 +49,15 @@ pub(super) fn required_bucket(database: &mut Database<impl Read + Seek>, name: &
 
 /// A compaction can remove the newest changes if they are deletes. Then only its marks keep the revision.
 pub(super) fn least_revision(database: &mut Database<impl Read + Seek>) -> Result<Revision, ImageError> {
+    let scheduled = compaction_mark(database, "scheduledCompactRev")?;
+    Ok(compaction_mark(database, "finishedCompactRev")?.max(scheduled).max(FIRST_REVISION))
+}
+
+/// A missing mark counts as revision 0.
+pub(super) fn compaction_mark(database: &mut Database<impl Read + Seek>, name: &str) -> Result<Revision, ImageError> {
     let meta = required_bucket(database, "meta")?;
-    let mut least = FIRST_REVISION;
-    for name in ["scheduledCompactRev", "finishedCompactRev"] {
-        if let Some(mark) = database.find(meta, name)? {
-            least = least.max(decode_revision(database.read(mark.value)?, mark.value.at)?.0);
-        }
-    }
-    Ok(least)
+    let Some(mark) = database.find(meta, name)? else { return Ok(Revision::ZERO) };
+    Ok(decode_revision(database.read(mark.value)?, mark.value.at)?.0)
 }
 
 pub(super) fn read_leases(database: &mut Database<impl Read + Seek>) -> Result<BTreeMap<LeaseId, Lease>, ImageError> {
@@ -140,41 +85,9 @@ pub(super) fn is_authentication_on(database: &mut Database<impl Read + Seek>) ->
     Ok(database.read(switch.value)? == [1])
 }
 
-#[derive(Message)]
-pub(super) struct User {
-    #[prost(bytes = "vec", tag = "1")]
-    pub name: Vec<u8>,
-    /// A hash of bcrypt, or nothing.
-    #[prost(bytes = "vec", tag = "2")]
-    pub password: Vec<u8>,
-    #[prost(bytes = "vec", repeated, tag = "3")]
-    pub roles: Vec<Vec<u8>>,
-    #[prost(message, optional, tag = "4")]
-    pub options: Option<UserOptions>,
-}
-
-#[derive(Message)]
-pub(super) struct UserOptions {
-    #[prost(bool, tag = "1")]
-    pub no_password: bool,
-}
-
-#[derive(Message)]
-pub(super) struct Role {
-    #[prost(bytes = "vec", tag = "1")]
-    pub name: Vec<u8>,
-    #[prost(message, repeated, tag = "2")]
-    pub permissions: Vec<KeyPermission>,
-}
-
-#[derive(Message)]
-pub(super) struct KeyPermission {
-    #[prost(int32, tag = "1")]
-    pub kind: i32,
-    #[prost(bytes = "vec", tag = "2")]
-    pub key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "3")]
-    pub range_end: Vec<u8>,
+pub(super) fn has_cluster_version(database: &mut Database<impl Read + Seek>) -> Result<bool, ImageError> {
+    let Some(bucket) = database.bucket("cluster")? else { return Ok(false) };
+    Ok(database.find(bucket, "clusterVersion")?.is_some())
 }
 
 /// Passes each value of a bucket to `take`. A missing bucket has no values.

@@ -9,11 +9,11 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, 
 use raftkv_auth::secrets::is_usable_hash;
 use raftkv_auth::{Access, ROOT};
 use raftkv_base::counted;
+use raftkv_bbolt::schema::{KeyPermission, Role, User};
 use raftkv_disk::ImageError;
 
 use super::bolt::Database;
-use super::schema::{self, KeyPermission, Role, User};
-use super::shown;
+use super::{schema, shown};
 
 const IS_ON: &str = "authentication stays on: the nodes need certificates unless all are on loopback, and a user that compacts, \
                      such as that of kube-apiserver, needs the role compact (raftkv manual users)";

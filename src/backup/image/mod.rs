@@ -10,6 +10,7 @@ mod read;
 mod restore;
 mod source;
 
+pub(crate) use read::ImagePart;
 pub use read::ImageReader;
 pub use restore::{RestoreError, Restored, Restoring};
 pub use source::ImageSource;

@@ -94,7 +94,11 @@ impl<R: Read> ImageReader<R> {
         Ok(store)
     }
 
-    fn next_parts(&mut self, mut take: impl FnMut(ImagePart<'_>) -> Result<(), BadRecord>) -> Result<bool, ImageError> {
+    /// Like [`ImageReader::next`], and also passes on the auxiliary state.
+    pub(crate) fn next_parts(
+        &mut self,
+        mut take: impl FnMut(ImagePart<'_>) -> Result<(), BadRecord>,
+    ) -> Result<bool, ImageError> {
         let ImageReader { kind, about, chunks, digest, last_key, access_mode, .. } = self;
         let at = chunks.bytes_read();
         let content = chunks.next(|record| {
@@ -146,7 +150,7 @@ impl<R: Read> ImageReader<R> {
     }
 }
 
-enum ImagePart<'a> {
+pub(crate) enum ImagePart<'a> {
     Record(RecordParts<'a>),
     /// An item of the auxiliary state.
     Item(&'a [u8]),

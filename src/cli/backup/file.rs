@@ -1,4 +1,4 @@
-//! Opens the backup that an argument names, for `verify`, `restore`, `export`, `diff` and `revert`.
+//! Opens the backup that an argument names, for `backup --from`, `verify`, `restore`, `export`, `diff` and `revert`.
 
 use std::io;
 use std::io::IsTerminal;
@@ -31,21 +31,25 @@ impl Refusal {
 
 impl From<ReadError> for Refusal {
     fn from(error: ReadError) -> Refusal {
-        let code = match &error {
-            ReadError::Image { source: ImageError::Unsuitable(_), .. } => "no_backup",
-            ReadError::Image { source: ImageError::Damaged { .. }, .. }
-            | ReadError::ChainWithoutBase { .. }
-            | ReadError::DivergedBase { .. }
-            | ReadError::Changes(_) => "damaged",
-            ReadError::Image { source: ImageError::Io(_), .. }
-            | ReadError::Decryption(_)
-            | ReadError::IsDirectory { .. }
-            | ReadError::Conversion { .. }
-            | ReadError::Listing(_)
-            | ReadError::NoBase { .. } => "input",
-            ReadError::Interrupted => "interrupted",
-        };
-        Refusal { code, message: error.to_string() }
+        Refusal { code: code_of(&error), message: error.to_string() }
+    }
+}
+
+/// The stable code in the output of `--json`.
+pub fn code_of(error: &ReadError) -> &'static str {
+    match error {
+        ReadError::Image { source: ImageError::Unsuitable(_), .. } => "no_backup",
+        ReadError::Image { source: ImageError::Damaged { .. }, .. }
+        | ReadError::ChainWithoutBase { .. }
+        | ReadError::DivergedBase { .. }
+        | ReadError::Changes(_) => "damaged",
+        ReadError::Image { source: ImageError::Io(_), .. }
+        | ReadError::Decryption(_)
+        | ReadError::IsDirectory { .. }
+        | ReadError::Conversion { .. }
+        | ReadError::Listing(_)
+        | ReadError::NoBase { .. } => "input",
+        ReadError::Interrupted => "interrupted",
     }
 }
 

@@ -64,6 +64,11 @@ impl KeyArgs {
         self.passphrase || self.passphrase_file.is_some() || self.key_file.is_some()
     }
 
+    /// Whether an option or a variable asks for a key.
+    pub fn is_requested(&self) -> bool {
+        self.source(|name| std::env::var_os(name)) != Ok(None)
+    }
+
     /// The source that an option names, or else a variable of the environment.
     fn source(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<Option<KeySource>, String> {
         if self.is_given() {

@@ -5,12 +5,14 @@
 //! | file | content |
 //! |---|---|
 //! | `service` | runs the services of `--every` and `--follow` |
+//! | `etcd_format` | `--format etcd`, from a cluster or from a backup |
 //! | `report` | prints the result of a backup |
 //! | `verify`, `restore` | the commands with these names |
 //! | `file` | opens the backup that an argument names |
 //! | `restore_points` | the messages of point-in-time recovery |
 //! | `key_args` | the options, files and prompts for the key of an encrypted backup |
 
+mod etcd_format;
 pub(crate) mod file;
 pub(crate) mod key_args;
 mod report;
@@ -22,7 +24,7 @@ pub(crate) mod verify;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use raftkv_backup::continuous::CHANGES_BYTES_MIN;
 use raftkv_backup::encryption::Encryption;
 use raftkv_backup::new_file::IfExists;
@@ -37,6 +39,7 @@ use crate::input::interrupt::Interrupt;
 use crate::output::destination::Destination;
 use crate::output::progress::Waiting;
 use crate::output::{complain, destination};
+use crate::when::When;
 
 /// The longest interval of the service: 366 days.
 const INTERVAL_SECONDS_MAX: u64 = 366 * 86_400;
@@ -55,6 +58,8 @@ Examples:
   raftkv backup --passphrase monday.backup
   mkdir -p /var/backups/raftkv && raftkv backup --every 6h --keep 14 --directory /var/backups/raftkv
   raftkv backup --follow /var/backups/changes --keep 7       keeps every change, to restore any moment
+  raftkv backup --format etcd monday.db                      for etcdutl snapshot restore
+  raftkv backup --format etcd --from monday.backup monday.db
   raftkv verify monday.backup                                checks every byte
   raftkv restore monday.backup --data-dir new                makes a new cluster from it
 
@@ -70,6 +75,18 @@ pub struct BackupArgs {
     /// Replace the file if it exists. The old one stays until the new one is complete
     #[arg(long, conflicts_with = "service")]
     force: bool,
+
+    /// The format of the file. The tools of etcd and raftkv both restore the format etcd, which has no encryption
+    #[arg(long, value_enum, default_value_t = BackupFormat::Raftkv, conflicts_with = "service")]
+    format: BackupFormat,
+
+    /// With --format etcd: convert this file or directory of raftkv backup, and ask no cluster. `-` reads standard input
+    #[arg(long, value_name = "BACKUP", conflicts_with = "service")]
+    from: Option<PathBuf>,
+
+    /// With a directory of backup --follow: the moment, as a revision, a duration such as 10m, or a date [default: the latest]
+    #[arg(long, value_name = "WHEN", requires = "from", conflicts_with = "service")]
+    to: Option<When>,
 
     /// Run as a service, and keep a base and every later change in this directory. It must exist
     #[arg(long, value_name = "DIR")]
@@ -102,6 +119,28 @@ pub struct BackupArgs {
     json: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum BackupFormat {
+    Raftkv,
+    Etcd,
+}
+
+impl BackupArgs {
+    fn if_exists(&self) -> IfExists {
+        if self.force { IfExists::Replace } else { IfExists::Refuse }
+    }
+
+    /// The encryption of the new file. With `--from`, a key belongs to the old file.
+    fn output_encryption(&self) -> Result<Encryption, String> {
+        match (self.format, &self.from) {
+            (BackupFormat::Raftkv, None) => self.encryption.for_writing(),
+            (BackupFormat::Raftkv, Some(_)) => Err("--from converts a backup, so it needs --format etcd".to_string()),
+            (BackupFormat::Etcd, None) if self.encryption.is_requested() => Err(etcd_format::NO_ENCRYPTION.to_string()),
+            (BackupFormat::Etcd, _) => Ok(Encryption::None),
+        }
+    }
+}
+
 fn interval(text: &str) -> Result<Duration, String> {
     time_within(Duration::from_secs(1)..=Duration::from_secs(INTERVAL_SECONDS_MAX))(text)
 }
@@ -117,7 +156,7 @@ pub fn run(args: BackupArgs) -> Exit {
         return Exit::Usage;
     }
     // Before the signals are caught, so that they still end a question for a passphrase.
-    let encryption = match args.encryption.for_writing() {
+    let encryption = match args.output_encryption() {
         Ok(encryption) => encryption,
         Err(why) => {
             destination::give_up();
@@ -125,6 +164,9 @@ pub fn run(args: BackupArgs) -> Exit {
             return Exit::Usage;
         }
     };
+    if let (Some(source), Some(destination)) = (&args.from, &destination) {
+        return etcd_format::convert(&args, source, destination);
+    }
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
@@ -132,19 +174,27 @@ pub fn run(args: BackupArgs) -> Exit {
     let mut client = args.cluster.client(&interrupt);
     let cancellation = Cancellation::new(interrupt.flag());
     let Some(destination) = destination else { return service::run(&args, client, encryption, cancellation) };
-    let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-    let result = store(&destination, if_exists, &mut client, &encryption, &cancellation);
+    let result = store(&args, &destination, &mut client, &encryption, &cancellation);
+    finish(&args, &destination, &result, &interrupt)
+}
+
+fn finish(
+    args: &BackupArgs,
+    destination: &Destination,
+    result: &Result<Backup, BackupError>,
+    interrupt: &Interrupt,
+) -> Exit {
     if result.is_err() {
         destination::give_up();
     }
-    let exit = report::print(&result, args.json, destination.shares_stdout());
+    let exit = report::print(result, args.json, destination.shares_stdout());
     interrupt.pass_on();
     exit
 }
 
 fn store(
+    args: &BackupArgs,
     destination: &Destination,
-    if_exists: IfExists,
     client: &mut Client,
     encryption: &Encryption,
     cancellation: &Cancellation,
@@ -153,12 +203,17 @@ fn store(
     let is_stream = destination.is_stream();
     let mut attempt = |failed: &[String]| {
         // Before the image, so that a wrong path costs the cluster no work.
-        let file = destination.open(if_exists)?;
+        let file = destination.open(args.if_exists())?;
         let waiting = Waiting::of(client);
         let mut download = Download::begin(client, failed)?;
         drop(waiting);
-        let progress = Some(TerminalObserver.begin_task("backup"));
-        let stored = download.save(file, destination.name(), encryption, cancellation, progress)?;
+        let stored = match args.format {
+            BackupFormat::Raftkv => {
+                let progress = Some(TerminalObserver.begin_task("backup"));
+                download.save(file, destination.name(), encryption, cancellation, progress)?
+            }
+            BackupFormat::Etcd => download.save_for_etcd(etcd_format::output(args, destination, file), cancellation)?,
+        };
         if !is_stream && let Err(error) = download.confirm() {
             complain(&format!("the backup is complete, but raftkv status will not show it: {}", error.message()));
         }

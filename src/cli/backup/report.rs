@@ -4,12 +4,16 @@ use bytes::BytesMut;
 use raftkv_backup::{Backup, BackupError};
 use serde_json::{Value, json};
 
+use super::file::{Refusal, code_of};
 use crate::output::{complain, emit, emit_json, error_json, local_error_json, sentence};
 use crate::{Exit, output};
 
 /// Prints the result: to standard error if standard output has the backup.
 pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: bool) -> Exit {
     let exit = result.as_ref().map_or_else(exit_status, |_| Exit::Done);
+    for warning in result.iter().flat_map(|stored| &stored.warnings) {
+        complain(warning);
+    }
     let said = match (result, as_json) {
         (Err(failure), false) => {
             complain(&explain(failure));
@@ -26,9 +30,7 @@ pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: boo
         (Err(failure), true) => failure_json(failure),
     };
     if to_stdout {
-        let mut line = BytesMut::new();
-        output::line(&mut line, &said);
-        output::tell(&line);
+        tell_json(&said);
         return exit;
     }
     let printed = emit_json(&said);
@@ -38,21 +40,43 @@ pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: boo
     }
 }
 
+/// Like [`print()`], for a backup of `--from` that can't be opened.
+pub fn print_refusal(Refusal { code, message }: &Refusal, as_json: bool, to_stdout: bool) -> Exit {
+    if !as_json {
+        complain(message);
+    } else if to_stdout {
+        tell_json(&local_error_json(code, message));
+    } else {
+        emit_json(&local_error_json(code, message));
+    }
+    Exit::Refused
+}
+
+fn tell_json(object: &Value) {
+    let mut line = BytesMut::new();
+    output::line(&mut line, object);
+    output::tell(&line);
+}
+
 pub fn backup_json(backup: &Backup) -> Value {
-    json!({
+    let mut object = json!({
         "file": backup.file,
         "index": backup.index.0,
         "revision": backup.revision.0,
         "keys": backup.keys,
         "bytes": backup.bytes,
         "address": backup.address,
-    })
+    });
+    if !backup.warnings.is_empty() {
+        object["warnings"] = json!(backup.warnings);
+    }
+    object
 }
 
 pub fn exit_status(failure: &BackupError) -> Exit {
     match failure {
         BackupError::NoImage(error) => Exit::from(error),
-        BackupError::Output(_) => Exit::Refused,
+        BackupError::Input(_) | BackupError::Output(_) => Exit::Refused,
         BackupError::Node { .. } | BackupError::Interrupted => Exit::Unreachable,
     }
 }
@@ -67,7 +91,9 @@ pub fn explain(failure: &BackupError) -> String {
             format!("{}: {}", error.code(), sentence(error))
         }
         BackupError::NoImage(error) => sentence(error),
-        BackupError::Node { .. } | BackupError::Output(_) | BackupError::Interrupted => failure.to_string(),
+        BackupError::Node { .. } | BackupError::Input(_) | BackupError::Output(_) | BackupError::Interrupted => {
+            failure.to_string()
+        }
     }
 }
 
@@ -75,6 +101,7 @@ fn failure_json(failure: &BackupError) -> Value {
     let code = match failure {
         BackupError::NoImage(error) => return error_json(error),
         BackupError::Node { .. } => "node_failed",
+        BackupError::Input(error) => code_of(error),
         BackupError::Output(_) => "output",
         BackupError::Interrupted => "interrupted",
     };

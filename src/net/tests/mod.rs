@@ -94,6 +94,7 @@ impl Store {
             | Request::Image { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
+            | Request::EtcdImage { .. }
             | Request::OfMember { .. }
             | Request::Log(_)
             | Request::Storage

@@ -20,7 +20,7 @@ use crate::access::ArrivalRefusal;
 use crate::backups::{BackupStep, begin_image, read_log_page};
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::effects::{Effects, Recipient};
-use crate::jobs::NodeRequest;
+use crate::jobs::{ImageFormat, NodeRequest};
 use crate::members::list::members_reply;
 use crate::members::transfer::choose_successor;
 use crate::replica::Replica;
@@ -438,25 +438,15 @@ impl Replica {
     }
 
     fn serve_backup(&mut self, now: Moment, recipient: Recipient, route: BackupRoute<'_>, effects: &mut Effects) {
+        let mut begin = |format, freeze| {
+            begin_image(&self.cluster, &self.state, &self.budget, &mut self.auditor, recipient, format, freeze)
+        };
         let step = match route {
-            BackupRoute::Image { prefix } => begin_image(
-                &self.cluster,
-                &self.state,
-                &self.budget,
-                &mut self.auditor,
-                recipient,
-                prefix.clone(),
-                freeze_for_image,
-            ),
-            BackupRoute::WholeImage => begin_image(
-                &self.cluster,
-                &self.state,
-                &self.budget,
-                &mut self.auditor,
-                recipient,
-                Bytes::new(),
-                freeze_for_log,
-            ),
+            BackupRoute::Image { prefix } => begin(ImageFormat::Chunks { prefix: prefix.clone() }, freeze_for_image),
+            BackupRoute::WholeImage => begin(ImageFormat::Chunks { prefix: Bytes::new() }, freeze_for_log),
+            BackupRoute::EtcdImage { taken_ms, cluster_name } => {
+                begin(ImageFormat::Etcd { taken_ms, cluster_name: cluster_name.to_string() }, freeze_for_image)
+            }
             BackupRoute::Log(poll) => {
                 read_log_page(&self.cluster, &self.state, &mut self.time, &mut self.auditor, now, recipient, poll)
             }

@@ -5,7 +5,7 @@ use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, NodeId};
 use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
 use raftkv_kv::Store;
-use raftkv_replica::jobs::ImageStart;
+use raftkv_replica::jobs::{ImageFormat, ImageStart};
 use raftkv_replica::testing::members;
 use raftkv_shared::events::ToNet;
 
@@ -87,7 +87,11 @@ fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
 fn image_of(store: &mut Store) -> BackgroundEvent {
     let (records, members) = (store.freeze(), (LogIndex(1), members().into()));
     let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
-    let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
+    let start = ImageStart {
+        format: ImageFormat::Chunks { prefix: "".into() },
+        state: FrozenState { about, records },
+        data_bytes: 0,
+    };
     BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) }
 }
 

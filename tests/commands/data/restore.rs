@@ -108,7 +108,7 @@ fn a_cluster_that_has_lost_every_disk_comes_back_from_its_backup() {
     }
 }
 
-/// `etcdctl snapshot save` writes such a file.
+/// `etcdctl snapshot save` got such a file from older versions.
 #[test]
 fn a_backup_may_end_with_its_sha_256() {
     let site = common::site::Site::prepare(1).start(&[]);

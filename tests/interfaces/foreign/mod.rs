@@ -2,6 +2,7 @@
 
 mod etcd;
 mod etcd_compared;
+mod etcd_restores;
 mod etcd_snapshots;
 mod etcd_watches;
 mod etcdctl;

@@ -1,5 +1,6 @@
 //! Conversions of databases from `writer`. `tests/interfaces` has those of a real etcd.
 
+mod round_trip;
 mod users;
 mod writer;
 

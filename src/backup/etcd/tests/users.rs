@@ -2,9 +2,9 @@
 
 use prost::Message;
 use raftkv_api::access::{AccessMode, Need, Permission, Privilege, Right};
+use raftkv_bbolt::schema::{KeyPermission, Role, User};
 
 use super::*;
-use crate::etcd::schema::{KeyPermission, Role, User};
 
 fn hash(cost: u32) -> String {
     format!("$2a${cost}${}", "a".repeat(53))

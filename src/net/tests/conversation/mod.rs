@@ -76,9 +76,11 @@ impl Talk {
             Request::Scrub => "scrub".into(),
             Request::Latency => "latency".into(),
             Request::Snapshot { .. } => "snapshot".into(),
-            Request::Image { .. } | Request::ImageChunk { .. } | Request::WholeImage | Request::Log(_) => {
-                "image".into()
-            }
+            Request::Image { .. }
+            | Request::ImageChunk { .. }
+            | Request::WholeImage
+            | Request::EtcdImage { .. }
+            | Request::Log(_) => "image".into(),
             Request::Storage | Request::OfMember { .. } => "storage".into(),
             Request::Routine(_) => "routine".into(),
             Request::Slow(_) => "slow".into(),

@@ -14,16 +14,20 @@
 //! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way. An
 //! image that has been idle for `ABANDONED_AFTER` also gives way if the copies take much memory.
 
+mod encoder;
+
 use std::collections::VecDeque;
+use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
+use raftkv_api::{Error, ErrorCode, ImageChunk, Outcome};
 use raftkv_base::{LogIndex, Moment, Revision};
-use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
+use raftkv_disk::{Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
 use raftkv_replica::jobs::{FrozenState, ImageStart};
 
+use self::encoder::ImageEncoder;
 use super::snapshotting::PAUSE_FACTOR;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
@@ -38,6 +42,8 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// After this time without a request, an image no longer counts as a backup in progress.
 const PAUSED_AFTER: Duration = Duration::from_secs(30);
+
+const DAMAGED: &str = "the state of this node is damaged, and so may be the image; ask another node";
 
 #[derive(Debug, Default)]
 pub struct Images {
@@ -65,7 +71,7 @@ struct HeldImage {
     /// An estimate of the size of all chunks.
     bytes: u64,
     /// `None`: the last chunk was made.
-    chunks: Option<ChunkMaker>,
+    chunks: Option<ImageEncoder>,
     /// The last chunk that was made. The client may ask for it again.
     made: Option<ImageChunk>,
     /// The request that waits for the next chunk.
@@ -114,10 +120,9 @@ impl Images {
         self.held.iter().any(|image| image.asked.is_some()).then_some(self.due_at)
     }
 
-    /// See [`OperationProgress::backup`].
+    /// See [`raftkv_api::OperationProgress::backup`].
     pub fn percent(&self, now: Moment) -> Option<u32> {
-        let percent =
-            |image: &HeldImage| Some(OperationProgress::percent(image.chunks.as_ref()?.records(), image.about.records));
+        let percent = |image: &HeldImage| Some(image.chunks.as_ref()?.percent(&image.about));
         self.held
             .iter()
             .filter(|image| image.has_all_keys && now < image.asked_at + PAUSED_AFTER)
@@ -127,7 +132,7 @@ impl Images {
 
     /// Begins an image, whose first chunk is the answer to `request`.
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
-        let ImageStart { prefix, state: FrozenState { about, records }, data_bytes } = start;
+        let ImageStart { format, state: FrozenState { about, records }, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
             self.make_room(now, exits);
         }
@@ -146,13 +151,13 @@ impl Images {
             return refuse(request, ErrorCode::Busy, why, exits);
         }
         self.last += 1;
-        let has_all_keys = prefix.is_empty();
+        let has_all_keys = format.prefix().is_empty();
         self.held.push(HeldImage {
             number: self.last,
             has_all_keys,
             bytes: if has_all_keys { estimate(data_bytes, about.records) } else { 0 },
+            chunks: Some(ImageEncoder::new(format, &about, records)),
             about,
-            chunks: Some(ChunkMaker::with_prefix(records, prefix)),
             made: None,
             asked: Some(request),
             asked_at: now,
@@ -228,9 +233,12 @@ impl Images {
         let asked = self.held.iter_mut().filter(|image| image.asked.is_some());
         let Some(image) = asked.min_by_key(|image| image.asked_at) else { return };
         let begun = Instant::now();
-        let made = image.make();
+        let Ok(made) = image.make() else {
+            let number = image.number;
+            return self.forget(DAMAGED, exits, |image| image.number == number);
+        };
         if made.is_last {
-            self.unneeded.extend(image.chunks.take().map(ChunkMaker::into_state));
+            self.unneeded.extend(image.chunks.take().map(ImageEncoder::into_state));
         }
         if let Some(request) = image.asked.take() {
             answer(request, Ok(made.clone()), exits);
@@ -260,8 +268,7 @@ impl Images {
 
     /// The state is wrong, and so may be the images that include entries after `right_until`.
     pub fn on_wrong_state(&mut self, right_until: LogIndex, exits: &mut impl EventSink) {
-        let why = "the state of this node is damaged, and so may be the image; ask another node";
-        self.forget(why, exits, |image| image.about.last.index > right_until);
+        self.forget(DAMAGED, exits, |image| image.about.last.index > right_until);
     }
 
     /// Forgets the image that has been idle longest, if any image is idle.
@@ -280,7 +287,7 @@ impl Images {
             }
             self.given_up.truncate(IMAGES_MAX - 1);
             self.given_up.push_front((image.number, why));
-            self.unneeded.extend(image.chunks.map(ChunkMaker::into_state));
+            self.unneeded.extend(image.chunks.map(ImageEncoder::into_state));
         }
     }
 
@@ -301,10 +308,10 @@ impl HeldImage {
         self.made.as_ref().map_or(0, |made| made.chunk + 1)
     }
 
-    fn make(&mut self) -> ImageChunk {
+    fn make(&mut self) -> io::Result<ImageChunk> {
         let chunk = self.next();
         let chunks = self.chunks.as_mut().expect("a request after the last chunk is a confirmation");
-        let data = chunks.next(&self.about).into();
+        let data = chunks.next(&self.about)?;
         let SnapshotAbout { last, revision, records: keys, .. } = self.about;
         let (image, is_last, index, bytes) = (self.number, chunks.is_complete(), last.index, self.bytes);
         let mut made = ImageChunk::default();
@@ -315,8 +322,8 @@ impl HeldImage {
         made.index = index;
         made.revision = revision;
         made.keys = keys;
-        made.bytes = bytes;
-        made
+        made.bytes = chunks.total_bytes().unwrap_or(bytes);
+        Ok(made)
     }
 }
 

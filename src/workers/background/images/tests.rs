@@ -4,6 +4,7 @@ use raftkv_api::{Command, Operation};
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{EntryId, Term};
 use raftkv_kv::Store;
+use raftkv_replica::jobs::ImageFormat;
 use raftkv_replica::testing::members;
 use raftkv_shared::events::ToNet;
 use smallvec::smallvec;
@@ -60,7 +61,11 @@ impl Rig {
         let (records, last) = (store.freeze(), EntryId { index: LAST, term: Term(1) });
         let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
         let state = FrozenState { about, records };
-        let start = ImageStart { prefix: prefix.into(), state, data_bytes: store.view().bytes() };
+        let start = ImageStart {
+            format: ImageFormat::Chunks { prefix: prefix.into() },
+            state,
+            data_bytes: store.view().bytes(),
+        };
         self.requests += 1;
         self.images.begin(self.now, self.requests, start, &mut self.answers);
         self.answer().expect("it is answered at once")
