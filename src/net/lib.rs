@@ -20,6 +20,7 @@
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
 //! | `mailbox` | the inbox of a loop |
+//! | `split_tls` | admission at the node's own port, if peers and clients have separate rules |
 //! | `traffic` | the count of the bytes on all sockets |
 //! | `local`, `roster` | the handles for other threads; the members for them |
 //! | `settings` | the limits of a loop, so that tests can lower them |
@@ -59,6 +60,7 @@ mod roster;
 mod settings;
 mod shared_budget;
 mod slots;
+mod split_tls;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -99,6 +101,8 @@ use raftkv_threads::Spin;
 pub use roster::SharedRoster;
 pub use settings::{Memory, NetLimits};
 pub use shared_budget::BudgetShare;
+#[doc(hidden)]
+pub use split_tls::SplitTls;
 pub use tls::NodeTls;
 
 /// The settings of a [`Net`].
@@ -110,6 +114,8 @@ pub struct NetConfig {
     /// The sockets are bound already, so that a port in use keeps the node from starting.
     pub listeners: Vec<TcpListener>,
     pub tls: Option<NodeTls>,
+    /// Replaces `tls` at the node's own port.
+    pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
     /// How long the thread polls for the next event before it sleeps.
     pub spin: Spin,

@@ -51,7 +51,7 @@ impl PortHandles {
             limits: Arc::new(config.limits.clone()),
             shared: Arc::clone(&config.shared),
             roster,
-            tls: TlsPolicy::new(config.tls.clone()),
+            tls: TlsPolicy::new(config.tls.clone()).with_split(config.split_tls.clone()),
             counts: Arc::new(counts),
             clock: config.clock,
             stages: config.stages.clone(),

@@ -19,13 +19,13 @@ use raftkv_shared::SharedState;
 use raftkv_shared::events::ConnectionId;
 use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
-use crate::SharedRoster;
 use crate::connections::connection::OpenConnection;
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::limits::{STRANGER_SHARES, TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX};
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
+use crate::{SharedRoster, SplitTls};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
@@ -33,7 +33,7 @@ const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
 const LOGIN_WITHOUT_USERS: &str =
     "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
 
-/// The TLS settings that all ports of a node share.
+/// The TLS settings of a port, or of one of its listeners.
 #[derive(Clone, Debug)]
 pub struct NodeTls {
     pub certificates: Certificates,
@@ -44,6 +44,7 @@ pub struct NodeTls {
 #[derive(Clone, Default)]
 pub struct TlsPolicy {
     tls: Option<NodeTls>,
+    split: Option<Arc<SplitTls>>,
     unauthenticated: UnauthenticatedCounts,
     warnings: Arc<Mutex<WarningLimit>>,
     secret_warnings: Arc<Mutex<WarningLimit>>,
@@ -65,6 +66,27 @@ impl TlsPolicy {
         self.tls.as_ref()
     }
 
+    /// `split` replaces the settings of the node's own port.
+    pub fn with_split(self, split: Option<SplitTls>) -> TlsPolicy {
+        let Some(split) = split else { return self };
+        TlsPolicy { tls: split.peers.clone().or(split.clients.clone()), split: Some(Arc::new(split)), ..self }
+    }
+
+    pub fn split(&self) -> Option<&SplitTls> {
+        self.split.as_deref()
+    }
+
+    /// The certificates of the port, then those of the clients if the port has two sets.
+    fn certificates(&self) -> impl Iterator<Item = &Certificates> {
+        let second = self.split().filter(|split| split.peers.is_some()).and_then(|split| split.clients.as_ref());
+        self.tls.iter().chain(second).map(|tls| &tls.certificates)
+    }
+
+    /// Whether an admitted hello may report another cluster. During a change to TLS, anybody can send a plain hello.
+    pub fn is_credible(&self, transport: &Transport) -> bool {
+        transport.is_encrypted() || self.split().map_or(self.tls.is_none(), |split| split.peers.is_none())
+    }
+
     /// Fails with `QuotaExceeded` if the address has used up its share.
     pub fn admit(
         &self,
@@ -73,15 +95,31 @@ impl TlsPolicy {
         kind: PortKind,
         connections_max: usize,
     ) -> io::Result<Transport> {
+        let take_slot = || self.take_slot(remote.ip(), connections_max).inspect_err(|error| self.report(remote, error));
+        if let Some(split) = &self.split {
+            return split.admit(socket, take_slot);
+        }
         let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
-        let slot = (tls.mode != TlsMode::Optional).then(|| self.take_slot(remote.ip(), connections_max)).transpose();
-        let slot = slot.inspect_err(|error| self.report(remote, error))?;
+        let slot = (tls.mode != TlsMode::Optional).then(take_slot).transpose()?;
         let anonymous = if tls.mode == TlsMode::Login || kind == PortKind::Multiplexed {
             Anonymous::Admitted
         } else {
             Anonymous::Refused
         };
-        Ok(Transport::undecided(socket, tls, anonymous, slot))
+        Ok(Transport::undecided(socket, Some(tls), None, anonymous, slot))
+    }
+
+    /// The answer for a client of the node's own port that [`Transport::lacks_certificate`].
+    pub fn why_refused(&self, transport: &Transport) -> &'static str {
+        let Some(split) = &self.split else {
+            return "this node requires TLS; name the folder of your own certificate with --certs DIR. With --tls-mode \
+                    login, a node needs only ca.pem in that folder";
+        };
+        if split.tls_of_clients(transport.socket.local_ip()).is_some() {
+            "this port requires TLS from clients, as the client URL does; name the folder of a client's files with --certs DIR"
+        } else {
+            "this port serves only peers, because no client URL listens on its IP address; see raftkv manual tls"
+        }
     }
 
     fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
@@ -127,12 +165,18 @@ impl TlsPolicy {
         let Some(tls) = &self.tls else { return };
         match &mut reply.result {
             Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
-                status.problems.extend(tls.certificates.problems());
+                status.problems.extend(self.certificates().flat_map(Certificates::problems));
+                // With separate rules, the mode follows from the operator's URLs, and is no step of a change.
+                if tls.certificates.counterpart().is_some() {
+                    return;
+                }
                 status.problems.extend((tls.mode == TlsMode::Optional).then(|| about_optional_mode(roster)));
                 let is_open = tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On;
                 status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
             }
-            Ok(Outcome::Storage(stored)) => stored.certificate_expires_ms = Some(unix_ms(tls.certificates.expires())),
+            Ok(Outcome::Storage(stored)) => {
+                stored.certificate_expires_ms = self.certificates().map(Certificates::expires).min().map(unix_ms)
+            }
             _ => {}
         }
     }
@@ -149,14 +193,14 @@ fn about_optional_mode(roster: &SharedRoster) -> String {
 
 /// A peer names the callers of its requests. So while authentication is on, a peer on another machine needs its certificate.
 pub fn why_unproved(shared: &SharedState, peer: &OpenConnection) -> Option<String> {
-    is_unproved(shared.served.access_mode(), peer.remote.ip(), peer.transport.is_encrypted()).then(|| {
+    is_unproved(shared.served.access_mode(), peer.remote.ip(), peer.transport.has_certificate()).then(|| {
         "authentication is on, so a node on another machine must connect by TLS; start all nodes with --certs"
             .to_string()
     })
 }
 
-fn is_unproved(mode: AccessMode, peer: IpAddr, is_encrypted: bool) -> bool {
-    mode == AccessMode::On && !is_encrypted && !peer.to_canonical().is_loopback()
+fn is_unproved(mode: AccessMode, peer: IpAddr, has_certificate: bool) -> bool {
+    mode == AccessMode::On && !has_certificate && !peer.to_canonical().is_loopback()
 }
 
 /// Only the loops of the port take this lock.
@@ -182,7 +226,7 @@ impl Drop for UnauthenticatedSlot {
 #[derive(Default)]
 pub struct CertificateChecks {
     /// The files and the time of the last check of all connections.
-    checked: Option<(Arc<Trust>, Instant)>,
+    checked: Option<(Vec<Arc<Trust>>, Instant)>,
     unchecked: Vec<ConnectionId>,
 }
 
@@ -194,17 +238,16 @@ impl CertificateChecks {
     /// The connections for [`Transport::recheck`] in this turn. `open` lists all connections.
     pub fn due_for_check(
         &mut self,
-        tls: &NodeTls,
+        tls: &TlsPolicy,
         now: Instant,
         open: impl FnOnce() -> Vec<ConnectionId>,
     ) -> Vec<ConnectionId> {
-        let trust = tls.certificates.trust();
-        let is_current = self
-            .checked
-            .as_ref()
-            .is_some_and(|(with, at)| Arc::ptr_eq(with, &trust) && now < *at + TLS_RECHECK_INTERVAL);
+        let trusts = || tls.certificates().map(Certificates::trust);
+        let is_unchanged = |with: &[Arc<Trust>]| trusts().zip(with).all(|(trust, with)| Arc::ptr_eq(with, &trust));
+        let is_current =
+            self.checked.as_ref().is_some_and(|(with, at)| is_unchanged(with) && now < *at + TLS_RECHECK_INTERVAL);
         if !is_current && self.unchecked.is_empty() && holds(Guard::OpenConnectionsRechecked) {
-            self.checked = Some((trust, now));
+            self.checked = Some((trusts().collect(), now));
             self.unchecked = open();
         }
         self.unchecked.drain(self.unchecked.len().saturating_sub(TURN_HANDSHAKES_MAX)..).collect()

@@ -204,6 +204,17 @@ impl Issued {
     }
 }
 
+/// Makes a certificate without an authority. The certificate comes last, so an interrupted call leaves no mismatched pair.
+pub fn write_self_signed(certificate: &Path, key: &Path, hosts: Vec<String>, days: u64) -> io::Result<()> {
+    let pair = new_key()?;
+    let signed = params("raftkv", hosts, days)?.self_signed(&pair).map_err(io::Error::other)?;
+    if certificate.exists() {
+        fs::remove_file(certificate).map_err(|error| about(certificate, error))?;
+    }
+    write(key, &pair.serialize_pem())?;
+    write(certificate, &signed.pem())
+}
+
 /// The default of rcgen is P-384, whose handshakes hold the net thread several times as long.
 fn new_key() -> io::Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)

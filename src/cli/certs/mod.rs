@@ -11,6 +11,7 @@ use raftkv_args::addresses::{Servers, parse_id};
 use raftkv_base::counted;
 use raftkv_tls::{NODE_DOMAIN, node_name};
 
+pub(crate) use self::authority::write_self_signed;
 use self::authority::{Authority, CertificateSubject};
 use super::Exit;
 use super::arguments::units::Unit;

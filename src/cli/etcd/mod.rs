@@ -7,13 +7,14 @@
 //! | `node_options` | the timings, and the options of `raftkv node` that etcd lacks |
 //! | `logging` | etcd's log formats and outputs |
 //! | `logins` | the lifetime and the key of tokens, and the cost of hashes |
-//! | `tls` | the certificates of clients and peers |
+//! | `tls`, `ciphers` | the certificates of clients and peers; the versions of TLS and the cipher suites |
 //! | `storage` | the quota, compaction, and the limits of requests |
 //! | `ports` | the URLs on which the node listens |
 //! | `takeover` | takes over etcd's data in the data directory |
 //! | `cluster` | this member's id, and the other members |
 //! | `readiness` | tells the log and systemd when the node can serve |
 
+mod ciphers;
 mod cluster;
 mod flags;
 mod logging;

@@ -179,8 +179,7 @@ impl OrderedPort {
                 self.tls.note_secret(connection.remote, &connection.transport);
             }
             dispatcher.close_ordered(client, &mut self.pending);
-            let message = "this node requires TLS; name the folder of your own certificate with --certs DIR. With \
-                           --tls-mode login, a node needs only ca.pem in that folder";
+            let message = self.tls.why_refused(&connection.transport);
             return Err(Interruption::Refused(
                 client.conversation.refuse(ErrorCode::TlsRequired, message),
                 CloseReason::Unauthenticated,

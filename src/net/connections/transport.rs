@@ -2,10 +2,12 @@
 //!
 //! | accepted connection | event | next state |
 //! |---|---|---|
-//! | undecided | the first byte is `16` | handshake |
+//! | undecided | the first byte is `16` | handshake; selecting, if peers have separate rules |
+//! | selecting | the first message of TLS is complete | handshake, under the rules for the claimed role |
 //! | undecided | another first byte | plain; with TLS required, it stays unauthenticated, and gets only a refusal |
 //! | handshake | a valid certificate | authenticated |
 //! | handshake | no certificate, in [`TlsMode::Login`] | a client that must log in |
+//! | handshake | it ends under separate rules for peers | unauthenticated until [`Transport::admit_peer`] |
 //! | authenticated | [`Transport::recheck`] fails | the caller closes it |
 
 use std::io;
@@ -15,7 +17,7 @@ use std::time::Instant;
 
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_tls::{Anonymous, PeerName, TlsMode, TlsSession, Trust};
+use raftkv_tls::{Anonymous, ClaimedRole, ClientHelloReader, Counterpart, PeerName, TlsMode, TlsSession, Trust};
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
@@ -33,20 +35,28 @@ pub struct Transport {
 
 #[derive(Debug)]
 struct Security {
-    tls: NodeTls,
+    /// `None`: a plain connection that only a peer may use.
+    tls: Option<NodeTls>,
     stage: TlsStage,
     /// Holds a place in the share of the remote address, until the other side has shown a certificate.
     unauthenticated: Option<UnauthenticatedSlot>,
     until: Option<Instant>,
     /// The node that the other side must be. `None`: a client.
-    node: Option<NodeId>,
+    peer: Option<PeerName>,
     /// The files at the end of the handshake.
     checked_with: Option<Weak<Trust>>,
 }
 
 #[derive(Debug)]
 enum TlsStage {
-    Undecided(Anonymous),
+    Undecided {
+        anonymous: Anonymous,
+        for_peers: Option<NodeTls>,
+    },
+    Selecting {
+        reader: Box<ClientHelloReader>,
+        for_peers: NodeTls,
+    },
     Plain {
         received_bytes: usize,
     },
@@ -62,36 +72,37 @@ impl Transport {
         Transport { socket, security: None }
     }
 
-    /// Without a slot in `unauthenticated`, the other side may do without TLS.
+    /// Without a slot in `unauthenticated`, the other side may do without TLS. `for_peers` replaces `tls` in the handshake of
+    /// a peer.
     pub fn undecided(
         socket: Socket,
-        tls: NodeTls,
+        tls: Option<NodeTls>,
+        for_peers: Option<NodeTls>,
         anonymous: Anonymous,
         unauthenticated: Option<UnauthenticatedSlot>,
     ) -> Transport {
         let until = unauthenticated.is_some().then(|| Instant::now() + STRANGER_DEADLINE);
         let security = Security {
             tls,
-            stage: TlsStage::Undecided(anonymous),
+            stage: TlsStage::Undecided { anonymous, for_peers },
             unauthenticated,
             until,
-            node: None,
+            peer: None,
             checked_with: None,
         };
         Transport { socket, security: Some(Box::new(security)) }
     }
 
     /// Begins TLS on a new connection to `peer`.
-    pub fn encrypt(&mut self, tls: &NodeTls, peer: NodeId) -> io::Result<()> {
+    pub fn encrypt(&mut self, tls: &NodeTls, peer: PeerName) -> io::Result<()> {
         let trust = tls.certificates.trust();
-        let stage =
-            TlsStage::Encrypted { session: Box::new(trust.dial_peer(&PeerName::Node(peer))?), begun_with: Some(trust) };
+        let stage = TlsStage::Encrypted { session: Box::new(trust.dial_peer(&peer)?), begun_with: Some(trust) };
         self.security = Some(Box::new(Security {
-            tls: tls.clone(),
+            tls: Some(tls.clone()),
             stage,
             unauthenticated: None,
             until: None,
-            node: Some(peer),
+            peer: Some(peer),
             checked_with: None,
         }));
         Ok(())
@@ -105,18 +116,30 @@ impl Transport {
         self.session().is_some()
     }
 
-    /// See [`TlsSession::common_name`].
+    pub fn has_certificate(&self) -> bool {
+        self.session().is_some_and(TlsSession::is_authenticated)
+    }
+
+    /// See [`TlsSession::common_name`]. `None` also if the names of this connection's certificates are no users.
     pub fn certificate_name(&self) -> Option<String> {
-        self.session()?.common_name()
+        let names_users = matches!(self.security.as_ref()?.counterpart(), None | Some(Counterpart::Users));
+        self.session().filter(|_| names_users)?.common_name()
     }
 
     /// Whether the next read may compute signatures.
     pub fn is_handshaking(&self) -> bool {
         let stage = self.security.as_ref().map(|security| &security.stage);
-        matches!(stage, Some(TlsStage::Undecided(_) | TlsStage::Encrypted { begun_with: Some(_), .. }))
+        matches!(
+            stage,
+            Some(
+                TlsStage::Undecided { .. }
+                    | TlsStage::Selecting { .. }
+                    | TlsStage::Encrypted { begun_with: Some(_), .. }
+            )
+        )
     }
 
-    /// Whether the other side owes a certificate. Its requests must not run.
+    /// Whether the other side owes a certificate, or may only be a peer. Its requests must not run.
     pub fn lacks_certificate(&self) -> bool {
         self.security.as_ref().is_some_and(|security| security.unauthenticated.is_some()) && holds(Guard::PlainRefused)
     }
@@ -135,7 +158,7 @@ impl Transport {
         self.session().map_or(0, TlsSession::held_bytes)
     }
 
-    /// Checks that the other side may speak as `peer`.
+    /// Checks that the other side may speak as `peer`, at a port with one set of certificates.
     pub fn certify(&mut self, peer: NodeId) -> Result<(), String> {
         if self.lacks_certificate() {
             return Err(format!(
@@ -145,10 +168,16 @@ impl Transport {
         if self.session().is_some_and(|session| !session.is_authenticated()) {
             return Err(format!("a process says that it is node {peer}, and has no certificate"));
         }
-        if let Some(security) = self.security.as_mut().filter(|_| holds(Guard::PeerCertified)) {
-            security.node = Some(peer);
-        }
-        self.recheck().map_err(|error| format!("a process says that it is node {peer}; {error}"))
+        self.admit_peer(peer, PeerName::Node(peer))
+    }
+
+    /// Checks the other side's certificate for `name`, now and in each recheck. The caller decides whether a peer needs TLS.
+    pub fn admit_peer(&mut self, peer: NodeId, name: PeerName) -> Result<(), String> {
+        let Some(security) = &mut self.security else { return Ok(()) };
+        security.peer = holds(Guard::PeerCertified).then_some(name);
+        security.check().map_err(|error| format!("a process says that it is node {peer}; {error}"))?;
+        security.admit();
+        Ok(())
     }
 
     /// Checks the other side's certificate against the current files and the current date.
@@ -158,7 +187,7 @@ impl Transport {
 
     /// Whether the files are still those of the handshake. It is also true without a finished handshake.
     pub fn is_checked_with_current_files(&self) -> bool {
-        let Some(Security { tls, checked_with: Some(checked_with), .. }) = self.security.as_deref() else {
+        let Some(Security { tls: Some(tls), checked_with: Some(checked_with), .. }) = self.security.as_deref() else {
             return true;
         };
         checked_with.as_ptr() == Arc::as_ptr(&tls.certificates.trust())
@@ -167,9 +196,7 @@ impl Transport {
     /// Like [`Transport::read`], but all input after the handshake stays for a later read. `buffer` is only scratch space.
     pub fn go_on_with_handshake(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let Some(security) = &mut self.security else { return Ok(()) };
-        if let TlsStage::Undecided(anonymous) = security.stage {
-            security.decide(self.socket.peek()?, anonymous)?;
-        }
+        security.decide(&mut self.socket)?;
         let TlsStage::Encrypted { session, .. } = &mut security.stage else { return Ok(()) };
         let (received, received_bytes) = (session.receive(&mut self.socket, buffer), session.received_bytes());
         security.after_read(received, received_bytes)
@@ -215,19 +242,29 @@ impl Security {
         if let TlsStage::Encrypted { session, .. } = &self.stage { Some(session) } else { None }
     }
 
+    fn counterpart(&self) -> Option<Counterpart> {
+        self.tls.as_ref()?.certificates.counterpart()
+    }
+
+    fn admit(&mut self) {
+        self.unauthenticated = None;
+        self.until = None;
+    }
+
     fn check(&self) -> io::Result<()> {
-        let Some(session) = self.session().filter(|session| session.is_authenticated()) else { return Ok(()) };
-        let trust = self.tls.certificates.trust();
-        match self.node {
-            Some(id) => trust.check_peer(session, Some(&PeerName::Node(id))),
+        let session = self.session().filter(|session| !session.is_handshaking());
+        let Some((session, tls)) = session.zip(self.tls.as_ref()) else { return Ok(()) };
+        let trust = tls.certificates.trust();
+        match &self.peer {
+            Some(name) => trust.check_peer(session, Some(name)),
             None => trust.check_client(session),
         }
     }
 
     fn read(&mut self, socket: &mut Socket, into: &mut [u8]) -> io::Result<usize> {
         let (read, received_bytes) = match &mut self.stage {
-            &mut TlsStage::Undecided(anonymous) => {
-                return self.decide(socket.peek()?, anonymous).and_then(|()| self.read(socket, into));
+            TlsStage::Undecided { .. } | TlsStage::Selecting { .. } => {
+                return self.decide(socket).and_then(|()| self.read(socket, into));
             }
             TlsStage::Plain { received_bytes } => {
                 (socket.read(into).inspect(|length| *received_bytes += length), *received_bytes)
@@ -245,25 +282,51 @@ impl Security {
         read
     }
 
-    fn decide(&mut self, first_byte: u8, anonymous: Anonymous) -> io::Result<()> {
-        self.stage = if first_byte == HANDSHAKE_RECORD {
-            let trust = self.tls.certificates.trust();
+    /// After `Ok`, the stage is plain or encrypted.
+    fn decide(&mut self, socket: &mut Socket) -> io::Result<()> {
+        if let TlsStage::Undecided { anonymous, for_peers } = &mut self.stage {
+            let anonymous = *anonymous;
+            if socket.peek()? != HANDSHAKE_RECORD {
+                self.stage = TlsStage::Plain { received_bytes: 0 };
+                return Ok(());
+            }
             self.until.get_or_insert_with(|| Instant::now() + STRANGER_DEADLINE);
-            TlsStage::Encrypted { session: Box::new(trust.accept(anonymous)?), begun_with: Some(trust) }
-        } else {
-            TlsStage::Plain { received_bytes: 0 }
+            let Some(for_peers) = for_peers.take() else { return self.begin_handshake(socket, anonymous, &[]) };
+            self.stage = TlsStage::Selecting { reader: Box::default(), for_peers };
+        }
+        let TlsStage::Selecting { reader, for_peers } = &mut self.stage else { return Ok(()) };
+        let (role, received) = reader.read(socket, STRANGER_BYTES_MAX)?;
+        if role == ClaimedRole::Peer {
+            self.tls = Some(for_peers.clone());
+        }
+        self.begin_handshake(socket, Anonymous::Refused, &received)
+    }
+
+    fn begin_handshake(&mut self, socket: &mut Socket, anonymous: Anonymous, received: &[u8]) -> io::Result<()> {
+        let Some(tls) = &self.tls else {
+            return Err(io::Error::new(
+                ErrorKind::PermissionDenied,
+                "it speaks TLS, and this address takes only plain peers",
+            ));
         };
+        let trust = tls.certificates.trust();
+        let mut session = Box::new(trust.accept(anonymous)?);
+        session.begin_with(socket, received)?;
+        self.stage = TlsStage::Encrypted { session, begun_with: Some(trust) };
         Ok(())
     }
 
     fn maybe_end_handshake(&mut self) -> io::Result<()> {
         let TlsStage::Encrypted { session, begun_with } = &mut self.stage else { return Ok(()) };
         let Some(begun_with) = begun_with.take_if(|_| !session.is_handshaking()) else { return Ok(()) };
-        if session.is_authenticated() || self.unauthenticated.is_none() || self.tls.mode == TlsMode::Login {
-            (self.unauthenticated, self.until) = (None, None);
+        let tls = self.tls.as_ref().expect("a session has begun with these settings");
+        let current = tls.certificates.trust();
+        let is_for_clients = !current.counterpart().is_some_and(Counterpart::is_peer);
+        let is_client = is_for_clients && (session.is_authenticated() || tls.mode == TlsMode::Login);
+        if is_client || self.unauthenticated.is_none() {
+            self.admit();
         }
         // A revocation during the handshake found no certificate to check.
-        let current = self.tls.certificates.trust();
         self.checked_with = Some(Arc::downgrade(&current));
         if Arc::ptr_eq(&begun_with, &current) { Ok(()) } else { self.check() }
     }

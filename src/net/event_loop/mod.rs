@@ -222,8 +222,10 @@ impl Net {
 
     /// Closes the connections that have lost their right since their handshake.
     fn recheck_certificates(&mut self) {
-        let Some(tls) = self.port.tls.settings() else { return };
-        for id in self.certificate_checks.due_for_check(tls, self.table.now(), || self.table.ids()) {
+        if self.port.tls.settings().is_none() {
+            return;
+        }
+        for id in self.certificate_checks.due_for_check(&self.port.tls, self.table.now(), || self.table.ids()) {
             let Some(connection) = self.table.get(id) else { continue };
             let is_peer = matches!(connection.role, ConnectionRole::Peer(_));
             let unproved = why_unproved(&self.port.shared, connection).filter(|_| is_peer).map(io::Error::other);

@@ -41,16 +41,15 @@ impl Peers {
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
         let unproved = table.get(id).and_then(|connection| why_unproved(&self.shared, connection));
         let Some(connection) = table.get_mut(id) else { return };
-        let (remote, certified) =
-            (connection.remote, unproved.map_or(Ok(()), Err).and(connection.transport.certify(hello.from.id)));
-        let is_encrypted = connection.transport.is_encrypted();
+        let remote = connection.remote;
+        let certified =
+            unproved.map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
+        let is_credible = self.tls.is_credible(&connection.transport) || !holds(Guard::ClusterSignCertified);
         if let Err(why) = certified {
             self.tls.report(remote, &std::io::Error::other(why.clone()));
             return self.refuse_hello(table, id, &self.me.refusal_of_unauthenticated(why));
         }
         if let Err(mut why) = self.me.check_hello(hello, &peers) {
-            // While TLS is optional, anybody can send a plain hello.
-            let is_credible = is_encrypted || self.tls.settings().is_none() || !holds(Guard::ClusterSignCertified);
             if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
                 consensus.deliver(FromNet::OtherCluster(Box::new(other)));
                 why = format!(

@@ -138,6 +138,7 @@ fn known(peers: Vec<Member>) -> KnownMembers {
 fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: NetLimits) -> NetConfig {
     NetConfig {
         tls: None,
+        split_tls: None,
         me: Me {
             http_url: String::new(),
             id: node_id(id),

@@ -70,7 +70,8 @@ impl CoreParts {
     ) -> Consensus {
         let CoreParts { tuning, more, data_dir, .. } = self;
         let config = ReplicaConfig {
-            retires_ids: more.tls.is_some(),
+            retires_ids: more.tls.is_some()
+                || more.split_tls.as_ref().is_some_and(|tls| tls.has_node_names(data_dir.node())),
             raft: tuning.raft_config(data_dir.node(), data_dir.instance(), self.bootstrap.clone(), self.seed),
             cluster_name: data_dir.cluster_name(),
             cluster: data_dir.cluster_id(),
@@ -86,7 +87,10 @@ impl CoreParts {
         let replica = replica.awaiting_peers(now + self.peers_awaited).guarded(AccessSettings {
             secret: Secret::new(random_bytes::<32>()),
             rescue_password: more.rescue_password.clone(),
-            certifies_peers: more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+            certifies_peers: match &more.split_tls {
+                Some(tls) => tls.certifies_peers(),
+                None => more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+            },
             audit: more.audit_scope,
             audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
         });

@@ -12,7 +12,6 @@ use raftkv_api::{CloseReason, PeerStatus};
 use raftkv_base::limits::HELLO_BYTES_MAX;
 use raftkv_base::{LogIndex, Member, NodeId, is_same_address};
 use raftkv_shared::events::{ConnectionId, Deliver, FromNet};
-use raftkv_tls::TlsMode;
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
 
 use super::{LinkState, Up};
@@ -36,6 +35,7 @@ impl Peers {
     pub fn set_link(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, member: Member) {
         let now = table.now();
         let peer = member.id;
+        self.certify_again(table, consensus, peer, &member.address);
         let mut new = Link::new(member.clone(), &self.limits, now);
         if let Some(link) = self.links.get_mut(&peer) {
             if is_same_address(link.addresses.listed(), &member.address) {
@@ -235,15 +235,13 @@ impl Peers {
             Ok(false) => (connection.readable, connection.writable) = (false, false),
             Ok(true) => {
                 connection.writable = true;
+                if let Err(error) = self.maybe_encrypt(&mut connection.transport, peer) {
+                    return self.on_connect_failed(table, consensus, peer, &error.to_string());
+                }
                 let Some(link) = self.links.get_mut(&peer) else { return };
                 self.attempt.number += 1;
                 let expects_directory = self.me.expects_directory(peer, &link.dialed);
                 let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
-                let tls = self.tls.settings().filter(|tls| tls.mode != TlsMode::Optional || !link.has_tried_tls);
-                link.has_tried_tls = tls.is_some();
-                if let Some(Err(error)) = tls.map(|tls| connection.transport.encrypt(tls, peer)) {
-                    return self.on_connect_failed(table, consensus, peer, &error.to_string());
-                }
                 let until = now + self.limits.hello_deadline;
                 link.state = LinkState::Handshaking { connection: id, until };
                 let queued = link.queue.push(Urgency::Control, |out| raftkv_wire::encode_hello(&hello, out));
@@ -298,7 +296,7 @@ impl Peers {
         reply: &HelloReply,
     ) {
         if let Some(link) = self.links.get_mut(&peer) {
-            let is_alone = reply.from.members_index == LogIndex(1) && reply.from.id == peer;
+            let is_alone = reply.from.members_index == LogIndex(1);
             link.has_own_cluster = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
         }
         let Err(why) = self.me.check_reply(reply, peer) else {

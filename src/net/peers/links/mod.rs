@@ -13,6 +13,7 @@
 //! When a link is up, consensus gets `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to
 //! `Waiting`. But if only one address of the peer fails, `Connecting` first tries the next address.
 
+mod certification;
 mod connecting;
 mod sending;
 

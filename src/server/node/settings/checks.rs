@@ -183,6 +183,7 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         audit_scope: _,
         interpreter: _,
         tls: _,
+        split_tls: _,
         tls_mode: _,
         leader_priority: _,
         retention: _,

@@ -42,8 +42,10 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         bind_options: _,
         leader_priority,
         tls,
+        split_tls,
         tls_mode,
     } = more;
+    let tls_mode = tls.as_ref().map_or("off", |_| tls_mode.as_str());
     let shown = |bytes: &Option<u64>| bytes.map_or("none".to_string(), mebibytes);
     let history = match retention {
         Some(policy) => format!("until a compaction, {policy:?}"),
@@ -59,7 +61,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         fact("threshold of slow requests", slow_threshold.map_or("adaptive".to_string(), raftkv_base::brief)),
         fact("threads for the clients of each port", net_threads.to_string()),
         fact("leader priority", leader_priority.to_string()),
-        fact("TLS", tls.as_ref().map_or("off", |_| tls_mode.as_str())),
+        fact("TLS", split_tls.as_ref().map_or(tls_mode.to_string(), raftkv_net::SplitTls::describe)),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]
 }

@@ -128,6 +128,9 @@ pub struct MoreSettings {
     pub leader_priority: u32,
     /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
     pub tls: Option<TlsFiles>,
+    /// Separate rules for peers and for clients, in place of `tls` and `tls_mode`.
+    #[doc(hidden)]
+    pub split_tls: Option<raftkv_net::SplitTls>,
     pub tls_mode: TlsMode,
     /// The URL of the HTTP port, which the node tells its peers. Empty: it has none.
     #[doc(hidden)]
@@ -161,6 +164,7 @@ impl Default for MoreSettings {
             bind_options: BindOptions::default(),
             leader_priority: 0,
             tls: None,
+            split_tls: None,
             http_url: String::new(),
             rescue_password: None,
             audit_sink: None,

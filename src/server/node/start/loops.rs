@@ -127,6 +127,7 @@ impl Node {
             optional_addresses: Vec::new(),
             listeners: Vec::new(),
             tls: self.access.tls.clone(),
+            split_tls: None,
             limits,
             spin: Spin::OFF,
             seed: 0,

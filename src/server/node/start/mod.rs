@@ -78,7 +78,7 @@ pub struct Node {
     /// `None`: the node needs no cluster to take it in.
     joining: Option<JoinThread>,
     peer_check: Option<PeerCheck>,
-    _reloading: Option<CertificateReloader>,
+    _reloading: Vec<CertificateReloader>,
 }
 
 /// Asks a running node to stop. Any thread may use it, any number of times.
@@ -160,7 +160,8 @@ impl Node {
         let tls = load_tls(settings, more, &mut warnings)?;
         let listeners = listen::bind_own_port(settings, more)?;
         let address = listeners[0].local_addr().map_err(|source| io("the listening address can't be read", source))?;
-        warnings.extend(listen::about_reach(settings, address, tls.as_ref()));
+        let tls_of_peers = more.split_tls.as_ref().map_or(&tls, |split| &split.peers);
+        warnings.extend(listen::about_reach(settings, address, tls_of_peers.as_ref()));
         let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
         let data_dir = DataDir::open(&settings.data_dir, &wanted)?;
         warnings.extend_from_slice(data_dir.warnings());
@@ -191,7 +192,7 @@ impl Node {
         if !joins {
             warnings.extend(about_the_options(settings, &opened, cluster, &flags, &more.join));
         }
-        log_start(&opened, &warnings, &memory::describe(&more), tls.as_ref());
+        log_start(&opened, &warnings, &more, tls.as_ref());
         if more.net_threads > 1 {
             log::info!("{} threads serve the clients of each port", more.net_threads);
         }
@@ -201,6 +202,7 @@ impl Node {
             optional_addresses: flags.clone(),
             listeners,
             tls,
+            split_tls: more.split_tls.clone(),
             limits,
             spin: opened.wakes.spin(),
             seed: seed.rotate_left(32),
@@ -241,7 +243,8 @@ impl Node {
     ) -> Result<Node, NodeError> {
         let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
-        let reloading = tls.as_ref().map(|tls| CertificateReloader::begin(tls.certificates.clone())).transpose();
+        let sets = tls.iter().chain(more.split_tls.iter().flat_map(|split| &split.peers));
+        let reloading: Result<_, _> = sets.map(|tls| CertificateReloader::begin(tls.certificates.clone())).collect();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
         monitor::spawn(&opened.shared, config.seed, raftkv_net::traffic::total_bytes)
             .map_err(|source| io("the monitor thread can't be started", source))?;
@@ -356,6 +359,9 @@ pub fn load_tls(
     more: &MoreSettings,
     warnings: &mut Vec<String>,
 ) -> Result<Option<NodeTls>, NodeError> {
+    if let Some(split) = &more.split_tls {
+        return Ok(split.clients.clone());
+    }
     let Some(files) = more.tls.clone() else { return Ok(None) };
     if files.key.metadata().is_ok_and(|about| about.mode() & 0o004 != 0) {
         warnings
@@ -453,16 +459,14 @@ fn me(
     }
 }
 
-fn log_start(opened: &OpenedCore, warnings: &[String], memory: &str, tls: Option<&NodeTls>) {
+fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls: Option<&NodeTls>) {
     for warning in warnings {
         log::warn!("{warning}");
     }
     log::info!("log: {}", opened.report());
-    log::info!("{memory}");
-    log::info!(
-        "TLS is {}",
-        tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str())
-    );
+    log::info!("{}", memory::describe(more));
+    let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
+    log::info!("TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
     log::info!("{}", opened.wakes);
 }
 
