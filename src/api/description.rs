@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
-    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, REDIS_LEVEL, ROUTINE_ANSWER_BYTES_MAX,
-    ROUTINES_LEVEL, RUNS_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL,
-    TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
+    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, PROFILES_LEVEL, REDIS_LEVEL,
+    ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, RUNS_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
 };
 
 use super::{Action, Request, Scan, Transaction, WatchPoll};
@@ -139,6 +139,9 @@ impl Request {
                 overhead_bytes: REQUEST_OVERHEAD_BYTES + SECRET_BYTES_MAX,
                 ..row(AboutNode, Subject::NoKey, 0)
             },
+            Request::ChangeMembers { change, .. } if change.peer_urls().is_some() => {
+                row(ChangeMembers, Subject::NoKey, PROFILES_LEVEL)
+            }
             Request::ChangeMembers { .. } | Request::Transfer { .. } => row(ChangeMembers, Subject::NoKey, 0),
             Request::Members => row(ListMembers, Subject::NoKey, 0),
             Request::Status

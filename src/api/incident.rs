@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Moment, NodeId, Revision};
+use raftkv_base::{LogIndex, MemberProfile, Moment, NodeId, Revision};
 
 use crate::Timeline;
 use crate::fitness::FitnessReport;
@@ -144,4 +144,6 @@ pub enum PeerNote {
     HistoryWanted { sent: Moment, cursor: HistoryCursor },
     /// The answer. `block` is empty if the sender can't give it.
     HistoryBlock { sent: Moment, cursor: HistoryCursor, block: Vec<u8> },
+    /// Asks the leader to put the sender's name and client URLs into the log. The sender repeats this note.
+    Profile(Box<MemberProfile>),
 }

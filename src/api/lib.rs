@@ -104,6 +104,8 @@ pub use into_bytes::IntoBytes;
 pub use latency::{Latency, Percentiles, StageLatency};
 #[doc(hidden)]
 pub use log::{LogPage, LogPoll};
+#[doc(hidden)]
+pub use members::ChangeRefusal;
 pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 #[doc(hidden)]
 pub use paged_scan::{ListingRestarts, PagedScan};

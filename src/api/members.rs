@@ -1,8 +1,12 @@
 //! The members of a cluster, and how a client changes them.
 
+use std::fmt;
 use std::sync::Arc;
 
-use raftkv_base::{InstanceId, LogIndex, NodeId};
+use raftkv_base::url::Url;
+use raftkv_base::{InstanceId, LogIndex, MemberProfile, NodeId};
+
+use crate::{Error, ErrorCode};
 
 /// A change of the members. The leader makes one change at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +47,62 @@ pub enum MemberChange {
         id: NodeId,
         address: Arc<str>,
     },
+    /// Adds a member that starts later, and then finds its id by its peer URLs.
+    #[doc(hidden)]
+    AddByUrls {
+        id: NodeId,
+        peer_urls: Arc<[Url]>,
+        stays_learner: bool,
+    },
+    #[doc(hidden)]
+    SetPeerUrls {
+        id: NodeId,
+        peer_urls: Arc<[Url]>,
+    },
+}
+
+/// The refusals of a change that etcd's clients tell apart. They share their error codes, so the leader's sentence contains the
+/// phrase that the refusal displays. Older leaders write the same phrases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum ChangeRefusal {
+    Changing,
+    LeaderNotReady,
+    UnknownMember,
+    IdTaken,
+    UrlTaken,
+    TooManyLearners,
+    Unstarted,
+    Lagging,
+    OnlyVoter,
+    VotersMissing,
+}
+
+impl ChangeRefusal {
+    const PHRASES: [(ChangeRefusal, &str); 10] = [
+        (ChangeRefusal::Changing, "another change of the members is not complete yet"),
+        (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
+        (ChangeRefusal::UnknownMember, "is no member; the members are"),
+        (ChangeRefusal::IdTaken, "is the id of a present or former member"),
+        (ChangeRefusal::UrlTaken, "already has the address of the peer URL"),
+        (ChangeRefusal::TooManyLearners, "learners, which is the limit"),
+        (ChangeRefusal::Unstarted, "its votes could not count"),
+        (ChangeRefusal::Lagging, "does not keep up with the log yet"),
+        (ChangeRefusal::OnlyVoter, "is the only voter"),
+        (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
+    ];
+
+    pub fn of(error: &Error) -> Option<ChangeRefusal> {
+        let (refusal, _) = ChangeRefusal::PHRASES.into_iter().find(|(_, phrase)| error.message.contains(phrase))?;
+        matches!(error.code, ErrorCode::BadArguments | ErrorCode::Busy).then_some(refusal)
+    }
+}
+
+impl fmt::Display for ChangeRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let row = ChangeRefusal::PHRASES.into_iter().find(|(refusal, _)| refusal == self);
+        f.write_str(row.expect("each refusal has a phrase").1)
+    }
 }
 
 /// The members of the cluster, as the leader sees them.
@@ -70,6 +130,8 @@ pub struct MemberStatus {
     pub matched: LogIndex,
     /// Why the member does not work as it should. Empty: it does.
     pub problem: String,
+    #[doc(hidden)]
+    pub profile: Option<MemberProfile>,
 }
 
 /// The place of a member in the cluster.
@@ -102,7 +164,15 @@ impl MemberStatus {
     /// A member without a problem.
     #[doc(hidden)]
     pub fn new(id: NodeId, address: Arc<str>, role: MemberRole) -> MemberStatus {
-        MemberStatus { id, address, role, replaces: None, matched: LogIndex::ZERO, problem: String::new() }
+        MemberStatus {
+            id,
+            address,
+            role,
+            replaces: None,
+            matched: LogIndex::ZERO,
+            problem: String::new(),
+            profile: None,
+        }
     }
 }
 
@@ -111,13 +181,22 @@ impl MemberChange {
     #[doc(hidden)]
     pub fn kind_and_node(&self) -> (&'static str, NodeId) {
         match *self {
-            MemberChange::Add { id, .. } => ("add", id),
+            MemberChange::Add { id, .. } | MemberChange::AddByUrls { id, .. } => ("add", id),
             MemberChange::Join { id, .. } => ("join", id),
-            MemberChange::Move { id, .. } => ("move", id),
+            MemberChange::Move { id, .. } | MemberChange::SetPeerUrls { id, .. } => ("move", id),
             MemberChange::Replace { old, .. } => ("replace", old),
             MemberChange::Remove { id, .. } => ("remove", id),
             MemberChange::Promote { id, .. } => ("promote", id),
             MemberChange::Demote { id, .. } => ("demote", id),
+        }
+    }
+
+    /// The peer URLs that a member gets.
+    #[doc(hidden)]
+    pub fn peer_urls(&self) -> Option<&[Url]> {
+        match self {
+            MemberChange::AddByUrls { peer_urls, .. } | MemberChange::SetPeerUrls { peer_urls, .. } => Some(peer_urls),
+            _ => None,
         }
     }
 
@@ -129,6 +208,9 @@ impl MemberChange {
             | MemberChange::Join { address, .. }
             | MemberChange::Move { address, .. } => Some(address),
             MemberChange::Replace { address, .. } => address.as_deref(),
+            MemberChange::AddByUrls { peer_urls, .. } | MemberChange::SetPeerUrls { peer_urls, .. } => {
+                peer_urls.first().map(|url| url.address.as_str())
+            }
             MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Demote { .. } => None,
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::url::Url;
 use raftkv_base::{InstanceId, LeaseId, LogIndex, NodeId, Revision, SessionId};
 
 pub use crate::ErrorCodeView;
@@ -180,6 +181,8 @@ view! {
         Promote { id: NodeId },
         Demote { id: NodeId },
         Move { id: NodeId, address: Arc<str> },
+        AddByUrls { id: NodeId, peer_urls: Arc<[Url]>, stays_learner: bool },
+        SetPeerUrls { id: NodeId, peer_urls: Arc<[Url]> },
     }
 }
 

@@ -112,6 +112,21 @@ impl Members {
         self.all().find(|member| member.id == id)
     }
 
+    /// Takes the missing profiles of outgoing members from `before`, because the links to these members still need their URLs.
+    pub fn keep_profiles_of_outgoing(&mut self, before: &Members) {
+        for (id, profile) in self.outgoing.iter().filter_map(|member| before.profiles.get_key_value(&member.id)) {
+            self.profiles.entry(*id).or_insert_with(|| profile.clone());
+        }
+    }
+
+    /// The members at the end of a joint change.
+    #[must_use]
+    pub fn without_outgoing(&self) -> Members {
+        let mut last = Members { outgoing: Vec::new(), ..self.clone() };
+        last.profiles.retain(|id, _| self.voters.iter().chain(&self.learners).any(|member| member.id == *id));
+        last
+    }
+
     /// Empty for a node without a profile.
     pub fn peer_urls(&self, id: NodeId) -> &[Url] {
         self.profiles.get(&id).map_or(&[], |profile| &profile.peer_urls)

@@ -33,6 +33,11 @@ impl MemberProfile {
         self.peer_urls.iter().any(|url| is_same_address(&url.address, address))
     }
 
+    /// Whether the client URLs count. A started member without any announces its HTTP port like a member without a profile.
+    pub fn lists_client_urls(&self) -> bool {
+        self.name.is_empty() || !self.client_urls.is_empty()
+    }
+
     /// Whether this listed profile has the parts that the member publishes from its `own`.
     pub fn shows(&self, own: &MemberProfile) -> bool {
         self.name == own.name && self.client_urls == own.client_urls

@@ -43,6 +43,7 @@
 //! | `scrub` | reads all durable data again while the node runs |
 //! | `usage`, `last_backup` | the size of the log, and the last backup, for `raftkv status` |
 //! | `reader` | reads entries that memory no longer holds, on another thread |
+//! | `owner` | the id of a node whose options name none |
 //! | `identity`, `lock`, `data_dir` | the owner of the data; the lock of a running node; the directory and its mode |
 //! | `error` | why storage does not open, and why it stops |
 //! | `mutants` | planted bugs, only with the feature `mutants` |
@@ -77,6 +78,7 @@ mod memory;
 mod mutants;
 mod new_directory;
 mod obsolete;
+mod owner;
 mod prepare;
 mod read_only;
 mod reader;
@@ -113,6 +115,7 @@ pub use mark::{Mark, MarkedPlace};
 pub use memory::{Crash, DiskFault, DiskOperation, DiskRates, Fate, HeldSyncs, MemoryDisk};
 pub use new_directory::NewDirectory;
 pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};
+pub use owner::DirectoryOwner;
 pub use prepare::{Pace, PreparedSegment, SegmentJob};
 pub use raftkv_base::Space;
 pub use reader::LogReader;

@@ -62,7 +62,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
                 raft_applied_index: status.applied.0,
                 errors: leaderless.into_iter().chain(alarm).chain(status.problems).collect(),
                 db_size_in_use: size,
-                is_learner: !cx.node.members().is_voter(status.id),
+                is_learner: cx.node.members().is_listed_as_learner(status.id),
                 ..StatusResponse::default()
             };
             // The released gateway lacks the other fields.

@@ -115,6 +115,8 @@ const METHODS: &[MethodRow] = {
         row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, Handler, election::resign),
         row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, Login, cluster::list),
         // The released gateway changes no members, and operators may have opened it to more clients for that reason.
+        row("/etcdserverpb.Cluster/MemberAdd", &[], Unary, Nothing, Handler, cluster::add),
+        row("/etcdserverpb.Cluster/MemberUpdate", &[], Unary, Nothing, Handler, cluster::update),
         row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
         row("/etcdserverpb.Cluster/MemberPromote", &[], Unary, Nothing, Handler, cluster::promote),
         row("/etcdserverpb.Maintenance/MoveLeader", &[], Unary, Nothing, Handler, cluster::move_leader),
@@ -149,11 +151,8 @@ const METHODS: &[MethodRow] = {
 };
 
 /// The beginnings of the paths of etcd's other methods, each with raftkv's own way.
-const OTHER_WAYS: [(&str, &str); 3] = [
-    ("/etcdserverpb.Cluster/MemberAdd", "raftkv member add adds a member, or raftkv node --join"),
-    ("/etcdserverpb.Cluster/MemberUpdate", "raftkv member move changes the address of a member"),
-    ("/etcdserverpb.Maintenance/Downgrade", "raftkv backup and raftkv restore take the data to an older version"),
-];
+const OTHER_WAYS: [(&str, &str); 1] =
+    [("/etcdserverpb.Maintenance/Downgrade", "raftkv backup and raftkv restore take the data to an older version")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Method(usize);

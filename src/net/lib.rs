@@ -94,6 +94,7 @@ pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
+pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
 use raftkv_shared::SharedState;

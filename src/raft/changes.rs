@@ -104,7 +104,8 @@ impl Raft {
         let votes =
             |members: &Members| members.voters.iter().map(|member| (member.id, member.instance)).collect::<Vec<_>>();
         let outgoing = if votes(current) == votes(wanted) { Vec::new() } else { current.voters.clone() };
-        let next = Members { outgoing, ..wanted.clone() };
+        let mut next = Members { outgoing, ..wanted.clone() };
+        next.keep_profiles_of_outgoing(current);
         let index = self.append_own(now, EntryKind::Members, next.encode(), out);
         out.proposed = Some(Ok(Proposed { index, term: self.hard_state.term }));
     }
@@ -118,7 +119,7 @@ impl Raft {
         if members.is_joint() {
             // The entry is small, so it need not wait for the clients' entries.
             if self.room(now) < Space::Exhausted && !self.lends_log() {
-                let last = Members { outgoing: Vec::new(), ..Members::clone(members) };
+                let last = members.without_outgoing();
                 self.append_own(now, EntryKind::Members, last.encode(), out);
             }
         } else if self.is_leaving() && self.commit == self.log.last_index() {

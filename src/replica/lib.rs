@@ -72,6 +72,7 @@ pub use access::AccessSettings;
 pub use cluster::wrong_cluster::PEERS_AWAITED;
 pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
+pub use members::profiles::MemberSettings;
 pub use replica::{Replica, ReplicaConfig, RequestLocation};
 pub use snapshots::catching_up::LogGrowth;
 pub use time::compaction::{AutoCompaction, RetentionPolicy};

@@ -103,11 +103,13 @@ pub enum NodeCondition {
     Isolated,
     /// The cluster has removed the node.
     Removed,
+    /// A committed entry proves the removal. `Removed` also holds for a new node that is cut off before its log names it.
+    RemovalConfirmed,
 }
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 4]);
+pub struct NodeConditions([AtomicBool; 5]);
 
 impl NodeConditions {
     #[inline]

@@ -18,7 +18,7 @@ use raftkv_api::protobuf::convert::{counter, node_id};
 use raftkv_api::protobuf::frame::{BadFrame, put_frame, take_frame};
 use raftkv_api::protobuf::generated as proto;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use raftkv_base::{ClusterId, InstanceId, LogIndex, NodeId};
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, NodeId};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"raftkv\0P");
 const MAGIC_TAG: u8 = 0x09;
@@ -58,6 +58,8 @@ pub struct Hello {
     pub expects_directory: bool,
     /// `None` from an older node.
     pub attempt: Option<HelloId>,
+    /// The sender wants a [`ClusterReport`] in place of a link. It may know neither its own id nor the receiver's.
+    pub asks_members: bool,
 }
 
 /// Identifies one hello. The network may deliver it after a later hello of the same process.
@@ -72,7 +74,7 @@ pub struct HelloId {
 impl Hello {
     /// A hello without the optional statements.
     pub fn new(from: Identity, to: NodeId) -> Hello {
-        Hello { from, to, expects_directory: false, attempt: None }
+        Hello { from, to, expects_directory: false, attempt: None, asks_members: false }
     }
 }
 
@@ -85,6 +87,19 @@ pub struct HelloReply {
     pub refusal: Option<String>,
     /// The committed log entry since which the refused node is no member. 0: it may be one.
     pub removed_at: LogIndex,
+}
+
+/// Follows the welcome of a hello that asks for the members. Then the connection closes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterReport {
+    /// `None`: the node's log names no members.
+    pub members: Option<Arc<Members>>,
+    /// The log entry that names the members.
+    pub index: LogIndex,
+    /// The node has links to a majority of the voters.
+    pub reaches_majority: bool,
+    /// The cluster comes from a restore or a recovery.
+    pub follows_restore: bool,
 }
 
 /// The first frame of a connection.
@@ -117,6 +132,7 @@ pub fn encode_hello(hello: &Hello, out: &mut BytesMut) {
         expects_directory: hello.expects_directory,
         process: hello.attempt.map_or(0, |attempt| attempt.process.get()),
         attempt: hello.attempt.map_or(0, |attempt| attempt.number),
+        asks_members: hello.asks_members,
     };
     put_frame(&message, out);
 }
@@ -129,6 +145,7 @@ fn decode_hello(frame: Bytes) -> Result<Hello, BadFrame> {
         to: node_id("the id that a hello is for", hello.to)?,
         expects_directory: hello.expects_directory,
         attempt: NonZeroU64::new(hello.process).map(|process| HelloId { process, number: hello.attempt }),
+        asks_members: hello.asks_members,
     })
 }
 
@@ -143,6 +160,20 @@ pub fn decode_hello_reply(frame: Bytes) -> Result<HelloReply, BadFrame> {
     let reply = proto::PeerHelloReply::decode(frame)?;
     let (from, removed_at) = (identity_from_proto(reply.from)?, LogIndex(counter("an index", reply.removed_at)?));
     Ok(HelloReply { from, refusal: reply.refusal, removed_at })
+}
+
+pub fn encode_cluster_report(report: &ClusterReport, out: &mut BytesMut) {
+    let ClusterReport { index, reaches_majority, follows_restore, .. } = *report;
+    let members = report.members.as_deref().map(Members::encode);
+    put_frame(&proto::ClusterReport { members, index: Some(index.0), reaches_majority, follows_restore }, out);
+}
+
+pub fn decode_cluster_report(frame: Bytes) -> Result<ClusterReport, BadFrame> {
+    let proto::ClusterReport { members, index, reaches_majority, follows_restore } =
+        proto::ClusterReport::decode(frame)?;
+    let members = members.as_deref().map(Members::decode).transpose().map_err(BadFrame::new)?.map(Arc::new);
+    let index = LogIndex(counter("an index", index.unwrap_or(0))?);
+    Ok(ClusterReport { members, index, reaches_majority, follows_restore })
 }
 
 fn check_hello(frame: &[u8]) -> Result<(), BadFrame> {

@@ -29,7 +29,8 @@ pub mod subscribers;
 pub mod testing;
 
 pub use hello::{
-    FirstFrame, Hello, HelloId, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
+    ClusterReport, FirstFrame, Hello, HelloId, HelloReply, Identity, decode_cluster_report, decode_hello_reply,
+    encode_cluster_report, encode_hello, encode_hello_reply, take_first,
 };
 pub use line::*;
 pub use peer::{PeerFrame, REACHED_PEERS_MAX, decode_peer, encode_peer};

@@ -39,6 +39,7 @@ pub fn hello(random: &mut Random) -> Hello {
         to: any_node(random),
         expects_directory: flag(random),
         attempt: maybe(random, attempt),
+        asks_members: flag(random),
     }
 }
 

@@ -76,14 +76,11 @@ MAINTENANCE_COMMANDS = """
     defrag
     endpoint health
     member remove 12345
+    member update 12345 --peer-urls http://127.0.0.1:1
+    member add node4 --peer-urls 127.0.0.1
     member promote 12345
     get k --user root:test
     version
-"""
-
-WITHOUT_EQUIVALENT = """
-    member add node4 --peer-urls http://127.0.0.1:1
-    member update 1 --peer-urls http://127.0.0.1:1
 """
 
 VARIABLE_PARTS = [
@@ -251,13 +248,6 @@ def test_member_promote_and_remove_change_the_members(raftkv: Raftkv) -> None:
         f"Member +{member:x} removed from cluster .*\n", run(raftkv, f"member remove {member:x}", leader)
     )
     assert member not in learners()
-
-
-def test_a_command_without_an_equivalent_names_the_way_of_raftkv(raftkv: Raftkv) -> None:
-    for line in WITHOUT_EQUIVALENT.strip().splitlines():
-        result = raftkv.site.attempt(command(raftkv, line), "test\n")
-        assert result.returncode != 0, line
-        assert re.search(r"raftkv (member|node|certs|manual)", comparable(result.stderr)), f"{line}: {result.stderr}"
 
 
 def test_snapshot_save_gives_a_file_that_etcd_checks_and_raftkv_restores(raftkv: Raftkv, stores: Stores) -> None:

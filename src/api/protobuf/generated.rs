@@ -644,6 +644,11 @@ pub struct ChangeMembers {
     /// Also if the cluster can't write afterwards, as far as the leader knows.
     #[prost(bool, tag = "6")]
     pub force: bool,
+    #[prost(string, repeated, tag = "7")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With ADD_BY_URLS: the node gets a vote only by PROMOTE.
+    #[prost(bool, tag = "8")]
+    pub stays_learner: bool,
 }
 /// Nested message and enum types in `ChangeMembers`.
 pub mod change_members {
@@ -670,6 +675,10 @@ pub mod change_members {
         Demote = 5,
         /// Node `id` runs at `address` from now on.
         Move = 6,
+        /// Like ADD, for a node with `peer_urls` that starts later. From feature level 16 on.
+        AddByUrls = 7,
+        /// Node `id` has these `peer_urls` from now on. From feature level 16 on.
+        SetPeerUrls = 8,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -685,6 +694,8 @@ pub mod change_members {
                 Self::Promote => "PROMOTE",
                 Self::Demote => "DEMOTE",
                 Self::Move => "MOVE",
+                Self::AddByUrls => "ADD_BY_URLS",
+                Self::SetPeerUrls => "SET_PEER_URLS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -697,6 +708,8 @@ pub mod change_members {
                 "PROMOTE" => Some(Self::Promote),
                 "DEMOTE" => Some(Self::Demote),
                 "MOVE" => Some(Self::Move),
+                "ADD_BY_URLS" => Some(Self::AddByUrls),
+                "SET_PEER_URLS" => Some(Self::SetPeerUrls),
                 _ => None,
             }
         }
@@ -1099,6 +1112,20 @@ pub struct MemberStatus {
     /// Why the member does not work as it should. Empty: it does.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
+    /// Absent for a member that has only an id and an address.
+    #[prost(message, optional, tag = "7")]
+    pub profile: ::core::option::Option<MemberProfile>,
+}
+/// A member as etcd's clients list it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberProfile {
+    /// Empty until an added member has started.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetDone {
@@ -1481,6 +1508,24 @@ pub struct PeerHello {
     /// Grows with each hello of this process, so that a delayed hello does not replace a later connection.
     #[prost(uint64, tag = "6")]
     pub attempt: u64,
+    /// The sender wants no link, and `to` means nothing. A ClusterReport follows a reply without a refusal.
+    #[prost(bool, tag = "7")]
+    pub asks_members: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterReport {
+    /// The data of the node's last Members entry. Absent: its log has none.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub members: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The index of that entry, or 0. It is always sent, so that the frame is never empty.
+    #[prost(uint64, optional, tag = "2")]
+    pub index: ::core::option::Option<u64>,
+    /// The node has links to a majority of the voters.
+    #[prost(bool, tag = "3")]
+    pub reaches_majority: bool,
+    /// The cluster comes from a restore or a recovery.
+    #[prost(bool, tag = "4")]
+    pub follows_restore: bool,
 }
 /// The answer to PeerHello. A node may also send it later with a refusal, as the reason for which it ends the link. A
 /// refusal is the last frame.
@@ -1526,7 +1571,7 @@ pub mod peer_frame {
 /// Evidence about slow and traced requests, turns for snapshots, and fitness reports. No safety depends on it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
-    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3")]
+    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3, 5")]
     pub note: ::core::option::Option<peer_note::Note>,
 }
 /// Nested message and enum types in `PeerNote`.
@@ -1540,6 +1585,9 @@ pub mod peer_note {
         Trace(u64),
         #[prost(message, tag = "3")]
         Traced(super::Traced),
+        /// The leader is to put the sender's profile into the log. From feature level 16 on.
+        #[prost(message, tag = "5")]
+        Profile(super::MemberProfile),
     }
 }
 /// Nodes take turns with their snapshots. With neither field, the sender needs no turn.

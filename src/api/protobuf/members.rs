@@ -1,7 +1,8 @@
 //! The members of the cluster, and changes of them.
 
 use bytes::Bytes;
-use raftkv_base::{InstanceId, LogIndex, NodeId};
+use raftkv_base::profile::{parse_urls, url_texts};
+use raftkv_base::{InstanceId, LogIndex, MemberProfile, NodeId};
 
 use super::convert::node_id;
 use super::frame::BadFrame;
@@ -34,6 +35,14 @@ pub fn change_to_proto(change: &MemberChange, force: bool) -> proto::ChangeMembe
         MemberChange::Move { id, address } => {
             proto::ChangeMembers { address: address.to_string(), ..asked(Kind::Move, id) }
         }
+        MemberChange::AddByUrls { id, peer_urls, stays_learner } => proto::ChangeMembers {
+            peer_urls: url_texts(peer_urls),
+            stays_learner: *stays_learner,
+            ..asked(Kind::AddByUrls, id)
+        },
+        MemberChange::SetPeerUrls { id, peer_urls } => {
+            proto::ChangeMembers { peer_urls: url_texts(peer_urls), ..asked(Kind::SetPeerUrls, id) }
+        }
     }
 }
 
@@ -55,7 +64,27 @@ pub fn change_from_proto(asked: proto::ChangeMembers) -> Option<MemberChange> {
         Kind::Promote => MemberChange::Promote { id },
         Kind::Demote => MemberChange::Demote { id },
         Kind::Move => MemberChange::Move { id, address: address.into() },
+        Kind::AddByUrls => {
+            let peer_urls = parse_urls(&asked.peer_urls).ok()?.into();
+            MemberChange::AddByUrls { id, peer_urls, stays_learner: asked.stays_learner }
+        }
+        Kind::SetPeerUrls => MemberChange::SetPeerUrls { id, peer_urls: parse_urls(&asked.peer_urls).ok()?.into() },
     })
+}
+
+pub fn profile_to_proto(profile: &MemberProfile) -> proto::MemberProfile {
+    let MemberProfile { name, peer_urls, client_urls } = profile;
+    proto::MemberProfile { name: name.clone(), peer_urls: url_texts(peer_urls), client_urls: url_texts(client_urls) }
+}
+
+pub fn profile_from_proto(profile: proto::MemberProfile) -> Result<MemberProfile, BadFrame> {
+    let profile = MemberProfile {
+        name: profile.name,
+        peer_urls: parse_urls(&profile.peer_urls).map_err(BadFrame::new)?,
+        client_urls: parse_urls(&profile.client_urls).map_err(BadFrame::new)?,
+    };
+    profile.check().map_err(BadFrame::new)?;
+    Ok(profile)
 }
 
 pub fn list_to_proto(list: &MemberList) -> proto::MemberList {
@@ -72,6 +101,7 @@ pub fn list_to_proto(list: &MemberList) -> proto::MemberList {
         replaces: member.replaces.map_or(0, NodeId::get),
         matched: member.matched.0,
         problem: member.problem.clone(),
+        profile: member.profile.as_ref().map(profile_to_proto),
     };
     let members = list.members.iter().map(member).collect();
     proto::MemberList { members, is_changing: list.is_changing, commit: list.commit.0 }
@@ -93,6 +123,7 @@ pub fn list_from_proto(list: proto::MemberList) -> Result<MemberList, BadFrame> 
             replaces: NodeId::new(member.replaces),
             matched: LogIndex(member.matched),
             problem: member.problem,
+            profile: member.profile.map(profile_from_proto).transpose()?,
         })
     };
     let members = list.members.into_iter().map(member).collect::<Result<_, BadFrame>>()?;

@@ -10,6 +10,7 @@ use super::fitness::{fitness_report_from_proto, fitness_report_to_proto};
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
+use super::members::{profile_from_proto, profile_to_proto};
 use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
 use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
@@ -175,6 +176,7 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
         }),
         PeerNote::HistoryWanted { sent, cursor } => history_fetch_to_proto(*sent, *cursor, None),
         PeerNote::HistoryBlock { sent, cursor, block } => history_fetch_to_proto(*sent, *cursor, Some(block.clone())),
+        PeerNote::Profile(profile) => Note::Profile(profile_to_proto(profile)),
         PeerNote::Trace { id } => Note::Trace(*id),
         PeerNote::Snapshot { sent, phase } => {
             let snapshot = Some(proto::SnapshotPhase {
@@ -212,6 +214,7 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
             sent: Moment(sent_ns),
             incidents: incidents.into_iter().filter_map(incident).collect(),
         },
+        Note::Profile(profile) => PeerNote::Profile(Box::new(profile_from_proto(profile)?)),
         Note::Trace(id) => PeerNote::Trace { id },
         Note::Incidents(proto::Incidents { sent_ns, snapshot: Some(snapshot), .. }) => {
             let phase = match snapshot.waiting_after {

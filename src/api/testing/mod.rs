@@ -282,13 +282,16 @@ fn outcome(random: &mut Random) -> Outcome {
 
 fn member_change(random: &mut Random) -> MemberChange {
     let (id, address) = (any_node(random), format!("h{}:1", random.below(100)).into());
-    match random.below(7) {
+    let peer_urls = ["http://a:1", "https://b:2"].map(|url| url.parse().unwrap()).into();
+    match random.below(9) {
         0 => MemberChange::Add { id, address },
         1 => MemberChange::Join { id, address, instance: InstanceId(u128::from(random.next())) },
         2 => MemberChange::Remove { id },
         3 => MemberChange::Replace { old: id, new: any_node(random), address: flag(random).then_some(address) },
         4 => MemberChange::Promote { id },
         5 => MemberChange::Demote { id },
+        6 => MemberChange::AddByUrls { id, peer_urls, stays_learner: flag(random) },
+        7 => MemberChange::SetPeerUrls { id, peer_urls },
         _ => MemberChange::Move { id, address },
     }
 }

@@ -108,7 +108,7 @@ fn recover(args: &RecoverArgs) -> Result<Exit, String> {
 }
 
 /// The way out of most damage is meant for a node that can't start.
-fn explain(error: OpenError) -> String {
+pub(crate) fn explain(error: OpenError) -> String {
     match error {
         OpenError::Damaged(damage) => format!(
             "damaged data: {}; recover another node that has survived, or restore a backup; nothing has changed",
@@ -119,7 +119,7 @@ fn explain(error: OpenError) -> String {
 }
 
 /// The disk has failed while the files were replaced.
-fn half_done(error: &OpenError) -> String {
+pub(crate) fn half_done(error: &OpenError) -> String {
     format!("{error}; the files are half replaced, and none is lost: run the same command again to finish")
 }
 
@@ -224,7 +224,7 @@ fn condition(survivor: &RecoveredState) -> String {
 }
 
 /// Makes the directory of the new cluster beside the old files, with the same code as `raftkv restore`.
-fn make_new(
+pub(crate) fn make_new(
     directory: &ReplacedDirectory,
     survivor: RecoveredState,
     old: &Identity,
@@ -244,7 +244,7 @@ fn make_new(
 }
 
 /// The address of the survivor in its log. A removed node is not there, and announces its address at its next start.
-fn address_of(members: &Members, node: NodeId) -> String {
+pub(crate) fn address_of(members: &Members, node: NodeId) -> String {
     members.get(node).map_or("127.0.0.1:5001".to_string(), |member| member.address.to_string())
 }
 

@@ -114,6 +114,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let mut setup = Setup { settings: args.settings()?, more: args.more_settings()?, http: args.http.clone() };
     let tls = tls::load(&flags, &setup.settings.data_dir)?;
     tls::apply(&flags, &tls, &mut setup)?;
+    cluster::check(&flags)?;
     storage::apply(&flags, &mut setup)?;
     ports::apply(&flags, &tls, &mut setup)?;
     let ports = ports::bind(&flags, &tls, &mut setup)?;
@@ -125,6 +126,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;
     stop.started(node.stopper());
+    cluster::stop_when_removed(&node)?;
     readiness::announce_later(flags, node.access.clone())?;
     Ok(node::wait(node, audit_log))
 }

@@ -27,6 +27,8 @@ const ADDRESS_BYTES_MAX: usize = 300;
 pub struct PeerAddresses {
     /// The address in the log, or in the options while the cluster has not formed.
     listed: Arc<str>,
+    /// The addresses of the member's further peer URLs in the log.
+    further: Vec<Arc<str>>,
     /// The address in the options.
     given: Option<Arc<str>>,
     /// The peer's own statement.
@@ -39,7 +41,7 @@ pub struct PeerAddresses {
 
 impl PeerAddresses {
     pub fn new(listed: Arc<str>) -> PeerAddresses {
-        PeerAddresses { listed, given: None, announced: None, passed_on: None, failures: 0 }
+        PeerAddresses { listed, further: Vec::new(), given: None, announced: None, passed_on: None, failures: 0 }
     }
 
     pub fn listed(&self) -> &Arc<str> {
@@ -61,13 +63,17 @@ impl PeerAddresses {
     /// The address for the next attempt.
     pub fn next(&self) -> &Arc<str> {
         let mut different: Vec<&Arc<str>> = Vec::new();
-        let all = [self.given.as_ref(), Some(&self.listed), self.announced.as_ref(), self.passed_on.as_ref()];
-        for address in all.into_iter().flatten() {
+        let configured = self.given.iter().chain([&self.listed]).chain(&self.further);
+        for address in configured.chain(&self.announced).chain(&self.passed_on) {
             if !different.iter().any(|known| is_same_address(known, address)) {
                 different.push(address);
             }
         }
         different[self.failures % different.len()]
+    }
+
+    pub fn set_further(&mut self, addresses: Vec<Arc<str>>) {
+        self.further = addresses;
     }
 
     /// Notes the address from the options.
@@ -119,6 +125,17 @@ mod tests {
         addresses.on_failure();
         addresses.reset();
         assert_eq!(&**addresses.next(), "new:1");
+    }
+
+    #[test]
+    fn all_peer_urls_come_before_an_announced_address() {
+        let mut addresses = PeerAddresses::new("first:1".into());
+        addresses.announce(&"announced:1".into());
+        addresses.set_further(vec!["second:1".into()]);
+        for expected in ["first:1", "second:1", "announced:1", "first:1"] {
+            assert_eq!(&**addresses.next(), expected);
+            addresses.on_failure();
+        }
     }
 
     #[test]

@@ -51,6 +51,11 @@ impl Me {
         self.known.members.peer_urls(id)
     }
 
+    /// Whether this node has computed its id from its options, or has got it from the cluster.
+    fn has_profile(&self) -> bool {
+        self.known.members.profiles.contains_key(&self.id)
+    }
+
     /// The lowest feature level that can read the known members.
     fn level_min(&self) -> u32 {
         if self.known.members.profiles.is_empty() { PEER_PROTOCOL_LEVEL_MIN } else { PROFILES_LEVEL }
@@ -159,8 +164,9 @@ impl Me {
             return Ok(());
         }
         if hello.to != me {
+            let or_flags = if self.has_profile() { ", or --initial-cluster or its token differs" } else { "" };
             return Err(format!(
-                "this is node {me}, and node {from} dialed it as node {}: one address is wrong",
+                "this is node {me}, and node {from} dialed it as node {}: one address is wrong{or_flags}",
                 hello.to
             ));
         }
@@ -193,7 +199,9 @@ impl Me {
         let from = &hello.from;
         let cluster = from.cluster.filter(|cluster| Some(*cluster) != self.cluster)?;
         let is_alone = self.peers().next().is_none() && !self.is_joining();
-        let means_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
+        let names_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
+        // A member with a profile loses its id and its cluster's name with its directory. Only its address stays.
+        let means_this_node = names_this_node || (self.has_profile() && hello.expects_directory);
         if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
             return None;
         }
@@ -209,7 +217,7 @@ impl Me {
     /// Whether the log lists `peer` with a data directory at `address`.
     pub fn expects_directory(&self, peer: NodeId, address: &str) -> bool {
         let member = self.known.members.get(peer);
-        member.is_some_and(|member| member.instance.is_some() && is_same_address(&member.address, address))
+        member.is_some_and(|member| member.instance.is_some() && self.known.members.lists_at(member, address))
     }
 
     /// The node that connects to `peer` checks the answer.
@@ -229,6 +237,9 @@ impl Me {
         let (ours, theirs) = (self.founders(), &other.founders);
         if ours.is_empty() || theirs.is_empty() || ours == *theirs || !holds(Guard::SameFounders) {
             return Ok(());
+        }
+        if self.has_profile() {
+            return Err(format!("nodes {} and {} differ in --initial-cluster, so no cluster forms", self.id, other.id));
         }
         let missing = |from: &[NodeId], other: &[NodeId]| -> Vec<String> {
             other.iter().filter(|id| !from.contains(id)).map(NodeId::to_string).collect()

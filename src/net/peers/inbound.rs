@@ -49,6 +49,9 @@ impl Peers {
             self.tls.report(remote, &std::io::Error::other(why.clone()));
             return self.refuse_hello(table, id, &self.me.refusal_of_unauthenticated(why));
         }
+        if hello.asks_members {
+            return self.report_members(table, id);
+        }
         if let Err(mut why) = self.me.check_hello(hello, &peers) {
             if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
                 consensus.deliver(FromNet::OtherCluster(Box::new(other)));

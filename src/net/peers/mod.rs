@@ -5,6 +5,7 @@
 //! | `inbound`, `credit` | the connections on which peers send; the backpressure on them |
 //! | `links`, `link_queue` | the connections on which this node sends; their queues |
 //! | `handshake` | the checks of a hello, and of its answer |
+//! | `query`, `report` | the hello that asks for the members; its answer |
 //! | `addresses`, `dial` | the addresses of a peer; their look-up, and the pauses between attempts |
 //! | `duplicates` | the choice between two processes with one node id |
 
@@ -16,6 +17,8 @@ pub(crate) mod handshake;
 mod inbound;
 pub(crate) mod link_queue;
 pub(crate) mod links;
+pub(crate) mod query;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -80,8 +83,13 @@ pub struct Peers {
 impl Peers {
     pub fn new(me: Me, port: &PortHandles, mailbox: Mailbox, credit: PeerCredit, seed: u64) -> Peers {
         let now = Instant::now();
+        let link = |peer: &Member| {
+            let mut link = Link::new(peer.clone(), &port.limits, now);
+            link.set_peer_urls(me.peer_urls(peer.id));
+            (peer.id, link)
+        };
         Peers {
-            links: me.peers().map(|peer| (peer.id, Link::new(peer.clone(), &port.limits, now))).collect(),
+            links: me.peers().map(link).collect(),
             me,
             limits: Arc::clone(&port.limits),
             shared: Arc::clone(&port.shared),
@@ -157,6 +165,8 @@ impl Peers {
         }
         // While the voters change, some nodes are listed twice, always with the same address.
         for peer in peers {
+            let link = self.links.entry(peer.id).or_insert_with(|| Link::new(peer.clone(), &self.limits, table.now()));
+            link.set_peer_urls(self.me.peer_urls(peer.id));
             self.set_link(table, consensus, peer);
         }
     }

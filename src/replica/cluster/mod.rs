@@ -85,6 +85,10 @@ impl ClusterState {
         &self.own_address
     }
 
+    pub fn set_own_address(&mut self, address: Arc<str>) {
+        self.own_address = address;
+    }
+
     pub fn uptime(&self, now: Moment) -> Duration {
         now.since(self.started)
     }

@@ -49,7 +49,8 @@ pub fn on_other_cluster(
         ClusterSign::Serves => true,
     };
     if is_wrong && holds(Guard::WrongClusterWithdraws) {
-        let why = describe(cluster.id(), other);
+        let has_profile = cluster.raft().members().profiles.contains_key(&cluster.id());
+        let why = if has_profile { describe_with_profile(cluster.id(), other) } else { describe(cluster.id(), other) };
         cluster.withdraw(now, why, effects);
     }
 }
@@ -83,6 +84,21 @@ fn has_no_writes(cluster: &ClusterState, state: &StateMachine) -> bool {
     let summary = state.summary();
     // A store for etcd's clients moves to revision 1 without a write.
     state.applied() == cluster.raft().view().last && summary.revision <= Revision(1) && summary.keys == 0
+}
+
+/// A member with a profile has other options, and its operator has other commands.
+fn describe_with_profile(id: NodeId, other: &OtherCluster) -> String {
+    let OtherCluster { node, address, cluster, sign } = other;
+    let relation = match sign {
+        ClusterSign::Dials | ClusterSign::Lists => "has a member at this node's peer URL",
+        ClusterSign::Answers | ClusterSign::Serves => "is in this node's --initial-cluster",
+    };
+    format!(
+        "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but node {node} at {address} of \
+         cluster {cluster} {relation}. Stop this node, and check that its volume is mounted. If its data is lost, run etcdctl \
+         member remove and member add in that cluster, and start this node with an empty directory and the printed \
+         variables. If this node has the right data, stop the nodes of that cluster, and restart it"
+    )
 }
 
 fn describe(id: NodeId, other: &OtherCluster) -> String {

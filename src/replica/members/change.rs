@@ -5,10 +5,13 @@
 
 use std::sync::Arc;
 
+use raftkv_api::ChangeRefusal::{IdTaken, OnlyVoter, TooManyLearners, UnknownMember, Unstarted, UrlTaken};
 use raftkv_api::MemberChange;
 use raftkv_api::views::MemberChangeView;
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, RETIRED_IDS_MAX};
-use raftkv_base::{InstanceId, Joining, LogIndex, Member, Members, Moved, NodeId, is_same_address};
+use raftkv_base::profile::check_peer_urls;
+use raftkv_base::url::Url;
+use raftkv_base::{InstanceId, Joining, LogIndex, Member, MemberProfile, Members, Moved, NodeId, is_same_address};
 
 /// The members after `change`, or the reason why it is impossible. `None`: the members are like that already. A node
 /// may take the address of a member in `vacated`.
@@ -21,6 +24,21 @@ pub fn changed(members: &Members, change: &MemberChange, vacated: &[NodeId]) -> 
         MemberChangeView::Promote { id } => promote(members, *id),
         MemberChangeView::Demote { id } => demote(members, *id),
         MemberChangeView::Move { id, address } => moved(members, *id, address, vacated),
+        MemberChangeView::AddByUrls { id, peer_urls, stays_learner } => {
+            let mut next = add_by_urls(members, *id, peer_urls)?;
+            if *stays_learner {
+                next.joining.retain(|joining| joining.id != *id);
+            } else if future_voters(members) >= CLUSTER_MEMBERS_MAX {
+                return Err(format!(
+                    "the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one first"
+                ));
+            }
+            Ok(Some(next))
+        }
+        MemberChangeView::SetPeerUrls { id, peer_urls } => {
+            let next = with_peer_urls(members, *id, peer_urls)?;
+            Ok((next != *members).then_some(next))
+        }
     }
 }
 
@@ -48,7 +66,21 @@ pub fn identified(members: &Members, id: NodeId, instance: InstanceId) -> Member
     next
 }
 
-/// Notes in `next` which members get another address than in `before`, which the entry at `index` names.
+/// A member has announced its profile. Its peer URLs count only if the log has none. `None`: nothing changes.
+pub fn published(members: &Members, id: NodeId, mut profile: MemberProfile) -> Option<Members> {
+    let mut next = match members.profiles.get(&id) {
+        Some(listed) => {
+            profile.peer_urls.clone_from(&listed.peer_urls);
+            members.clone()
+        }
+        None => with_peer_urls(members, id, &profile.peer_urls).ok()?,
+    };
+    next.profiles.insert(id, profile);
+    (next != *members).then_some(next)
+}
+
+/// Notes in `next` which members get another address than in `before`, which the entry at `index` names. A member with a
+/// profile gets no note: it announces the address in its own log, so a missed change would lock it out.
 pub fn note_moves(before: &Members, index: LogIndex, next: &mut Members) {
     let mut moved: Vec<Moved> = Vec::new();
     for member in next.all() {
@@ -60,6 +92,7 @@ pub fn note_moves(before: &Members, index: LogIndex, next: &mut Members) {
     }
     next.moved.retain(|known| moved.iter().all(|new| new.id != known.id));
     next.moved.append(&mut moved);
+    next.moved.retain(|moved| !next.profiles.contains_key(&moved.id));
 }
 
 /// Retires the ids of the members that `next` lacks. A learner that the cluster has never reached keeps its id.
@@ -79,11 +112,55 @@ pub fn moved(members: &Members, id: NodeId, address: &Arc<str>, vacated: &[NodeI
         return Ok(None);
     }
     check_address(members, id, address, vacated)?;
-    let mut next = members.clone();
-    for member in next.voters.iter_mut().chain(&mut next.learners).filter(|member| member.id == id) {
-        member.address = Arc::clone(address);
+    let mut next = at_address(members, id, address);
+    if let (Some(url), Some(profile)) = (members.peer_urls(id).first(), next.profiles.get_mut(&id)) {
+        profile.peer_urls = vec![format!("{}://{address}", url.scheme.as_str()).parse()?];
     }
     Ok(Some(next))
+}
+
+fn at_address(members: &Members, id: NodeId, address: &str) -> Members {
+    let mut next = members.clone();
+    for member in next.voters.iter_mut().chain(&mut next.learners).filter(|member| member.id == id) {
+        member.address = address.into();
+    }
+    next
+}
+
+fn with_peer_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, String> {
+    members.get(id).ok_or_else(|| unknown_member(members, id))?;
+    check_urls(members, id, peer_urls)?;
+    let mut next = at_address(members, id, &peer_urls[0].address);
+    let first_profile = || MemberProfile { name: format!("node{id}"), ..MemberProfile::default() };
+    next.profiles.entry(id).or_insert_with(first_profile).peer_urls = peer_urls.to_vec();
+    Ok(next)
+}
+
+fn add_by_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, String> {
+    check_urls(members, id, peer_urls)?;
+    if members.get(id).is_some() || members.retired.contains(&id) {
+        return Err(format!("{id} {IdTaken}; add the member again"));
+    }
+    let profile = MemberProfile::unstarted(peer_urls.to_vec());
+    let mut next = with_learner(members, id, &profile.address().into(), None, &[])?;
+    next.profiles.insert(id, profile);
+    Ok(next)
+}
+
+/// A starting member finds its id by its URLs. So even a member that is down keeps its addresses for itself.
+fn check_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<(), String> {
+    check_peer_urls(peer_urls)?;
+    for url in peer_urls {
+        if let Some(other) = members.all().find(|other| other.id != id && members.lists_at(other, &url.address)) {
+            return Err(format!("node {} {UrlTaken} {url}; remove that member first", other.id));
+        }
+    }
+    Ok(())
+}
+
+/// The number of voters after all joining learners have got their vote.
+fn future_voters(members: &Members) -> usize {
+    members.voters.len() + members.joining.iter().filter(|joining| joining.replaces.is_none()).count()
 }
 
 /// `instance` is known if the node itself asks. It is not taken from the request: a late request may name a directory that was
@@ -119,9 +196,7 @@ fn add(
             ));
         }
     }
-    if members.voters.len() + members.joining.iter().filter(|joining| joining.replaces.is_none()).count()
-        >= CLUSTER_MEMBERS_MAX
-    {
+    if future_voters(members) >= CLUSTER_MEMBERS_MAX {
         return Err(format!(
             "the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; replace one, as in raftkv member replace OLD \
              {id}={address}"
@@ -145,7 +220,7 @@ fn with_learner(
         ));
     }
     if members.learners.len() >= CLUSTER_MEMBERS_MAX {
-        return Err(format!("the cluster has {CLUSTER_MEMBERS_MAX} learners, which is the limit; remove one first"));
+        return Err(format!("the cluster has {CLUSTER_MEMBERS_MAX} {TooManyLearners}; remove one first"));
     }
     let mut next = members.clone();
     put(&mut next.learners, Member { id, instance: None, address: Arc::clone(address) });
@@ -213,7 +288,7 @@ fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
     let learner = members.get(id).ok_or_else(|| unknown_member(members, id))?;
     if learner.instance.is_none() {
         return Err(format!(
-            "the cluster has not reached node {id} at {} yet, so its votes could not count; start the node first",
+            "the cluster has not reached node {id} at {} yet, so {Unstarted}; start the node first",
             learner.address
         ));
     }
@@ -241,6 +316,7 @@ fn forget(members: &mut Members, id: NodeId) {
     take(&mut members.learners, id);
     members.joining.retain(|joining| joining.id != id);
     members.moved.retain(|moved| moved.id != id);
+    members.profiles.remove(&id);
     for joining in &mut members.joining {
         joining.replaces.take_if(|replaced| *replaced == id);
     }
@@ -248,7 +324,7 @@ fn forget(members: &mut Members, id: NodeId) {
 
 fn check_last_voter(members: &Members, id: NodeId) -> Result<(), String> {
     match &members.voters[..] {
-        [last] if last.id == id => Err(format!("node {id} is the only voter, and a cluster needs one")),
+        [last] if last.id == id => Err(format!("node {id} {OnlyVoter}, and a cluster needs one")),
         _ => Ok(()),
     }
 }
@@ -270,7 +346,7 @@ fn unknown_member(members: &Members, id: NodeId) -> String {
     ids.sort_unstable();
     ids.dedup();
     let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    format!("node {id} is no member; the members are nodes {}", ids.join(", "))
+    format!("node {id} {UnknownMember} nodes {}", ids.join(", "))
 }
 
 fn take(set: &mut Vec<Member>, id: NodeId) -> Option<Member> {

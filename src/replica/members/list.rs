@@ -32,6 +32,7 @@ fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget
         };
         let mut status = MemberStatus::new(member.id, Arc::clone(&member.address), role);
         status.replaces = joining.and_then(|joining| joining.replaces);
+        status.profile = members.profiles.get(&member.id).cloned();
         status.matched = match progress.get(&member.id) {
             Some(progress) => progress.matched,
             None if member.id == cluster.id() => view.durable,

@@ -7,6 +7,7 @@
 //! | a learner without a data directory | the node at its address has a new one | notes this directory |
 //! | a joining learner | it keeps up | makes it a voter, and removes the voter that it replaces |
 //! | a member at an address | it says that it runs at another one, and has answered there for a while | notes that address |
+//! | a member | it announces another name or other client URLs | notes them |
 //!
 //! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed
 //! directory that has data is never new, and never counts again.
@@ -16,11 +17,13 @@
 //! | `change` | the members after a change |
 //! | `rules` | which changes are safe, and the leader's next step |
 //! | `list` | the list of members for clients |
+//! | `profiles` | the members' names and client URLs in the log |
 //! | `transfer` | leadership transfers |
 //! | `urls` | the members' HTTP ports in the state |
 
 pub(crate) mod change;
 pub(crate) mod list;
+pub(crate) mod profiles;
 mod rules;
 pub(crate) mod transfer;
 pub(crate) mod urls;
@@ -28,20 +31,23 @@ pub(crate) mod urls;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_api::ChangeRefusal::{Changing, Lagging, LeaderNotReady};
 use raftkv_api::{ErrorCode, MemberChange, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, RETIRED_IDS_LEVEL};
-use raftkv_base::{ClusterId, LogIndex, Member, Members, Moment, NodeId, Role, Term};
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
+use raftkv_base::{ClusterId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 use raftkv_shared::events::KnownMembers;
+use raftkv_shared::status::NodeCondition;
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
-use crate::cluster::levels::level_in_log;
+use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::effects::{Effects, Recipient};
 use crate::members::change::{changed, note_moves, retire_removed};
 use crate::members::list::members_reply;
-use crate::members::rules::{next_step, older_members, vacated, why_unsafe};
+use crate::members::profiles::{MemberSettings, ProfilePublisher};
+use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_unsafe};
 use crate::replica::ReplicaConfig;
 use crate::reply;
 use crate::state_machine::StateMachine;
@@ -65,6 +71,9 @@ pub struct MembershipManager {
     /// The members that the net thread knows.
     known: KnownMembers,
     changes: Vec<PendingChange>,
+    /// `None`: this node has only an id and an address.
+    settings: Option<MemberSettings>,
+    publisher: ProfilePublisher,
     retires_ids: bool,
     request_timeout: Duration,
 }
@@ -77,9 +86,19 @@ impl MembershipManager {
             unrecorded: None,
             known: KnownMembers::default(),
             changes: Vec::new(),
+            settings: None,
+            publisher: ProfilePublisher::default(),
             retires_ids: config.retires_ids,
             request_timeout: config.request_timeout,
         }
+    }
+
+    pub fn configure(&mut self, settings: Option<MemberSettings>) {
+        self.settings = settings;
+    }
+
+    pub fn on_profile(&mut self, cluster: &ClusterState, from: NodeId, profile: MemberProfile) {
+        self.publisher.on_note(cluster, from, profile);
     }
 
     pub fn is_idle(&self) -> bool {
@@ -137,7 +156,10 @@ impl MembershipManager {
     ) -> Result<Option<Proposed>, Reply> {
         let refused = |why: String| Reply::refused(ErrorCode::BadArguments, why, cluster.leader());
         if cluster.raft().is_changing() {
-            return Err(reply::busy("another change of the members is not complete yet", cluster.leader()));
+            return Err(reply::busy(&Changing.to_string(), cluster.leader()));
+        }
+        if change.peer_urls().is_some() && cluster.level() < PROFILES_LEVEL {
+            return Err(lacks_profiles_level(cluster));
         }
         let members = cluster.raft().view().members;
         let Some(wanted) = changed(&members, change, &vacated(cluster, now)).map_err(refused)? else { return Ok(None) };
@@ -145,12 +167,16 @@ impl MembershipManager {
             && !force
             && !cluster.raft().keeps_up(*id)
         {
-            let why = format!(
-                "node {id} does not keep up with the log yet, so writes could have to wait for it; --force makes it a voter now"
-            );
+            let why = format!("node {id} {Lagging}, so writes could have to wait for it; --force makes it a voter now");
             return Err(reply::busy(&why, cluster.leader()));
         }
-        let why_not = if force {
+        let settings = self.settings.as_ref();
+        if let Some(why) = settings.and_then(|settings| too_many_learners(&members, change, settings.learners_max)) {
+            return Err(refused(why));
+        }
+        let is_unprotected = settings.is_some_and(|settings| !settings.protects_quorum)
+            && matches!(change, MemberChange::AddByUrls { .. } | MemberChange::Remove { .. });
+        let why_not = if force || is_unprotected {
             older_members(cluster, &wanted, false)
         } else {
             older_members(cluster, &wanted, true).or_else(|| why_unsafe(cluster, now, &members, &wanted, change))
@@ -160,7 +186,7 @@ impl MembershipManager {
             None => self.propose_members(cluster, now, wanted, effects).map(Some).map_err(|why| match why {
                 ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
                 ProposeRefused::NoSpace => no_space_reply(cluster, now),
-                ProposeRefused::Busy => reply::busy("the leader can't change the members yet", cluster.leader()),
+                ProposeRefused::Busy => reply::busy(&LeaderNotReady.to_string(), cluster.leader()),
             }),
         }
     }
@@ -194,10 +220,14 @@ impl MembershipManager {
         if !self.changes.is_empty() {
             self.answer_changes(cluster, state, budget, now, effects);
         }
+        if self.settings.is_some() {
+            follow_own_entry(cluster, state);
+        }
+        self.publisher.tick(cluster, self.settings.as_ref(), now, effects);
         if cluster.raft().role() != Role::Leader || !cluster.raft().may_change_members(now) {
             return;
         }
-        if let Some(wanted) = next_step(cluster, state, budget, now)
+        if let Some(wanted) = next_step(cluster, state, budget, now).or_else(|| self.publisher.next_step(cluster, now))
             && older_members(cluster, &wanted, false).is_none()
         {
             // Without room for the entry, the next tick tries again.
@@ -260,6 +290,34 @@ impl MembershipManager {
     }
 }
 
+/// A member with a profile takes its address from the log, and its process ends after its removal.
+fn follow_own_entry(cluster: &mut ClusterState, state: &StateMachine) {
+    let listed = cluster.raft().members().get(cluster.id()).map(|own| &own.address);
+    if let Some(address) = listed.filter(|listed| *listed != cluster.own_address()).cloned() {
+        cluster.set_own_address(address);
+        state.shared().served.write().me = Some(cluster.me());
+    }
+    if cluster.is_removed() {
+        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    }
+}
+
+/// A member says that the committed entry at `at` lacks this node. After a snapshot, only this notice proves the removal.
+pub fn on_removed(cluster: &mut ClusterState, state: &StateMachine, now: Moment, at: LogIndex, effects: &mut Effects) {
+    cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft);
+    if at >= cluster.raft().members_index() {
+        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    }
+}
+
+fn lacks_profiles_level(cluster: &ClusterState) -> Reply {
+    let Some(why) = why_below_level(cluster, PROFILES_LEVEL) else {
+        return reply::busy(&LeaderNotReady.to_string(), cluster.leader());
+    };
+    let message = format!("peer URLs need this version on all members: {why}");
+    Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
+}
+
 fn unknown_change(cluster: &ClusterState) -> Reply {
     let message = "the change is not complete yet, and may still take effect; see raftkv member list";
     Reply::refused(ErrorCode::OutcomeUnknown, message, cluster.leader())
@@ -283,7 +341,9 @@ fn connected_members(cluster: &ClusterState) -> Arc<Members> {
         return view.members;
     }
     let outgoing = view.members.outgoing.iter().cloned().chain(leaving).collect();
-    Arc::new(Members { outgoing, ..Members::clone(&view.members) })
+    let mut connected = Members { outgoing, ..Members::clone(&view.members) };
+    connected.keep_profiles_of_outgoing(&before);
+    Arc::new(connected)
 }
 
 /// Whether only learners can wait for this read of the log. A repair asks for single entries.

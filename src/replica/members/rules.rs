@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftkv_api::ChangeRefusal::{TooManyLearners, VotersMissing};
 use raftkv_api::MemberChange;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
@@ -46,6 +47,14 @@ pub fn can_read_log(cluster: &ClusterState, member: &Member) -> bool {
     cluster.levels().below(cluster.level(), cluster.id(), [member]).is_empty()
 }
 
+/// Why `change` exceeds the limit for learners that wait for a promotion.
+pub fn too_many_learners(members: &Members, change: &MemberChange, learners_max: usize) -> Option<String> {
+    let learners = members.learners.len().saturating_sub(members.joining.len());
+    let is_refused = matches!(change, MemberChange::AddByUrls { stays_learner: true, .. }) && learners >= learners_max;
+    is_refused
+        .then(|| format!("the cluster takes {learners_max} {TooManyLearners}; promote one, or raise --max-learners"))
+}
+
 /// Why the cluster could write nothing after the change, or only until the next node fails.
 pub fn why_unsafe(
     cluster: &ClusterState,
@@ -64,18 +73,22 @@ pub fn why_unsafe(
              itself; use --force to change the address before"
         ));
     }
+    let missing: Vec<NodeId> =
+        wanted.voters.iter().map(|voter| voter.id).filter(|id| !cluster.is_responsive(now, *id)).collect();
+    // The client would take the new member for a voter, although it gets no vote while another voter is missing.
+    if matches!(change, MemberChange::AddByUrls { stays_learner: false, .. }) {
+        return Some(format!("{} {VotersMissing}; start or remove the missing nodes first", nodes(&missing)?));
+    }
     if members.voters.len() == wanted.voters.len() && members.voters.iter().all(|voter| wanted.voters.contains(voter)) {
         return None;
     }
-    let missing: Vec<NodeId> =
-        wanted.voters.iter().map(|voter| voter.id).filter(|id| !cluster.is_responsive(now, *id)).collect();
     if wanted.voters.len() - missing.len() > wanted.voters.len() / 2 {
         return None;
     }
     let left = nodes(&wanted.voters.iter().map(|voter| voter.id).collect::<Vec<_>>())?;
     Some(format!(
-        "the cluster could write nothing afterwards: its voters would be {left}, and {} can't be reached, or only \
-         with another data directory; start the missing nodes first, or use --force",
+        "the cluster could write nothing afterwards: its voters would be {left}, and {} {VotersMissing}; \
+         start the missing nodes first, or use --force",
         nodes(&missing)?
     ))
 }
@@ -101,7 +114,9 @@ pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudg
         .iter()
         .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && !cluster.peers().is_down(**id));
     let own = has_moved(cluster, &members).then_some((cluster.id(), cluster.own_address()));
-    let mut addresses = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
+    let announced = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
+    // Only an operator changes peer URLs. The member runs at its old address until its restart.
+    let mut addresses = announced.filter(|(id, _)| !members.profiles.contains_key(id));
     addresses.find_map(|(id, address)| moved(&members, id, address, &vacated(cluster, now)).ok().flatten())
 }
 

@@ -46,7 +46,8 @@ impl MemberUrls {
         let members = cluster.raft().view().members;
         let store = state.store();
         let is_news = |(node, url): &(&NodeId, &Bytes)| {
-            members.get(**node).is_some() && store.view().url_of(**node) != Some(*url)
+            let is_in_profile = members.profiles.get(*node).is_some_and(|profile| profile.lists_client_urls());
+            members.get(**node).is_some() && !is_in_profile && store.view().url_of(**node) != Some(*url)
         };
         let news = self.announced.iter().filter(is_news);
         let notes: Vec<_> = news.map(|(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();

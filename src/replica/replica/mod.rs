@@ -30,6 +30,7 @@ use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::health::NodeHealth;
 use crate::health::problems::is_intact;
+use crate::members::profiles::MemberSettings;
 use crate::members::transfer::Transfers;
 use crate::members::urls::MemberUrls;
 use crate::members::{MembershipManager, is_only_for_learners};
@@ -211,6 +212,12 @@ impl Replica {
     /// Lets this node exchange fitness reports, and give way to a faster member or to one with a higher `priority`.
     pub fn placing_leader(mut self, priority: u32) -> Replica {
         self.placement.enable(priority);
+        self
+    }
+
+    /// Gives this node a name and URLs. `None`: it has only an id and an address.
+    pub fn named(mut self, settings: Option<MemberSettings>) -> Replica {
+        self.membership.configure(settings);
         self
     }
 

@@ -18,6 +18,7 @@ use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
 use crate::effects::{Effects, Recipient};
 use crate::jobs::EndedSnapshot;
 use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
+use crate::members::on_removed;
 use crate::members::transfer::any_successor;
 use crate::notices::{notify_of_entry, notify_of_gap, tick_subscribers};
 use crate::replica::Replica;
@@ -71,6 +72,9 @@ impl Replica {
                     self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
                 }
             }
+            FromNet::Told { from, note: PeerNote::Profile(profile) } => {
+                self.membership.on_profile(&self.cluster, from, *profile)
+            }
             FromNet::Told { .. } => {} // the consensus thread reads the other notes
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
@@ -88,7 +92,7 @@ impl Replica {
             FromNet::Moved { peer, address, is_announced } => {
                 self.cluster.peers_mut().on_moved(peer, address, is_announced)
             }
-            FromNet::Removed { at } => self.cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft),
+            FromNet::Removed { at } => on_removed(&mut self.cluster, &self.state, now, at, effects),
             FromNet::ProtectedCluster(address) => {
                 on_protected_cluster(&mut self.cluster, &self.state, now, &address, effects)
             }

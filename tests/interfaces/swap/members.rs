@@ -1,1 +1,214 @@
 //! Members with names and URLs.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{Member, free_address, members, start_all};
+use crate::common::RAFTKV;
+use crate::common::site::eventually;
+
+const REMOVED: &str = "the member has been permanently removed from the cluster";
+const WRONG_CLUSTER: &str = "is the wrong cluster";
+
+fn list(via: &Member) -> Vec<Value> {
+    // After a read, the member's log has all earlier changes.
+    via.etcdctl(&["get", "k"]);
+    let answer: Value = serde_json::from_str(&via.etcdctl(&["member", "list", "-w", "json"])).unwrap();
+    answer["members"].as_array().unwrap().clone()
+}
+
+fn entry(via: &Member, of: &Member) -> Value {
+    let has_url = |entry: &Value| entry["peerURLs"].as_array().unwrap().contains(&json!(of.peer_url));
+    list(via).into_iter().find(has_url).expect("the member is listed")
+}
+
+fn id(via: &Member, of: &Member) -> String {
+    format!("{:x}", entry(via, of)["ID"].as_u64().unwrap())
+}
+
+/// Adds `new`, and gives it the flags that `etcdctl` prints.
+fn add(via: &Member, new: &mut Member, options: &[&str]) {
+    let printed = via.etcdctl(&[&["member", "add", &new.name, "--peer-urls", &new.peer_url], options].concat());
+    let cluster = printed.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")).unwrap();
+    new.flag(format!("--initial-cluster={}", cluster.trim_matches('"'))).flag("--initial-cluster-state=existing");
+}
+
+#[track_caller]
+fn assert_refused(via: &Member, command: &str, sentence: &str) {
+    let output = via.try_etcdctl(&command.split(' ').collect::<Vec<_>>());
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains(&format!("Error: etcdserver: {sentence}\n")), "{command}: {error}");
+}
+
+fn raftkv(via: &Member, command: &str) -> String {
+    let mut program = Command::new(RAFTKV);
+    program.current_dir(via.dir()).env("RAFTKV_SERVERS", via.peer_address());
+    let output = program.args(command.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn running<const COUNT: usize>() -> [Member; COUNT] {
+    let mut all = members(COUNT);
+    start_all(&mut all);
+    all[0].etcdctl(&["put", "k", "v"]);
+    all.try_into().ok().unwrap()
+}
+
+fn lose_volume(member: &mut Member) {
+    member.kill();
+    fs::remove_dir_all(member.data_dir()).unwrap();
+}
+
+#[test]
+fn names_and_urls_outlast_their_members_and_the_initial_flags_count_only_once() {
+    let [mut one, mut two, mut three] = running();
+    let before = entry(&one, &three);
+    assert_eq!((&before["name"], &before["clientURLs"]), (&json!("m3"), &json!([three.client_url])));
+    for member in [&mut one, &mut two, &mut three] {
+        member.kill();
+        member.flags = vec![format!("--initial-advertise-peer-urls=http://{}", free_address())];
+    }
+    two.name = "renamed".into();
+    two.flag("--advertise-client-urls=http://a.test:1,https://b.test:2");
+    one.spawn();
+    two.start();
+    assert_eq!(entry(&one, &three), before);
+    assert_eq!(entry(&one, &two)["clientURLs"], json!(["http://a.test:1", "https://b.test:2"]));
+    assert!(raftkv(&one, "member list").contains(" renamed "));
+    assert!(!two.log().contains("moved") && !two.log().contains("the options name"));
+    assert_refused(&one, &format!("member remove {}", id(&one, &two)), "unhealthy cluster");
+    assert_refused(&one, &format!("member add m4 --peer-urls http://{}", free_address()), "unhealthy cluster");
+}
+
+#[test]
+fn a_learner_waits_for_its_promotion_and_other_added_members_vote_by_themselves() {
+    let [one] = running();
+    let [mut learner, mut voter] = ["learner", "voter"].map(Member::new);
+    add(&one, &mut learner, &["--learner"]);
+    add(&one, &mut voter, &[]);
+    let unstarted = entry(&one, &voter);
+    assert_eq!(unstarted, json!({ "ID": unstarted["ID"], "peerURLs": [voter.peer_url] }));
+    let learner_id = id(&one, &learner);
+    for (command, sentence) in [
+        (format!("promote {learner_id}"), "can only promote a learner member which is in sync with leader"),
+        (format!("promote {}", id(&one, &voter)), "can only promote a learner member"),
+        (format!("add x --learner --peer-urls http://{}", free_address()), "too many learner members in cluster"),
+        (format!("add x --peer-urls {}", voter.peer_url), "Peer URLs already exists"),
+        (format!("update {learner_id} --peer-urls {}", one.peer_url), "Peer URLs already exists"),
+        (format!("update 1 --peer-urls {}", one.peer_url), "member not found"),
+        ("add x --peer-urls unix://socket:1".to_string(), "given member URLs are invalid"),
+        (format!("remove {}", id(&one, &one)), "re-configuration failed due to not enough started members"),
+    ] {
+        assert_refused(&one, &format!("member {command}"), sentence);
+    }
+    learner.start();
+    voter.start();
+    assert_eq!(entry(&voter, &learner)["isLearner"], true);
+    assert!(learner.etcdctl(&["endpoint", "status", "-w", "json"]).contains("\"isLearner\":true"));
+    eventually("the learner is in sync", || voter.try_etcdctl(&["member", "promote", &learner_id]).status.success());
+    assert_eq!(raftkv(&one, "member list --json").matches("\"role\":\"voter\"").count(), 3);
+    assert_eq!(learner.etcdctl(&["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_removed_member_answers_and_ends_also_at_its_next_start() {
+    let mut all = running::<4>();
+    // A follower removes itself, a follower removes the leader, and the leader removes itself.
+    for (leader, via, removed) in [(0, 3, 3), (2, 0, 2), (1, 1, 1)] {
+        raftkv(&all[0], &format!("transfer {}", entry(&all[0], &all[leader])["ID"]));
+        all[via].etcdctl(&["member", "remove", &id(&all[via], &all[removed])]);
+        let member = &mut all[removed];
+        assert!(member.wait().success() && member.log().contains(REMOVED));
+        member.spawn();
+        assert!(member.wait().success() && member.log().contains(REMOVED));
+    }
+    assert_eq!(list(&all[0]).len(), 1);
+}
+
+#[test]
+fn a_member_moves_to_updated_urls_whether_it_ran_during_the_update_or_not() {
+    let [one, mut two, mut three] = running();
+    three.stop();
+    for member in [&mut three, &mut two] {
+        let id = id(&one, member);
+        // Nobody listens at the first URL.
+        let mut urls = [free_address(), free_address()].map(|address| format!("http://{address}"));
+        urls.sort();
+        one.etcdctl(&["member", "update", &id, "--peer-urls", &urls.join(",")]);
+        one.etcdctl(&["put", "k", &id]);
+        member.kill();
+        member.peer_url.clone_from(&urls[1]);
+        member.start();
+        assert_eq!(entry(member, member)["peerURLs"], json!(urls));
+    }
+}
+
+#[test]
+fn a_member_that_has_lost_its_volume_serves_nothing_until_it_is_added_again() {
+    let [one, _two, mut three] = running();
+    let old_id = id(&one, &three);
+    lose_volume(&mut three);
+    let bootstrapped = format!("member {old_id} has already been bootstrapped");
+    assert!(three.refusal().contains(&bootstrapped));
+    assert!(three.flag("--initial-cluster-state=existing").refusal().contains(&bootstrapped));
+    eventually("a leader runs", || one.try_etcdctl(&["get", "k"]).status.success());
+    one.etcdctl(&["member", "remove", &old_id]);
+    assert!(three.refusal().contains("error validating peerURLs"));
+    add(&one, &mut three, &[]);
+    three.start();
+    assert_ne!(id(&one, &three), old_id);
+
+    lose_volume(&mut three);
+    three.flags.clear();
+    three.spawn();
+    three.wait_for_log(WRONG_CLUSTER);
+}
+
+#[test]
+fn a_first_start_with_wrong_flags_pins_no_id() {
+    let [one] = running();
+    let mut two = Member::new("two");
+    two.flag(format!("--initial-cluster=two={},absent=http://{}", two.peer_url, free_address())).spawn();
+    two.wait_for_log("the cluster forms once all its 2 members run");
+    two.kill();
+    add(&one, &mut two, &[]);
+    two.start();
+    assert_eq!(two.etcdctl(&["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_forced_cluster_forms_once_and_only_after_the_other_voters_have_stopped() {
+    let [mut one, mut two] = running();
+    one.stop();
+    assert!(one.flag("--force-new-cluster").refusal().contains("still runs"));
+    two.kill();
+    one.start();
+    assert_eq!((list(&one).len(), &entry(&one, &one)["name"]), (1, &json!("m1")));
+    two.spawn();
+    two.wait_for_log("is a cluster of its own");
+    one.stop();
+    one.start();
+    assert!(one.log().contains("changes nothing in a cluster of one"));
+    assert_eq!(one.etcdctl(&["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_restored_directory_keeps_its_id_and_a_second_copy_in_the_same_initial_cluster_serves_nothing() {
+    let [source] = running();
+    raftkv(&source, "backup file");
+    let mut copies = members(2);
+    for copy in &copies {
+        fs::copy(source.dir().join("file"), copy.dir().join("file")).unwrap();
+        raftkv(copy, "restore file --data-dir data --cluster other");
+    }
+    copies[0].start();
+    assert_eq!(id(&copies[0], &copies[0]), "1");
+    let mut added = Member::new("added");
+    add(&copies[0], &mut added, &[]);
+    added.start();
+    copies[1].spawn();
+    copies[1].wait_for_log(WRONG_CLUSTER);
+}

@@ -2,12 +2,13 @@
 
 use raftkv_api::{Leader, MemberList, MemberRole, MemberStatus, Status};
 use raftkv_base::NodeId;
+use raftkv_base::profile::url_texts;
 use raftkv_client::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::output::table::{aligned, or_dash};
 
-const HEADINGS: [&str; 6] = ["ID", "ADDRESS", "ROLE", "LAG", "VERSION", "PROBLEM"];
+const HEADINGS: [&str; 7] = ["ID", "NAME", "ADDRESS", "ROLE", "LAG", "VERSION", "PROBLEM"];
 
 pub struct Listing {
     list: MemberList,
@@ -65,12 +66,13 @@ impl Listing {
         }
     }
 
-    /// A table with a row for each member.
+    /// A table with a row for each member. It has the column of names only if any member can have one.
     pub fn text(&self) -> String {
         let mut rows = vec![HEADINGS.map(String::from)];
         rows.extend(self.rows().map(|(member, status)| {
             [
                 member.id.to_string(),
+                or_dash(member.profile.as_ref().map(|profile| &profile.name).filter(|name| !name.is_empty())),
                 member.address.to_string(),
                 self.role(member),
                 self.lag(member).to_string(),
@@ -79,12 +81,17 @@ impl Listing {
             ]
         }));
         let changing = if self.list.is_changing { "a change of the members is not complete yet\n" } else { "" };
-        aligned(&rows) + changing
+        if self.list.members.iter().any(|member| member.profile.is_some()) {
+            return aligned(&rows) + changing;
+        }
+        let without_name =
+            |[id, _, address, role, lag, version, problem]: [String; 7]| [id, address, role, lag, version, problem];
+        aligned(&rows.into_iter().map(without_name).collect::<Vec<_>>()) + changing
     }
 
     pub fn json(&self) -> Value {
         let member = |(member, status): (&MemberStatus, &Result<Status, String>)| {
-            json!({
+            let mut object = json!({
                 "id": member.id.get(),
                 "address": &*member.address,
                 "role": member.role.as_str(),
@@ -93,7 +100,13 @@ impl Listing {
                 "lag": self.lag(member),
                 "version": status.as_ref().ok().map(|status| &status.version),
                 "problem": problem(member, status),
-            })
+            });
+            if let Some(profile) = &member.profile {
+                object["name"] = json!(profile.name);
+                object["peer_urls"] = json!(url_texts(&profile.peer_urls));
+                object["client_urls"] = json!(url_texts(&profile.client_urls));
+            }
+            object
         };
         json!({
             "members": self.rows().map(member).collect::<Vec<_>>(),

@@ -24,6 +24,7 @@ use std::time::Instant;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, Member};
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
@@ -109,6 +110,15 @@ impl Link {
         self.addresses.add(address);
     }
 
+    /// Takes the peer URLs from the log. An open connection stays, because operators change the URLs before they restart a member.
+    pub fn set_peer_urls(&mut self, urls: &[Url]) {
+        let mut addresses = urls.iter().map(|url| Arc::from(url.address.as_str()));
+        if let Some(first) = addresses.next().filter(|first| first != self.addresses.listed()) {
+            self.addresses = self.addresses.relisted(first, &self.dialed);
+        }
+        self.addresses.set_further(addresses.collect());
+    }
+
     /// The peer says that it runs at this address.
     pub fn is_announced_at(&mut self, address: &Arc<str>) {
         self.addresses.announce(address);
@@ -140,7 +150,7 @@ impl Link {
         if let LinkState::Up(up) = &self.state { Some(up) } else { None }
     }
 
-    fn is_up(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.up().is_some()
     }
 

@@ -122,6 +122,7 @@ impl Peers {
             | PeerNote::SpaceAlarm { .. }
             | PeerNote::HistoryReport(_)
             | PeerNote::HistoryWanted { .. }
+            | PeerNote::Profile(_)
             | PeerNote::FitnessReport(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } | PeerNote::HistoryBlock { .. } => Urgency::Data,
         };

@@ -179,6 +179,7 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
     let MoreSettings {
         http_url: _,
         rescue_password: _,
+        named_member: _,
         audit_sink: _,
         audit_scope: _,
         interpreter: _,

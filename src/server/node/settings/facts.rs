@@ -24,6 +24,7 @@ pub fn settings_of_network(settings: &Settings, net: &NetLimits) -> Vec<Fact> {
 pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
     let MoreSettings {
         http_url: _,
+        named_member: _,
         rescue_password: _,
         audit_sink: _,
         audit_scope: _,

@@ -23,6 +23,7 @@ use raftkv_tls::{TlsFiles, TlsMode};
 use raftkv_workers::scripts::NewInterpreter;
 
 use crate::node::start::listen::BindOptions;
+use crate::node::start::named_member::NamedMember;
 
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
 #[derive(Clone, Debug)]
@@ -102,6 +103,9 @@ pub struct MoreSettings {
     /// Addresses of a running cluster that is to take in this node, if its data directory belongs to no cluster yet. The node
     /// then forms no cluster with the peers in its [`Settings`]. Empty: it does. Has no effect in an embedded cluster.
     pub join: Vec<String>,
+    /// The node has a name and URLs. The peers in its [`Settings`] then don't count, and its address is that in its log.
+    #[doc(hidden)]
+    pub named_member: Option<NamedMember>,
     /// How much history the cluster keeps while this node leads.
     pub history: HistoryBudget,
     /// Keeps the history until a compaction. `history` then has no effect.
@@ -154,6 +158,7 @@ impl Default for MoreSettings {
             data_bytes_max: None,
             memory_bytes_max: None,
             join: Vec::new(),
+            named_member: None,
             history: HistoryBudget::default(),
             retention: None,
             begins_at_revision_one: false,

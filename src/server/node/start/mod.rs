@@ -6,6 +6,8 @@
 //! | `joining` | the thread `join`, which asks a cluster to take in this new node |
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
+//! | `named_member` | the start of a node that has a name and URLs |
+//! | `progress` | the lines of the log about a start that takes long |
 //! | `warnings` | the warnings about options that contradict the log |
 //! | `descriptors` | the limit on open files |
 //! | `loops` | the event loops, and the way from consensus to them |
@@ -16,22 +18,25 @@ pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
 mod loops;
+pub mod named_member;
 mod peer_check;
+mod progress;
 mod warnings;
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use certificate_reload::CertificateReloader;
 use joining::JoinThread;
 use loops::{Mailboxes, PortLoops};
-use peer_check::{CheckedNode, PeerCheck};
+use peer_check::{CheckedNode, CheckedPeer, PeerCheck};
+use progress::RecoveryProgress;
 use raftkv_api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
-use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again, random_u128};
+use raftkv_disk::{Damage, DataDir, OpenError, Wanted, may_write_again, random_u128};
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_replica::PEERS_AWAITED;
@@ -43,7 +48,7 @@ use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::End;
 use raftkv_workers::host::monitor;
-use warnings::about_the_options;
+use warnings::{about_the_files, about_the_options};
 
 use super::core::{Core, CoreParts, OpenedCore};
 use super::settings::{MoreSettings, Settings, checks, memory};
@@ -170,9 +175,13 @@ impl Node {
         if joins {
             check_join(settings, &more.join)?;
         }
-        let (bootstrap, seed) = (bootstrap(settings, joins)?, draw("a seed")? as u64);
+        let bootstrap = match &more.named_member {
+            Some(member) => member.bootstrap(settings, ClusterId(draw("a cluster id")?)),
+            None => bootstrap(settings, joins)?,
+        };
+        let seed = draw("a seed")? as u64;
         let flags = peers_of(settings, &bootstrap);
-        let opening = RecoveryProgress::new(name(settings, address, &limits, instance));
+        let opening = RecoveryProgress::new(name(settings, more, address, &limits, instance));
         let more = memory::with_limits(more);
         let parts = CoreParts {
             tuning: settings.tuning.clone(),
@@ -189,7 +198,9 @@ impl Node {
         let known = opened.known_members();
         // A node can stop after it has begun a cluster of its own, and before its directory has recorded the cluster's id.
         let joins = joins && !is_only_voter(&known.members, settings.id, instance);
-        if !joins {
+        if more.named_member.is_some() {
+            warnings.extend(about_the_files(&opened));
+        } else if !joins {
             warnings.extend(about_the_options(settings, &opened, cluster, &flags, &more.join));
         }
         log_start(&opened, &warnings, &more, tls.as_ref());
@@ -212,11 +223,7 @@ impl Node {
         };
         let mut node = Node::start_threads(opened, config, address, &more)?;
         if is_alone {
-            let named = flags
-                .into_iter()
-                .map(|(_, address)| address)
-                .chain(more.join.iter().map(|address| address.as_str().into()));
-            node.check_peers(&settings.cluster_name, named.collect())?;
+            node.check_peers(&settings.cluster_name, checked_peers(flags, &more, &node.me))?;
         }
         log::info!("ready on {address}");
         if joins {
@@ -268,14 +275,14 @@ impl Node {
         Ok(Node { core, access, me, shared, mailboxes, loops, net_threads, address, joining, peer_check, _reloading })
     }
 
-    fn check_peers(&mut self, cluster_name: &str, addresses: Vec<Arc<str>>) -> Result<(), NodeError> {
+    fn check_peers(&mut self, cluster_name: &str, peers: Vec<CheckedPeer>) -> Result<(), NodeError> {
         let node = CheckedNode {
             cluster_name: cluster_name.to_string(),
             roster: self.access.roster.clone(),
             certificates: self.access.tls.as_ref().map(|tls| tls.certificates.clone()),
             to_consensus: self.core.inbox.clone(),
         };
-        let check = PeerCheck::begin(&node, addresses);
+        let check = PeerCheck::begin(&node, peers);
         self.peer_check =
             Some(check.map_err(|source| io("the thread that checks the peers can't be started", source))?);
         Ok(())
@@ -311,46 +318,6 @@ impl Node {
             Err(_) => End::Io("the network thread has panicked".to_string()),
         })
     }
-}
-
-/// Reports the progress while the node reads its log and loads its snapshot, if that takes long. It logs nothing before
-/// the first report. So a start that fails at once logs only its error.
-struct RecoveryProgress {
-    /// The first line of the log, until it is written.
-    name: Option<String>,
-    said: Instant,
-}
-
-impl RecoveryProgress {
-    const REPORT_INTERVAL: Duration = Duration::from_secs(3);
-
-    fn new(name: String) -> RecoveryProgress {
-        RecoveryProgress { name: Some(name), said: Instant::now() }
-    }
-
-    fn announce(&mut self) {
-        if let Some(name) = self.name.take() {
-            log::info!("{name}");
-        }
-    }
-
-    fn on_read(&mut self, read: ReadSoFar) {
-        if self.said.elapsed() >= RecoveryProgress::REPORT_INTERVAL {
-            self.said = Instant::now();
-            self.announce();
-            log::info!("{}", line(&read));
-        }
-    }
-}
-
-/// A line of the log about a start that takes long.
-fn line(read: &ReadSoFar) -> String {
-    let ReadSoFar { segment, segments, index, is_loading, .. } = read;
-    let what = match is_loading {
-        true => "loading the snapshot".to_string(),
-        false => format!("reading the log: segment {segment} of {segments}, up to entry {index}"),
-    };
-    format!("{what}; {} % of the start is done", read.percent())
 }
 
 #[doc(hidden)]
@@ -397,6 +364,15 @@ fn bootstrap(settings: &Settings, joins: bool) -> Result<Members, NodeError> {
     voters.sort_by_key(|member| member.id);
     let cluster = ClusterId(draw("a cluster id")?);
     Ok(Members::of(cluster, voters))
+}
+
+/// The other nodes in the options.
+fn checked_peers(flags: Vec<(NodeId, Arc<str>)>, more: &MoreSettings, me: &Me) -> Vec<CheckedPeer> {
+    if let Some(member) = &more.named_member {
+        return member.checked_peers(me);
+    }
+    let joined = more.join.iter().map(|address| address.as_str().into());
+    flags.into_iter().map(|(_, address)| address).chain(joined).map(CheckedPeer::Address).collect()
 }
 
 fn is_only_voter(members: &Members, id: NodeId, instance: InstanceId) -> bool {
@@ -447,7 +423,7 @@ fn me(
     cluster: Option<ClusterId>,
     known: KnownMembers,
 ) -> Me {
-    Me {
+    let mut me = Me {
         id: settings.id,
         instance,
         cluster_name: settings.cluster_name.clone(),
@@ -456,7 +432,11 @@ fn me(
         data_bytes_max: more.data_bytes_max.unwrap_or(0),
         known,
         http_url: more.http_url.clone(),
+    };
+    if let Some(member) = &more.named_member {
+        member.take_listed_address(&mut me);
     }
+    me
 }
 
 fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls: Option<&NodeTls>) {
@@ -471,7 +451,13 @@ fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls:
 }
 
 /// The first line of the log.
-fn name(settings: &Settings, address: SocketAddr, limits: &raftkv_net::NetLimits, instance: InstanceId) -> String {
+fn name(
+    settings: &Settings,
+    more: &MoreSettings,
+    address: SocketAddr,
+    limits: &raftkv_net::NetLimits,
+    instance: InstanceId,
+) -> String {
     let leases = match &settings.tuning.leases {
         Some(leases) => {
             let promise = leases.promise(settings.tuning.election_timeout_min);
@@ -481,8 +467,10 @@ fn name(settings: &Settings, address: SocketAddr, limits: &raftkv_net::NetLimits
     };
     let Settings { id, cluster_name, advertise, data_dir, tuning, .. } = settings;
     let listen = listen::shown(&settings.listen, address);
+    // The address of a named member is in its log, which is not open yet.
+    let advertised = if more.named_member.is_some() { String::new() } else { format!(", advertised as {advertise}") };
     format!(
-        "raftkv {}, node {id} of cluster '{cluster_name}', listening on {listen}, advertised as {advertise}, data in \
+        "raftkv {}, node {id} of cluster '{cluster_name}', listening on {listen}{advertised}, data in \
          {} (instance {instance}); at most {} connections, {} requests and {} MiB buffered; elections after {} to {} \
          ms, heartbeat {} ms; {leases}",
         raftkv_base::VERSION,

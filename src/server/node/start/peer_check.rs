@@ -10,8 +10,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use raftkv_api::{ErrorCode, Status};
+use raftkv_base::url::Url;
 use raftkv_client::{Client, ClientSettings, Patience};
-use raftkv_net::SharedRoster;
+use raftkv_net::{MemberQuery, QueryAnswer, SharedRoster};
 use raftkv_shared::events::{ClusterSign, FromNet, OtherCluster};
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
@@ -39,6 +40,14 @@ pub struct CheckedNode {
     pub to_consensus: InboxSender<ConsensusEvent>,
 }
 
+/// A node in the options, and the way to ask it.
+pub enum CheckedPeer {
+    /// As a client, which all versions understand.
+    Address(Arc<str>),
+    /// As a peer, because the port may admit no clients.
+    Url(Url, MemberQuery),
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CheckRound {
     /// The question at the start of this node.
@@ -47,11 +56,11 @@ enum CheckRound {
 }
 
 impl PeerCheck {
-    pub fn begin(node: &CheckedNode, addresses: Vec<Arc<str>>) -> io::Result<PeerCheck> {
+    pub fn begin(node: &CheckedNode, peers: Vec<CheckedPeer>) -> io::Result<PeerCheck> {
         let mut check = PeerCheck { ends: Arc::default(), threads: Vec::new() };
-        for address in addresses {
+        for peer in peers {
             let (node, ends) = (node.clone(), Arc::clone(&check.ends));
-            let ask = move || node.keep_asking(&address, &ends);
+            let ask = move || node.keep_asking(&peer, &ends);
             check.threads.push(thread::Builder::new().name("peer check".into()).spawn(ask)?);
         }
         Ok(check)
@@ -68,19 +77,16 @@ impl PeerCheck {
 }
 
 impl CheckedNode {
-    fn keep_asking(&self, address: &Arc<str>, ends: &Arc<AtomicBool>) {
+    fn keep_asking(&self, peer: &CheckedPeer, ends: &Arc<AtomicBool>) {
         let settings =
             ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
         let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
         let started = Instant::now();
         let mut question = CheckRound::First;
         while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
-            let sign = match client.status(address) {
-                Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
-                Err(error) if error.is(ErrorCode::LoginRequired) => {
-                    Some(FromNet::ProtectedCluster(Arc::clone(address)))
-                }
-                Err(_) => None,
+            let sign = match peer {
+                CheckedPeer::Address(address) => self.ask_as_client(&client, address, question),
+                CheckedPeer::Url(url, query) => self.ask_as_peer(query, url, question),
             };
             if let Some(sign) = sign {
                 self.to_consensus.send(ConsensusEvent::FromNet(sign));
@@ -89,6 +95,30 @@ impl CheckedNode {
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
             Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
         }
+    }
+
+    fn ask_as_client(&self, client: &Client, address: &Arc<str>, question: CheckRound) -> Option<FromNet> {
+        match client.status(address) {
+            Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
+            Err(error) if error.is(ErrorCode::LoginRequired) => Some(FromNet::ProtectedCluster(Arc::clone(address))),
+            Err(_) => None,
+        }
+    }
+
+    /// The rules are those of [`CheckedNode::other_cluster`].
+    fn ask_as_peer(&self, query: &MemberQuery, url: &Url, question: CheckRound) -> Option<FromNet> {
+        let QueryAnswer { node, cluster_name, report } = query.ask(url).ok()?;
+        let own = self.roster.get().known.members.cluster;
+        let members = report.members.filter(|members| cluster_name == self.cluster_name && members.cluster != own)?;
+        let serves = if members.all().count() == 1 {
+            report.follows_restore
+        } else {
+            question == CheckRound::First && report.reaches_majority
+        };
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        let other =
+            OtherCluster { node, address: url.address.as_str().into(), cluster: members.cluster.to_string(), sign };
+        Some(FromNet::OtherCluster(Box::new(other)))
     }
 
     /// A cluster with another name is unrelated, and has only taken over the address.

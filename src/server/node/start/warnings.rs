@@ -38,13 +38,16 @@ fn about_the_log(
     cluster: Option<ClusterId>,
     flags: &[(NodeId, Arc<str>)],
 ) -> Vec<String> {
-    let found = opened.report().warnings.iter().chain(&opened.report().damaged).cloned();
     let of_members = match opened.members() {
         Some(members) => about_members(settings, members, flags),
         None if cluster.is_none() => about_a_new_cluster(settings).into_iter().collect(),
         None => Vec::new(),
     };
-    found.chain(of_members).collect()
+    about_the_files(opened).chain(of_members).collect()
+}
+
+pub(super) fn about_the_files(opened: &OpenedCore) -> impl Iterator<Item = String> {
+    opened.report().warnings.iter().chain(&opened.report().damaged).cloned()
 }
 
 /// Warnings about differences between the options and the members in the log.

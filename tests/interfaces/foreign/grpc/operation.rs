@@ -29,8 +29,8 @@ fn health(client: &mut GrpcClient) -> ServingStatus {
 fn an_unknown_method_is_unimplemented_and_the_connection_goes_on() {
     let (_site, mut client) = single_node();
     assert_eq!(client.refusal("/etcdserverpb.KV/Unknown", &()).0, 12);
-    let CallEnd(code, sentence) = client.refusal("/etcdserverpb.Cluster/MemberAdd", &());
-    assert!(code == 12 && sentence.contains("raftkv member add"), "{sentence}");
+    let CallEnd(code, sentence) = client.refusal("/etcdserverpb.Maintenance/Downgrade", &());
+    assert!(code == 12 && sentence.contains("raftkv backup"), "{sentence}");
     assert_eq!(client.refusal(HEALTH, &HealthCheckRequest { service: "other".into() }), ended(5, "unknown service"));
     assert_eq!(health(&mut client), ServingStatus::Serving);
 }

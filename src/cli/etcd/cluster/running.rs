@@ -1,0 +1,108 @@
+//! Asks a running cluster about a member without data. Scripts search for the beginnings of these refusals, which are etcd's.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftkv_base::profile::url_texts;
+use raftkv_base::url::Url;
+use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
+use raftkv_net::{MemberQuery, QueryAnswer, QueryError};
+use raftkv_wire::ClusterReport;
+
+use super::initial::{InitialCluster, are_same_urls};
+
+/// The asked members may get the entry of an addition a moment after the operator has got the answer.
+const JOIN_PATIENCE: Duration = Duration::from_secs(1);
+const JOIN_PAUSE: Duration = Duration::from_millis(250);
+
+pub struct RunningCluster {
+    pub name: String,
+    pub members: Arc<Members>,
+    /// The log entry that names the members.
+    index: LogIndex,
+}
+
+impl RunningCluster {
+    /// The newest members that any node at `urls` knows.
+    pub fn ask(query: &MemberQuery, urls: &[Url]) -> Result<RunningCluster, String> {
+        let mut answers = Vec::new();
+        let mut failures = Vec::new();
+        for (url, answer) in urls.iter().zip(query.ask_all(urls)) {
+            match answer {
+                Ok(QueryAnswer {
+                    cluster_name, report: ClusterReport { members: Some(members), index, .. }, ..
+                }) => {
+                    answers.push(RunningCluster { name: cluster_name, members, index });
+                }
+                Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
+                Err(QueryError::Unreachable(error) | QueryError::Unanswered(error)) => {
+                    failures.push(format!("{url}: {error}"))
+                }
+            }
+        }
+        if urls.is_empty() {
+            failures.push("--initial-cluster names no other member, and this one has no data".to_string());
+        }
+        let newest = answers.into_iter().max_by_key(|answer| answer.index);
+        newest.ok_or_else(|| format!("cannot fetch cluster info from peer urls: {}", failures.join("; ")))
+    }
+
+    fn member_at(&self, urls: &[Url]) -> Option<&Member> {
+        let members = &self.members;
+        let is_listed_alike = |member: &&Member| match members.peer_urls(member.id) {
+            [] => urls.iter().any(|url| members.lists_at(member, &url.address)),
+            listed => listed == urls,
+        };
+        let resolves_alike = |member: &&Member| are_same_urls(members.peer_urls(member.id), urls);
+        members.all().find(is_listed_alike).or_else(|| members.all().find(resolves_alike))
+    }
+
+    /// Refuses to form a cluster that already runs, unless it has formed with this directory.
+    pub fn check_founder(&self, urls: &[Url], instance: Option<InstanceId>) -> Result<(), String> {
+        let Some(member) = self.member_at(urls) else { return Ok(()) };
+        if member.instance.is_none() {
+            return Err(
+                "a running cluster has added this member; start it with --initial-cluster-state=existing".to_string()
+            );
+        }
+        check_directory(member, instance)
+    }
+
+    fn added_id(&self, urls: &[Url], instance: Option<InstanceId>) -> Result<NodeId, String> {
+        let member = self.member_at(urls).ok_or_else(|| {
+            let urls = url_texts(urls).join(",");
+            format!("error validating peerURLs: the cluster has no member at {urls}; run etcdctl member add first")
+        })?;
+        check_directory(member, instance)?;
+        Ok(member.id)
+    }
+}
+
+/// A member that has lost its directory has lost its votes and its acknowledged entries.
+fn check_directory(member: &Member, instance: Option<InstanceId>) -> Result<(), String> {
+    if member.instance.is_none() || member.instance == instance {
+        return Ok(());
+    }
+    Err(format!(
+        "member {0:x} has already been bootstrapped, and this directory lacks its data. Check that its volume is mounted. If \
+         the data is lost, run etcdctl member remove {0:x}, and add the member again",
+        member.id.get()
+    ))
+}
+
+pub fn find_added_member(
+    query: &MemberQuery,
+    initial: &InitialCluster<'_>,
+    instance: Option<InstanceId>,
+) -> Result<(NodeId, RunningCluster), String> {
+    let deadline = Instant::now() + JOIN_PATIENCE;
+    loop {
+        let is_last_attempt = Instant::now() >= deadline;
+        let running = RunningCluster::ask(query, &initial.other_urls());
+        let found = running.and_then(|running| Ok((running.added_id(initial.own_urls(), instance)?, running)));
+        if found.is_ok() || is_last_attempt {
+            return found;
+        }
+        std::thread::sleep(JOIN_PAUSE);
+    }
+}
