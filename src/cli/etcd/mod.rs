@@ -130,11 +130,3 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     readiness::announce_later(flags, node.access.clone())?;
     Ok(node::wait(node, audit_log))
 }
-
-/// Stops the start if one of these flags is given.
-fn refuse(flags: &Flags, names: &[&str]) -> Result<(), String> {
-    match names.iter().find(|name| flags.text(name) != Flags::default().text(name)) {
-        Some(name) => Err(format!("--{name} is not supported")),
-        None => Ok(()),
-    }
-}
