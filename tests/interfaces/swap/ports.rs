@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use raftkv::net::listening::MONITORING_CONNECTIONS_MAX;
+use raftkv::net::listening::{MONITORING_BUFFERED_BYTES_MAX, MONITORING_CONNECTIONS_MAX};
 
 use super::{Member, free_address, members};
 use crate::common::RAFTKV;
@@ -61,6 +61,9 @@ fn each_url_has_its_own_services_and_metrics_need_no_login() {
     assert_eq!(addresses.map(|address| serves_grpc(&member, address)), [true, false, false]);
     let statuses = |path| addresses.map(|address| status(&member, &format!("{address}{path}")));
     assert_eq!(statuses(RANGE), [404, 200, 404]);
+    std::fs::write(member.dir().join("large"), vec![0; 2 * MONITORING_BUFFERED_BYTES_MAX]).unwrap();
+    // Status 0: the connection has closed before the end of the body.
+    assert_eq!(statuses("/health -H Expect: --data-binary @large"), [404, 405, 0]);
 
     enable_authentication(&member);
     assert_eq!(statuses("/version"), [404, 200, 404]);
@@ -131,4 +134,32 @@ fn the_gateway_follows_its_flags_and_streams_a_snapshot() {
     member.stop();
     member.flag("--enable-grpc-gateway=false").start();
     assert_eq!([RANGE, "/v1/keys", "/version"].map(|path| status(&member, &format!("{url}{path}"))), [404, 404, 200]);
+}
+
+#[test]
+fn a_url_that_requires_a_certificate_has_no_open_path_and_takes_any_host() {
+    let mut member = Member::new("a");
+    let mut certs = Command::new(RAFTKV);
+    certs.current_dir(member.dir()).args(["certs", "new-cluster", "certs", "--nodes", "1=one.test"]);
+    assert!(certs.output().unwrap().status.success());
+    let [both, secure, metrics] = [member.client_address(), free_address(), free_address()];
+    member.flag(format!("--listen-client-urls=http://{both},https://{both},https://{secure}"));
+    member.flag(format!("--listen-metrics-urls=https://{metrics}")).variable("RAFTKV_NODE_NET_THREADS", "2");
+    member.flag("--cert-file=certs/node1/cert.pem").flag("--key-file=certs/node1/key.pem");
+    member.flag("--trusted-ca-file=certs/node1/ca.pem").flag("--client-cert-auth").start();
+    let anonymous = "--cacert certs/client/ca.pem";
+    let certified = format!("{anonymous} --cert certs/client/cert.pem --key certs/client/key.pem");
+    for address in [&both, &secure, &metrics] {
+        assert_eq!(curl(&member, &format!("{certified} https://{address}/health")), HEALTHY);
+        assert_eq!(status(&member, &format!("http://{address}/health")) == 200, *address == both);
+        assert_eq!(serves_grpc(&member, address), *address == both);
+    }
+    for address in [&secure, &metrics] {
+        assert_ne!(status(&member, &format!("{anonymous} https://{address}/health")), 200);
+    }
+    assert_eq!(status(&member, &format!("{certified} https://{metrics}/metrics")), 200);
+    let range = format!("{certified} https://{secure}{RANGE} -H Host:other.test");
+    assert_eq!(status(&member, &range), 200);
+    enable_authentication(&member);
+    assert!(curl(&member, &range).contains("takes no certificate with a CommonName"));
 }
