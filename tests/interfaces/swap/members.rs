@@ -212,3 +212,29 @@ fn a_restored_directory_keeps_its_id_and_a_second_copy_in_the_same_initial_clust
     copies[1].spawn();
     copies[1].wait_for_log(WRONG_CLUSTER);
 }
+
+#[test]
+fn members_change_to_https_one_at_a_time_and_a_new_member_then_joins_by_tls() {
+    let mut all = members(2);
+    for member in &mut all {
+        member.flag("--peer-auto-tls");
+    }
+    start_all(&mut all);
+    for member in &mut all {
+        let url = format!("https://{}", member.peer_address());
+        member.etcdctl(&["member", "update", &id(member, member), "--peer-urls", &url]);
+        member.stop();
+        member.peer_url = url;
+        member.start();
+    }
+    let mut new = Member::new("new");
+    new.peer_url = format!("https://{}", new.peer_address());
+    add(&all[0], new.flag("--peer-auto-tls"), &["--learner"]);
+    new.start();
+    assert_eq!(entry(&all[1], &new)["name"], "new");
+
+    lose_volume(&mut new);
+    new.flags = vec!["--peer-auto-tls".into()];
+    new.spawn();
+    new.wait_for_log(WRONG_CLUSTER);
+}
