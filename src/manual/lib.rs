@@ -42,4 +42,4 @@ macro_rules! pages {
     };
 }
 
-pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd swap etcd_flags = "etcd-flags" kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }
+pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd swap etcd_flags = "etcd-flags" takeover kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }

@@ -1,12 +1,68 @@
-//! Takes over etcd's data in the data directory.
+//! Gives the takeover of etcd's data its settings, and says whether this node could run on these data.
+
+use raftkv_base::address::is_loopback;
+use raftkv_base::mebibytes;
+use raftkv_net::SplitTls;
+use raftkv_server::node::settings::{checks, memory};
+use raftkv_server::node::start::listen;
+use raftkv_takeover::{Requirements, TakeoverSettings, take_over};
 
 use super::Setup;
 use super::flags::Flags;
 use super::tls::EtcdTls;
 
-pub fn run(_flags: &Flags, _tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
-    if setup.settings.data_dir.join("member").exists() {
-        return Err(format!("{} has etcd's data", setup.settings.data_dir.display()));
+/// Afterwards, etcd can't start on the data directory, which holds a node's files or none.
+pub fn run(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
+    let Setup { settings, more, .. } = &*setup;
+    let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
+    let listens_with_tls = flags.urls("listen-peer-urls").iter().any(|url| url.scheme.has_tls());
+    let takeover = TakeoverSettings {
+        data_dir: &settings.data_dir,
+        wal_dir: flags.path("wal-dir"),
+        cluster_name: &settings.cluster_name,
+        segment_bytes: settings.tuning.segment_bytes,
+        port_certificates: certificates.clone().filter(|_| listens_with_tls),
+        dial_certificates: certificates,
+        bind: &|| listen::bind_own_port(settings, more).map_err(|error| error.to_string()),
+        check: &|required| {
+            checks::settings(settings).and(checks::more(more))?;
+            check_size(setup, required.data_bytes)?;
+            check_peers(flags, setup, required)
+        },
+    };
+    take_over(&takeover).map_err(|error| error.to_string())
+}
+
+fn check_size(setup: &Setup, data_bytes: u64) -> Result<(), String> {
+    let memory = memory::with_limits(&setup.more).data_bytes_max;
+    let quota = setup.more.retention.as_ref().and_then(|retention| retention.quota_bytes);
+    for (name, limit) in [("this node's memory", memory), ("--quota-backend-bytes", quota)] {
+        if let Some(limit) = limit.filter(|limit| data_bytes > *limit) {
+            return Err(format!(
+                "the keys take {}, and {name} allows {}; raise that limit, or delete keys in etcd",
+                mebibytes(data_bytes),
+                mebibytes(limit)
+            ));
+        }
     }
     Ok(())
+}
+
+fn check_peers(flags: &Flags, setup: &Setup, required: &Requirements) -> Result<(), String> {
+    if flags.is_on("force-new-cluster") && !required.peer_urls.is_empty() {
+        return Err(
+            "--force-new-cluster does not apply to etcd's data; start etcd once with that flag, or restore a snapshot"
+                .into(),
+        );
+    }
+    let listen_urls = flags.urls("listen-peer-urls");
+    let open_url = listen_urls.iter().chain(&required.peer_urls).find(|url| !is_loopback(&url.address));
+    let certifies_peers = setup.more.split_tls.as_ref().is_some_and(SplitTls::certifies_peers);
+    match open_url {
+        Some(url) if required.has_authentication && !certifies_peers => Err(format!(
+            "authentication is on, and any process that reaches {url} could pose as a peer, and so as any user; give etcd's \
+             members peer URLs with https and --peer-trusted-ca-file first"
+        )),
+        _ => Ok(()),
+    }
 }

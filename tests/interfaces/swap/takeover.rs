@@ -1,1 +1,412 @@
-//! The takeover of etcd's data.
+//! The takeover of directories that the real etcd has written.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{Member, initial_cluster, members, start_all, tls};
+use crate::common::site::eventually;
+use crate::common::{RAFTKV, has, skip};
+
+const FINISHED: &str = "takeover: finished";
+const FENCED: &str = "etcd can no longer start";
+
+fn lacks_etcd() -> bool {
+    let is_missing = !has("etcd", "--version") || !has("etcdctl", "version");
+    if is_missing {
+        skip(std::thread::current().name().unwrap(), "etcd is not installed");
+    }
+    is_missing
+}
+
+fn as_etcd(member: &mut Member) -> &mut Member {
+    member.program = "etcd".into();
+    member
+}
+
+fn as_raftkv(member: &mut Member) -> &mut Member {
+    member.program = member.dir().join("etcd");
+    member
+}
+
+fn start_etcd(members: &mut [Member]) {
+    members.iter_mut().for_each(|member| _ = as_etcd(member));
+    start_all(members);
+}
+
+fn start_raftkv(members: &mut [Member]) {
+    members.iter_mut().for_each(|member| _ = as_raftkv(member));
+    start_all(members);
+}
+
+fn stop_all(members: &mut [Member]) {
+    members.iter_mut().for_each(|member| _ = member.stop());
+}
+
+fn run(command: &mut Command) {
+    assert!(command.status().unwrap().success(), "{command:?}");
+}
+
+/// A write can fail while etcd elects a leader.
+fn put(member: &Member, key: &str) {
+    eventually("etcd takes a write", || member.try_etcdctl(&["put", key, "value"]).status.success());
+}
+
+/// The revision, and all keys with their revisions and leases.
+fn content(member: &Member, options: &[&str]) -> (u64, Value) {
+    let answer = member.etcdctl(&[&["get", "", "--prefix", "--write-out=json"], options].concat());
+    let answer: Value = serde_json::from_str(&answer).unwrap();
+    (answer["header"]["revision"].as_u64().unwrap(), answer["kvs"].clone())
+}
+
+fn grant(member: &Member) -> String {
+    member.etcdctl(&["lease", "grant", "900"]).split(' ').nth(1).unwrap().to_string()
+}
+
+fn names(folder: &Path) -> Vec<String> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+/// The members without their ids.
+fn listed(member: &Member) -> Vec<String> {
+    let list = member.etcdctl(&["member", "list"]);
+    let mut rows = Vec::from_iter(list.lines().map(|row| row.split_once(',').unwrap().1.to_string()));
+    rows.sort();
+    rows
+}
+
+fn assert_etcd_fails(member: &mut Member) {
+    let log = as_etcd(member).refusal();
+    assert!(log.contains("not a directory") || log.contains("proxy"), "{log}");
+}
+
+fn assert_refused(member: &mut Member, reason: &str) {
+    assert!(as_raftkv(member).refusal().contains(reason), "{reason}");
+    assert_eq!(names(&member.data_dir()), ["member"]);
+}
+
+#[test]
+fn three_members_keep_their_revisions_leases_and_users() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = members(3);
+    all[1].flag("--snapshot-count=5");
+    all[2].flag("--wal-dir=elsewhere");
+    start_etcd(&mut all);
+    all[0].stop();
+    as_raftkv(&mut all[0]).spawn();
+    all[0].wait_for_log("etcd still runs there");
+    assert_eq!(names(&all[0].data_dir()), ["member"]);
+
+    put(&all[2], "missed by the first member");
+    all[2].etcdctl(&["put", "leased", "1", "--lease", &grant(&all[2])]);
+    all[2].etcdctl(&["user", "add", "root:secret"]);
+    all[2].etcdctl(&["user", "grant-role", "root", "root"]);
+    all[2].etcdctl(&["auth", "enable"]);
+    let root = "--user=root:secret";
+    let before = content(&all[2], &[root]);
+    stop_all(&mut all[1..]);
+    let database = fs::read(all[2].data_dir().join("member/snap/db")).unwrap();
+    for member in &mut all[1..] {
+        member.flag(format!("--initial-cluster={}={}", member.name, member.peer_url));
+    }
+    start_raftkv(&mut all[1..]);
+    all[0].wait_until_ready();
+
+    for member in &all {
+        assert_eq!(content(member, &[root]), before);
+    }
+    assert!(!all[0].try_etcdctl(&["get", "leased"]).status.success());
+    all[0].etcdctl(&["auth", "disable", root]);
+    assert_eq!(listed(&all[0]).len(), 3);
+    assert_eq!(fs::read(all[2].data_dir().join("member.before-raftkv/snap/db")).unwrap(), database);
+    stop_all(&mut all);
+    all.iter_mut().for_each(assert_etcd_fails);
+    start_raftkv(&mut all);
+    assert_eq!(content(&all[1], &[]).1, before.1);
+}
+
+#[test]
+fn requests_without_an_effect_are_no_obstacle_and_the_revisions_go_on() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = Member::new("one");
+    as_etcd(&mut member).start();
+    put(&member, "a");
+    let lease = grant(&member);
+    member.etcdctl(&["lease", "revoke", &grant(&member)]);
+    member.etcdctl(&["del", "missing"]);
+    member.etcdctl(&["compact", "2"]);
+    member.etcdctl(&["alarm", "list"]);
+    let failed_create =
+        r#"printf 'mod("a") = "0"\n\nput a 2\n\nget a\n\n' | etcdctl --endpoints "$0" txn | grep -q FAILURE"#;
+    run(Command::new("sh").args(["-c", failed_create, &member.client_url]));
+
+    let mut second = Member::new("two");
+    assert!(second.flag(format!("--data-dir={}", member.data_dir().display())).refusal().contains("is locked"));
+    member.stop();
+    let mut node = Command::new(RAFTKV);
+    node.args(["node", "--id=1", "--listen", &member.peer_address(), "--data-dir"]).arg(member.data_dir());
+    assert!(String::from_utf8_lossy(&node.output().unwrap().stderr).contains("holds data of etcd"));
+
+    as_raftkv(&mut member).start();
+    member.etcdctl(&["put", "next", "1", "--lease", &lease]);
+    assert_eq!(content(&member, &[]).0, 3);
+    // The failing command ends the watch after its first event.
+    let watched = member.try_etcdctl(&["watch", "next", "--rev=3", "--", "false"]);
+    assert!(watched.stdout.starts_with(b"PUT\nnext\n"), "{watched:?}");
+}
+
+#[test]
+fn unfit_data_are_refused_without_a_change() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = Member::new("one");
+    let database = member.data_dir().join("member/snap/db");
+    as_etcd(&mut member).start();
+    member.etcdctl(&["put", "large", &"x".repeat(50_000)]);
+    member.stop();
+    let older = fs::read(&database).unwrap();
+    member.start();
+    put(&member, "acknowledged");
+    member.stop();
+    for (flag, reason) in [("--quota-backend-bytes=40000", "raise that limit"), ("--wal-dir=wrong", "holds no log")] {
+        assert_refused(member.flag(flag), reason);
+        member.flags.pop();
+    }
+
+    // A kill can leave the database like this.
+    fs::write(&database, older).unwrap();
+    assert_refused(&mut member, "may be committed up to entry");
+    as_etcd(&mut member).start();
+    let before = content(&member, &[]);
+    member.stop();
+
+    let log = member.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+    let log = fs::File::options().write(true).open(log).unwrap();
+    log.write_all_at(b"y", 20_000).unwrap();
+    assert_refused(&mut member, "fails its checksum");
+    log.write_all_at(b"x", 20_000).unwrap();
+    log.write_all_at(b"a sector of a torn write", 102_400).unwrap();
+    member.start();
+    assert_eq!(content(&member, &[]), before);
+}
+
+#[test]
+fn keys_of_the_v2_api_are_not_dropped_in_silence() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = Member::new("one");
+    for (flag, request) in
+        [("--snapshot-count=999", "set a/b 1"), ("--snapshot-count=1", "ls"), ("--snapshot-count=999", "rm -r a")]
+    {
+        as_etcd(&mut member).flag("--enable-v2").flag(flag).start();
+        let mut etcdctl = Command::new("etcdctl");
+        etcdctl.env("ETCDCTL_API", "2").args(["--total-timeout=60s", "--endpoints", &member.client_url]);
+        assert!(etcdctl.args(request.split(' ')).output().unwrap().status.success());
+        // This makes the commit index durable.
+        put(&member, "v3");
+        member.stop();
+        member.flags.clear();
+        if !request.starts_with("rm") {
+            assert_refused(&mut member, "keys of the v2 API");
+        }
+    }
+    as_raftkv(&mut member).start();
+}
+
+#[test]
+fn learners_and_unstarted_members_stay_and_removed_members_are_gone() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = vec![Member::new("voter"), Member::new("learner")];
+    as_etcd(&mut all[0]).flag("--strict-reconfig-check=false").start();
+    let added = all[0].etcdctl(&["member", "add", "gone", "--learner", "--peer-urls", &all[1].peer_url]);
+    all[0].etcdctl(&["member", "remove", added.split_whitespace().nth(1).unwrap()]);
+    all[0].etcdctl(&["member", "add", "learner", "--learner", "--peer-urls", &all[1].peer_url]);
+    let join = |all: &mut [Member]| {
+        let cluster = format!("--initial-cluster={}", initial_cluster(all));
+        all.last_mut().unwrap().flag(cluster).flag("--initial-cluster-state=existing").start();
+    };
+    as_etcd(&mut all[1]);
+    join(&mut all);
+    put(&all[0], "a");
+    let late = Member::new("late");
+    all[0].etcdctl(&["member", "add", "late", "--peer-urls", &late.peer_url, "--write-out=json"]);
+    all[1].wait_for_log(&late.peer_url);
+    stop_all(&mut all);
+
+    start_raftkv(&mut all);
+    let rows = listed(&all[0]);
+    assert_eq!(rows.len(), 3, "{rows:?}");
+    assert!(rows[0].ends_with("true") && rows[1].ends_with("false") && rows[2].contains("unstarted"), "{rows:?}");
+    all.push(late);
+    join(&mut all);
+    assert_eq!(content(&all[2], &[]), content(&all[0], &[]));
+}
+
+#[test]
+fn restored_directories_are_taken_over_only_if_they_come_from_one_snapshot() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut old = Member::new("old");
+    as_etcd(&mut old).start();
+    for name in ["first", "second"] {
+        put(&old, name);
+        old.etcdctl(&["snapshot", "save", name]);
+    }
+    let restore = |member: &Member, name: &str| {
+        let file = old.dir().join(name).display().to_string();
+        let url = format!("--initial-advertise-peer-urls={}", member.peer_url);
+        member.etcdctl(&[
+            "snapshot",
+            "restore",
+            &file,
+            "--data-dir=data",
+            "--name",
+            &member.name,
+            &url,
+            &member.flags[0],
+        ]);
+    };
+    let mut all = members(2);
+    restore(&all[0], "first");
+    restore(&all[1], "second");
+    all.iter_mut().for_each(Member::spawn);
+    eventually("a member refuses", || all.iter().any(|member| member.log().contains("their logs don't explain it")));
+    all.iter_mut().for_each(Member::kill);
+    fs::remove_dir_all(all[0].data_dir()).unwrap();
+    restore(&all[0], "second");
+    start_all(&mut all);
+    assert_eq!(content(&all[0], &[]), content(&old, &[]));
+}
+
+#[test]
+fn writes_of_an_etcd_that_ran_again_reach_a_member_that_was_already_fenced() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = members(3);
+    start_etcd(&mut all);
+    put(&all[2], "early");
+    stop_all(&mut all);
+    // A pipe with the name of the unfinished fence halts a member just before that step.
+    for member in &all[1..] {
+        run(Command::new("mkfifo").arg(member.data_dir().join("proxy")));
+    }
+    all.iter_mut().for_each(|member| as_raftkv(member).spawn());
+    all[0].wait_for_log("to fence its directory");
+    assert!(all[0].log().contains(FENCED) && !all[0].data_dir().join("identity").exists());
+    all.iter_mut().for_each(Member::kill);
+    for member in &all[1..] {
+        fs::remove_file(member.data_dir().join("proxy")).unwrap();
+    }
+    start_etcd(&mut all[1..]);
+    put(&all[2], "late");
+    let before = content(&all[2], &[]);
+    stop_all(&mut all[1..]);
+    start_raftkv(&mut all);
+    assert_eq!(content(&all[0], &["--consistency=s"]), before);
+}
+
+/// strace kills the member just before a rename. Each step of the takeover ends with one.
+fn spawn_until_rename(member: &mut Member, number: usize) {
+    let mut command = Command::new("strace");
+    command.args(["-D", "-qq", "-o", "/dev/null", "-e", "trace=/^rename", "-e"]);
+    command.arg(format!("inject=/^rename:signal=KILL:when={number}"));
+    command.args([RAFTKV, "etcd", "--name", &member.name, "--data-dir"]).arg(member.data_dir());
+    command.args(["--listen-peer-urls", &member.peer_url, "--initial-advertise-peer-urls", &member.peer_url]);
+    command.args(["--listen-client-urls", &member.client_url, "--advertise-client-urls", &member.client_url]);
+    command.env_remove("RUST_LOG");
+    member.spawn_command(command);
+}
+
+#[test]
+fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
+    if lacks_etcd() {
+        return;
+    }
+    if !Command::new("strace").args(["-D", "-o", "/dev/null", "true"]).status().is_ok_and(|status| status.success()) {
+        return skip(std::thread::current().name().unwrap(), "there is no strace that may trace here");
+    }
+    let mut all = members(3);
+    start_etcd(&mut all);
+    all[0].stop();
+    put(&all[2], "missed by the first member");
+    let before = content(&all[2], &[]);
+    stop_all(&mut all[1..]);
+    for number in 1.. {
+        all.rotate_left(1);
+        all[1..].iter_mut().for_each(|member| as_raftkv(member).spawn());
+        spawn_until_rename(&mut all[0], number);
+        eventually("the member ends or finishes", || !all[0].is_running() || all[0].log().contains(FINISHED));
+        all[0].kill();
+        let is_last = all[0].log().contains(FINISHED);
+        let data_dir = all[0].data_dir();
+        if data_dir.join("member").is_dir() && !data_dir.join("proxy").exists() {
+            assert!(all.iter().all(|member| !member.data_dir().join("identity").exists()), "rename {number}");
+        } else {
+            assert_etcd_fails(&mut all[0]);
+        }
+        as_raftkv(&mut all[0]).spawn();
+        all.iter_mut().for_each(Member::wait_until_ready);
+        assert_eq!(content(&all[0], &["--consistency=s"]), before, "rename {number}");
+        if is_last {
+            return assert!(number > 6, "the fence and the publication alone have six renames");
+        }
+        for member in &mut all {
+            member.kill();
+            let undo = "mv data old && mkdir data && mv old/member.before-raftkv data/member && rm -r old";
+            run(Command::new("sh").args(["-c", undo]).current_dir(member.dir()));
+        }
+    }
+}
+
+#[test]
+fn etcd_does_not_start_on_a_directory_that_raftkv_has_begun() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = Member::new("one");
+    member.start();
+    member.stop();
+    assert_etcd_fails(&mut member);
+}
+
+#[test]
+fn nothing_changes_until_all_members_accept_each_others_certificates() {
+    if lacks_etcd() {
+        return;
+    }
+    let authority = tls::Authority::new();
+    let mut all = tls::cluster(["a", "b", "c"].map(|name| tls::member(name, Some(&authority.server(name)), None)));
+    start_etcd(&mut all);
+    all[0].stop();
+    as_raftkv(&mut all[0]).spawn();
+    all[0].wait_for_log("etcd still runs there");
+    put(&all[2], "missed by the first member");
+    all[2].etcdctl(&["put", "large", &"x".repeat(100_000)]);
+    let before = content(&all[2], &[]);
+    stop_all(&mut all[1..]);
+
+    as_raftkv(&mut all[2]).flag("--peer-cert-allowed-cn=c").spawn();
+    as_raftkv(&mut all[1]).spawn();
+    all[2].wait_for_log("takeover: a connection from");
+    all[2].kill();
+    for member in &all[..2] {
+        assert_eq!(names(&member.data_dir()), ["member"]);
+    }
+    all[2].flags.pop();
+    all[2].start();
+    all[0].wait_until_ready();
+    assert_eq!(content(&all[0], &["--consistency=s"]), before);
+}

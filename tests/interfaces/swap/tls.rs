@@ -15,10 +15,10 @@ use crate::common::site::eventually;
 const BOTH_PURPOSES: &str = "serverAuth,clientAuth";
 
 /// An authority with RSA, like kubeadm's. All its certificates share one key, because a new key takes long.
-struct Authority(TempDir);
+pub(super) struct Authority(TempDir);
 
 impl Authority {
-    fn new() -> Authority {
+    pub(super) fn new() -> Authority {
         let authority = Authority(tempfile::tempdir().unwrap());
         authority.openssl("req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out ca.pem -subj /CN=etcd-ca -days 3650");
         authority
@@ -41,7 +41,7 @@ impl Authority {
         folder
     }
 
-    fn server(&self, name: &str) -> PathBuf {
+    pub(super) fn server(&self, name: &str) -> PathBuf {
         self.issue(name, "127.0.0.1", BOTH_PURPOSES)
     }
 
@@ -78,7 +78,7 @@ fn file_flags(names: [&str; 3], folder: &Path) -> Vec<String> {
     files.map(|(name, file)| format!("--{name}={}", folder.join(file).display())).collect()
 }
 
-fn member(name: &str, peers: Option<&Path>, clients: Option<&Path>) -> Member {
+pub(super) fn member(name: &str, peers: Option<&Path>, clients: Option<&Path>) -> Member {
     let mut member = Member::new(name);
     if let Some(folder) = peers {
         member.peer_url = format!("https://{}", member.peer_address());
@@ -91,7 +91,7 @@ fn member(name: &str, peers: Option<&Path>, clients: Option<&Path>) -> Member {
     member
 }
 
-fn cluster<const COUNT: usize>(mut members: [Member; COUNT]) -> [Member; COUNT] {
+pub(super) fn cluster<const COUNT: usize>(mut members: [Member; COUNT]) -> [Member; COUNT] {
     let flag = format!("--initial-cluster={}", initial_cluster(&members));
     members.iter_mut().for_each(|member| _ = member.flag(&flag));
     members
