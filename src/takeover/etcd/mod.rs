@@ -188,7 +188,7 @@ impl EtcdFiles {
     fn begin_at_snapshot(&self, log: &mut EtcdLog, facts: &DatabaseFacts) -> Result<V2Store, TakeoverError> {
         for snapshot in log.usable_snapshots() {
             let path = self.snap_dir.join(format!("{:016x}-{:016x}.snap", snapshot.term, snapshot.index));
-            let store = match if_present(&path, File::open(&path))? {
+            let mut store = match if_present(&path, File::open(&path))? {
                 Some(file) => read_snap_file(file).map_err(|error| unreadable(&path, error))?,
                 None if snapshot.index == 0 => V2Store::default(),
                 // etcd 3.7 starts without the file.
@@ -198,6 +198,7 @@ impl EtcdFiles {
                 }
                 None => continue,
             };
+            store.add_names_of_founders(&log.effects).map_err(|error| unreadable(&self.wal_dir, error))?;
             log.begin_at(snapshot);
             return Ok(store);
         }

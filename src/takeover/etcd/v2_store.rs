@@ -102,6 +102,20 @@ impl V2Store {
         }
     }
 
+    /// After a restore, only the first entries of the log name the members. These members have data, although they never ran.
+    pub fn add_names_of_founders(&mut self, effects: &[(u64, Effect)]) -> io::Result<()> {
+        for (_, effect) in effects {
+            if let Effect::Members(change) = effect
+                && change.kind == ADD_VOTER
+                && let Some(member) = self.members.get_mut(&change.member)
+                && member.name.is_empty()
+            {
+                member.name = text(&parse(&change.member_json)?["name"]);
+            }
+        }
+        Ok(())
+    }
+
     /// `buckets` are the members according to the database.
     pub fn apply(&mut self, effect: &Effect, buckets: &V2Store) -> io::Result<()> {
         match effect {
