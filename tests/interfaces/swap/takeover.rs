@@ -229,7 +229,7 @@ fn learners_and_unstarted_members_stay_and_removed_members_are_gone() {
     }
     let mut all = vec![Member::new("voter"), Member::new("learner")];
     as_etcd(&mut all[0]).flag("--strict-reconfig-check=false").start();
-    let added = all[0].etcdctl(&["member", "add", "gone", "--learner", "--peer-urls", &all[1].peer_url]);
+    let added = all[0].etcdctl(&["member", "add", "gone", "--learner", "--peer-urls", &Member::new("gone").peer_url]);
     all[0].etcdctl(&["member", "remove", added.split_whitespace().nth(1).unwrap()]);
     all[0].etcdctl(&["member", "add", "learner", "--learner", "--peer-urls", &all[1].peer_url]);
     let join = |all: &mut [Member]| {
