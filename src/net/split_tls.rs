@@ -82,11 +82,11 @@ impl SplitTls {
     }
 }
 
-/// Whether a listener at one of the `bound` addresses takes connections to `local`.
+/// Whether a listener at one of the `bound` addresses takes connections to `local`. A wildcard listens on IPv4 and IPv6.
 fn covers(bound: &[IpAddr], local: Option<IpAddr>) -> bool {
     let Some(local) = local.map(|local| local.to_canonical()) else { return false };
     let mut bound = bound.iter().map(IpAddr::to_canonical);
-    bound.any(|bound| bound == local || (bound.is_unspecified() && (bound.is_ipv6() || local.is_ipv4())))
+    bound.any(|bound| bound == local || bound.is_unspecified())
 }
 
 #[cfg(test)]
@@ -94,13 +94,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_covers_its_own_address_and_a_wildcard_covers_its_family() {
+    fn a_listener_covers_its_own_address_and_a_wildcard_covers_all() {
         for (bound, local, is_covered) in [
             ("127.0.0.1", "::ffff:127.0.0.1", true),
             ("127.0.0.1", "127.0.0.2", false),
             ("127.0.0.1", "192.0.2.1", false),
             ("0.0.0.0", "192.0.2.1", true),
-            ("0.0.0.0", "2001:db8::1", false),
+            ("0.0.0.0", "2001:db8::1", true),
             ("::", "192.0.2.1", true),
             ("::", "unknown", false),
         ] {

@@ -6,6 +6,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use raftkv::base::NodeId;
+use raftkv::net::MemberQuery;
+use raftkv::tls::{Certificates, Counterpart, TlsFiles, TlsRules};
 use tempfile::TempDir;
 
 use super::{Member, initial_cluster, start_all};
@@ -212,6 +215,42 @@ fn a_cluster_with_one_authority_has_no_problems_and_only_client_cert_auth_makes_
         let answer = by_tls(&member.peer_address(), Some(&root), &[], get);
         assert_eq!(answer.contains("NOAUTH"), !is_user, "{answer}");
     }
+}
+
+#[test]
+fn a_hello_needs_server_auth_and_the_listed_host_or_else_the_announced_one() {
+    let authority = Authority::new();
+    let (peer, other) = (authority.server("peer"), authority.issue("other", "127.0.0.9", BOTH_PURPOSES));
+    let mut member = member("a", Some(&peer), Some(&peer));
+    member.start();
+    let url = member.peer_url.parse().unwrap();
+    let ask = |files, id, address: &str| {
+        let query = MemberQuery { id, address: address.into(), certificates: Some(Certificates::load(files).unwrap()) };
+        query.ask(&url).map_err(|error| format!("{error:?}"))
+    };
+    // These rules dial as a peer, and skip the check of the own certificate.
+    let as_peer = |folder: &Path| TlsFiles::in_directory(folder).with_rules(TlsRules::new(Counterpart::Clients));
+    let (unlisted, api_server) = (NodeId::new(7).unwrap(), authority.client("api-server"));
+    let listed = ask(as_peer(&other), unlisted, "127.0.0.9:1").unwrap().node;
+    for (files, id, address, expected) in [
+        (as_peer(&other), listed, "127.0.0.9:1", "lacks the name 127.0.0.1"),
+        (as_peer(&other), unlisted, "127.0.0.1:1", "lacks the name 127.0.0.1"),
+        (as_peer(&api_server), unlisted, "127.0.0.1:1", "another purpose"),
+        (TlsFiles::in_directory(&api_server), listed, "127.0.0.1:1", "as a client"),
+    ] {
+        let error = ask(files, id, address).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    member.kill();
+    member.flag("--peer-skip-client-san-verification").start();
+    assert!(ask(as_peer(&other), listed, "127.0.0.9:1").is_ok());
+    assert!(ask(as_peer(&api_server), listed, "127.0.0.1:1").is_err());
+
+    member.kill();
+    let named = authority.issue("named", &format!("127.0.0.1,DNS:node{listed}.raftkv.internal"), BOTH_PURPOSES);
+    member.flag(format!("--peer-cert-file={}", named.join("cert.pem").display())).start();
+    assert!(ask(as_peer(&peer), unlisted, "127.0.0.1:1").unwrap_err().contains("node7.raftkv.internal"));
 }
 
 #[test]
