@@ -150,6 +150,11 @@ impl Call {
         self.deadline = Some(ClientDeadline { at, possible_writes: 0 });
     }
 
+    #[inline]
+    pub fn method(&self) -> Method {
+        self.method
+    }
+
     pub fn has_ended(&self) -> bool {
         matches!(self.state, CallState::Ended(_))
     }

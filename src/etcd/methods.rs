@@ -183,6 +183,12 @@ impl Method {
         (0..METHODS.len()).map(Method)
     }
 
+    /// Its place in [`Method::all`].
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0
+    }
+
     pub fn path(self) -> &'static str {
         METHODS[self.0].path
     }

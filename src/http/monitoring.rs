@@ -1,6 +1,7 @@
 //! `/metrics`, `/v1/status`, `/v1/slow`, `/v1/node` and `/v1/prefixes`.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use raftkv_api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
 use raftkv_api::survey::KeyGroup;
@@ -19,6 +20,9 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
 use crate::json::{bytes_json, slow_json, status_json, storage_json};
+
+/// A scrape that has taken this long leaves out the shares of the clients.
+const SLOW_SCRAPE: Duration = Duration::from_secs(1);
 
 /// A node that can't report its storage still reports the rest.
 fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled + Send + 'static) -> Handled {
@@ -39,12 +43,13 @@ fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled 
 }
 
 pub fn metrics() -> Handled {
-    with_facts(|status, stored, site| {
+    let began = Instant::now();
+    with_facts(move |status, stored, site| {
         let text = metrics::text(status, stored, site);
         let finish = |text: String| respond(HttpResponse::new(200, "text/plain; version=0.0.4; charset=utf-8", text));
         // The same thread reports the storage and the shares. If it hangs, a scrape must not wait for it twice.
         // The shares name users and addresses, so they are no part of open metrics.
-        if stored.is_none() || site.rules.has_open_metrics {
+        if stored.is_none() || began.elapsed() >= SLOW_SCRAPE || site.rules.has_open_metrics {
             return finish(text);
         }
         // The list names only the clients that the caller may see.

@@ -95,6 +95,6 @@ pub use routine::RoutineError;
 pub use script::{PendingEffects, ScriptDraft, ScriptEffects};
 pub use size::record_bytes;
 pub use snapshot::{LoadedState, SnapshotAbout};
-pub use store::Store;
+pub use store::{ChangeCounts, Store};
 pub use stored::{PlainRecord, StoredRecord, Version};
 pub use view::{KeyPage, RangeWalk, RevisionError, View};

@@ -139,6 +139,7 @@ impl Store {
             history,
             time_ms,
             hidden_work,
+            change_counts,
             next_path,
             expiries,
             level,
@@ -158,6 +159,7 @@ impl Store {
                     .count(key, QuotaDelta::of(key, record.as_deref().map(value_bytes), Some(value.len())));
             }
             *revision = revision.next();
+            change_counts.puts += 1;
             *bytes += record_bytes(key.len(), value.len());
             let Some(record) = record else {
                 let record = maker.create(key, value, *revision);

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use raftkv_api::{CloseReason, Error, ErrorCode, Handling, Outcome, Reply, Request};
 
+use super::CallCounters;
 use super::histogram::add;
 
 /// All counters start at 0 with the node.
@@ -36,6 +37,7 @@ pub struct NetCounters {
     pub write_window_bytes: AtomicUsize,
     errors: [AtomicU64; ErrorCode::ALL.len()],
     closed: [AtomicU64; CloseReason::ALL.len()],
+    pub calls: Box<CallCounters>,
     /// In the first loop of a port: the counters of the port's other loops.
     pub further: OnceLock<Vec<Arc<NetCounters>>>,
 }
@@ -43,7 +45,12 @@ pub struct NetCounters {
 impl NetCounters {
     /// The sum of a counter over all loops of the port. Call it on the counters of the first loop.
     pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
-        count(self) + self.further.get().into_iter().flatten().map(|further| count(further)).sum::<u64>()
+        self.loops().map(count).sum()
+    }
+
+    /// The counters of all loops of the port. Call it on the counters of the first loop.
+    pub fn loops(&self) -> impl Iterator<Item = &NetCounters> {
+        std::iter::once(self).chain(self.further.get().into_iter().flatten().map(|further| &**further))
     }
 
     pub fn count_request(&self, request: &Request) {

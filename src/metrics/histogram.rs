@@ -55,9 +55,21 @@ pub const BUCKET_BOUNDS_US: [u64; 18] = [
 
 /// The durations since the start.
 pub struct Buckets {
-    /// The number of durations up to each of [`BUCKET_BOUNDS_US`], and then the number of all.
+    pub bounds_us: &'static [u64],
+    /// The number of durations up to each bound, and then the number of all.
     pub cumulative: Vec<u64>,
     pub sum: Duration,
+}
+
+impl Buckets {
+    /// Adds the durations of a histogram with the same bounds.
+    pub fn merge(mut self, other: Buckets) -> Buckets {
+        for (count, other_count) in self.cumulative.iter_mut().zip(other.cumulative) {
+            *count += other_count;
+        }
+        self.sum += other.sum;
+        self
+    }
 }
 
 #[derive(Debug, Default)]
@@ -123,7 +135,7 @@ impl<'a> Summed<'a> {
             Some(*sum)
         });
         let sum = self.parts().map(|part| Duration::from_nanos(part.sum_ns.load(Ordering::Relaxed))).sum();
-        Buckets { cumulative: cumulative.collect(), sum }
+        Buckets { bounds_us: &BUCKET_BOUNDS_US, cumulative: cumulative.collect(), sum }
     }
 
     /// The percentiles since the start.
@@ -151,6 +163,7 @@ impl Counts {
 }
 
 /// For counters with a single writer.
+#[inline]
 pub(super) fn add(counter: &AtomicU64, times: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(times), Ordering::Relaxed);
 }

@@ -9,18 +9,25 @@
 //! | `stages` | the time that requests spend in each stage, by stage and follower |
 //! | `histogram` | the counts behind each stage |
 //! | `net`, `consensus` | the measurements of these two threads; the wal thread writes to `stages` directly |
-//! | `counters` | the net thread's counters |
+//! | `counters`, `calls`, `peer` | the counters of an event loop; of etcd's calls in that loop; of the links to one peer |
+//! | `bucket_histogram` | durations in etcd's buckets |
 //! | `slow` | the evidence about slow requests, and their causes. Only slow requests and incidents take its lock |
 
+mod bucket_histogram;
+mod calls;
 mod consensus;
 mod counters;
 mod histogram;
 mod net;
+mod peer;
 pub mod slow;
 mod stages;
 
+pub use bucket_histogram::BucketHistogram;
+pub use calls::{CallCounters, MethodCounters, STATUS_CODES};
 pub use consensus::ConsensusMeter;
 pub use counters::NetCounters;
 pub use histogram::{BUCKET_BOUNDS_US, Buckets};
 pub use net::{NetMeter, Unwritten};
+pub use peer::PeerCounters;
 pub use stages::Stages;

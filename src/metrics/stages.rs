@@ -35,6 +35,7 @@ use raftkv_api::{Latency, StageLatency};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, LATENCY_PERIOD};
 use raftkv_base::{Members, Moment, NodeId, Stage};
 
+use super::bucket_histogram::{BucketHistogram, FSYNC_BOUNDS_US};
 use super::histogram::{Buckets, Histogram, Summed};
 use super::slow::Recorder;
 
@@ -53,6 +54,8 @@ pub struct Stages {
     of_loops: Mutex<[Vec<Arc<Histogram>>; Stage::ALL.len()]>,
     /// One histogram for each follower that has acknowledged an append since the start.
     acks: [PeerAcks; CLUSTER_MEMBERS_MAX],
+    /// [`Stage::Fsync`] in etcd's buckets.
+    pub fsyncs: BucketHistogram,
     pub recorder: Recorder,
 }
 
@@ -73,6 +76,7 @@ impl Stages {
             own: Default::default(),
             of_loops: Mutex::default(),
             acks: Default::default(),
+            fsyncs: BucketHistogram::new(&FSYNC_BOUNDS_US),
             recorder: Recorder::default(),
         }
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
+use raftkv_metrics::PeerCounters;
 use raftkv_shared::events::KnownMembers;
 
 use super::Me;
@@ -20,6 +21,7 @@ pub struct Roster {
     pub http_urls: BTreeMap<NodeId, String>,
     /// The peers whose last link had no TLS.
     pub plain_links: BTreeSet<NodeId>,
+    pub peer_counters: BTreeMap<NodeId, Arc<PeerCounters>>,
 }
 
 /// A reader holds the lock only to clone the pointer.
@@ -34,7 +36,7 @@ pub struct SharedRoster {
 impl SharedRoster {
     pub(super) fn of(me: &Me) -> SharedRoster {
         let http_urls = [(me.id, me.http_url.clone())].into();
-        let roster = Roster { known: me.known.clone(), http_urls, plain_links: BTreeSet::new() };
+        let roster = Roster { known: me.known.clone(), http_urls, ..Roster::default() };
         let shared = SharedRoster { own: Some(me.id), ..SharedRoster::default() };
         shared.change(|empty| *empty = roster);
         shared

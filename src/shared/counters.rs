@@ -38,3 +38,20 @@ impl AccessCounters {
         self.trial_refusals.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
+
+/// The results of `/health`. Any thread may count.
+#[derive(Debug, Default)]
+pub struct HealthCounters {
+    pub passed: AtomicU64,
+    pub failed: AtomicU64,
+}
+
+impl HealthCounters {
+    pub fn count_pass(&self) {
+        self.passed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn count_failure(&self) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+    }
+}

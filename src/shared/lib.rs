@@ -10,7 +10,7 @@
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
-//! | [`counters`] | the counts of refusals and logins |
+//! | [`counters`] | the counts of refusals, logins and health checks |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
@@ -40,5 +40,6 @@ pub struct SharedState {
     pub read_samples: reads::ReadSamples,
     pub client_shares: client_shares::ClientShares,
     pub refusals: counters::RefusalCounts,
+    pub health_counters: counters::HealthCounters,
     pub access_counters: counters::AccessCounters,
 }

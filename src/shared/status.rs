@@ -15,6 +15,9 @@ use crate::users::PublishedUsersState;
 pub struct NodeStatus {
     /// The node's current term. Each answer of etcd's gateway names it.
     term: AtomicU64,
+    /// The last term in which the node has known a leader, and the number of such terms since its start.
+    last_led_term: AtomicU64,
+    leader_changes: AtomicU64,
     /// The node refuses new requests, because it is about to stop.
     is_stopping: AtomicBool,
     /// The time in nanoseconds since which this node knows no leader, or 0.
@@ -35,6 +38,19 @@ impl NodeStatus {
         if self.term() != term {
             self.term.store(term.0, Ordering::Relaxed);
         }
+    }
+
+    /// The node knows the leader of `term`. A term counts once, so an abandoned hand-over is no change of the leader.
+    #[inline]
+    pub fn note_leader(&self, term: Term) {
+        if self.last_led_term.load(Ordering::Relaxed) != term.0 {
+            self.last_led_term.store(term.0, Ordering::Relaxed);
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
     }
 
     pub fn term(&self) -> Term {
@@ -121,5 +137,20 @@ impl NodeConditions {
         if self.has(condition) != holds {
             self.0[condition as usize].store(holds, Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_term_with_a_leader_counts_as_a_change_of_the_leader() {
+        let status = NodeStatus::default();
+        for term in [7, 7, 12, 12] {
+            status.note_leader(Term(term));
+        }
+        status.publish_term(Term(13));
+        assert_eq!(status.leader_changes(), 2);
     }
 }

@@ -81,6 +81,7 @@ impl WalWork {
             self.clock = clock;
             let report = Box::new(move |now, took| {
                 stages.record(Stage::Fsync, now, took, 1);
+                stages.fsyncs.record(took);
                 stages.recorder.on_fsync(now - took, now);
             });
             self.wal.time_syncs(SyncTimer { clock, report });

@@ -25,9 +25,11 @@ use raftkv_etcd::{
 };
 use raftkv_net::PortState;
 
+use super::etcd_node::EtcdNode;
 use super::events::{check_room, stream_head};
 use super::grpc::parse_timeout;
 use super::login::is_basic;
+use super::metrics::CallMeter;
 use super::origin::share_with;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use super::request::{HttpRequest, HttpVersion};
@@ -54,6 +56,8 @@ pub struct GatewayCall {
     /// The other site that may read the answer.
     pub(crate) allowed_origin: Option<Arc<str>>,
     call: Call,
+    /// `None` before the first run, and after the end.
+    meter: Option<CallMeter>,
     shape: CallShape,
     version: HttpVersion,
     /// The header `Authorization` has the scheme Basic, which the call takes for a wrong token.
@@ -120,6 +124,7 @@ impl GatewayCall {
         Ok(GatewayCall {
             allowed_origin: None,
             call,
+            meter: None,
             shape,
             version: request.version,
             has_basic_login: request.header("authorization").is_some_and(is_basic),
@@ -153,12 +158,15 @@ impl GatewayCall {
         self.call.on_answer(part, answer);
     }
 
-    pub fn cancel(self, node: &mut dyn CallHost) {
+    pub fn cancel(self, node: &mut EtcdNode<'_, '_>) {
+        if let Some(meter) = self.meter {
+            meter.cancel(node.context);
+        }
         self.call.cancel(node);
     }
 
     /// Does a bounded amount of work.
-    pub fn advance(&mut self, out: &mut dyn ResponseSink, node: &mut dyn CallHost) -> HttpProgress {
+    pub fn advance(&mut self, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         // The call stands still while its answer waits for memory.
         let wakes_at = (!self.must_await_memory(node)).then(|| self.run(node));
         let Some(wakes_at) = wakes_at.filter(|_| !self.must_await_memory(node)) else {
@@ -220,7 +228,10 @@ impl GatewayCall {
     }
 
     /// Runs the call, and returns the time for its next pause or sweep.
-    fn run(&mut self, node: &mut dyn CallHost) -> Moment {
+    fn run(&mut self, node: &mut EtcdNode<'_, '_>) -> Moment {
+        if self.meter.is_none() && !self.call.has_ended() {
+            self.meter = Some(CallMeter::start(self.call.method(), node.context));
+        }
         let now = node.now();
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.call.on_pause_end();
@@ -233,6 +244,11 @@ impl GatewayCall {
             CallProgress::Pauses => _ = self.pauses_until.get_or_insert(now + PAUSE),
             CallProgress::Ended(end) if self.has_basic_login => self.end = Some(end.map_err(error::about_basic_login)),
             CallProgress::Ended(end) => self.end = Some(end),
+        }
+        if let Some(end) = &self.end
+            && let Some(meter) = self.meter.take()
+        {
+            meter.end(end, node.context);
         }
         let sweep_at = *self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         self.pauses_until.unwrap_or(sweep_at)

@@ -129,6 +129,7 @@ impl GrpcHead {
             response: Response::Unsent,
             end: None,
             is_admitted: false,
+            meter: None,
         }
     }
 

@@ -43,6 +43,8 @@ pub struct Inbound {
     has_passed: bool,
     /// The length of the passed messages for which the client has got no new window.
     passed_bytes: usize,
+    /// The input that the metrics have not counted yet.
+    uncounted_bytes: usize,
     /// The memory for the large message that has got its window.
     reserved_bytes: usize,
 }
@@ -53,6 +55,7 @@ impl Inbound {
     }
 
     pub fn on_data(&mut self, data: &[u8]) {
+        self.uncounted_bytes += data.len();
         if self.has_failed {
             return;
         }
@@ -91,6 +94,10 @@ impl Inbound {
 
     pub fn is_within_message(&self) -> bool {
         !self.input.is_empty()
+    }
+
+    pub fn take_uncounted_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.uncounted_bytes)
     }
 
     pub fn take_passed_bytes(&mut self) -> usize {

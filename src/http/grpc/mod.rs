@@ -20,6 +20,7 @@ use raftkv_http2::HeaderBlock;
 use super::etcd_node::EtcdNode;
 use super::events::check_room;
 use super::http2::{StreamTurn, TrafficClass};
+use super::metrics::CallMeter;
 
 const TLS_REQUIRED: &str = "this node requires https, and a client's certificate unless it has --tls-mode login: \
      etcdctl --cacert ca.pem --cert cert.pem --key key.pem";
@@ -36,6 +37,8 @@ pub struct GrpcStream {
     /// The result of the call, which follows its output.
     end: Option<Result<(), CallError>>,
     is_admitted: bool,
+    /// `None` before the first run, after the end, and if the headers begin no call.
+    meter: Option<CallMeter>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,11 +87,20 @@ impl GrpcStream {
         }
     }
 
+    /// The stream has closed before the end of its call.
+    pub fn cancel(self, node: &mut EtcdNode<'_, '_>) {
+        if let Some(meter) = self.meter {
+            meter.cancel(node.context);
+        }
+        self.call.cancel(node);
+    }
+
     /// Runs the call, and tells HTTP/2 what it has done.
     pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
         if let Err(status) = self.admit(&turn.node) {
             self.call.fail(&mut turn.node, status);
         }
+        let received_bytes = self.inbound.take_uncounted_bytes();
         self.pass_input(turn);
         let before = self.call.output().len();
         let must_wait = turn.has_backpressure && before == 0 && !self.call.has_ended();
@@ -96,12 +108,19 @@ impl GrpcStream {
         match progress {
             CallProgress::Waits => {}
             CallProgress::Pauses => turn.must_pause = true,
-            CallProgress::Ended(end) => self.end = Some(end),
+            CallProgress::Ended(end) => {
+                if let Some(meter) = self.meter.take() {
+                    meter.end(&end, turn.node.context);
+                }
+                self.end = Some(end);
+            }
         }
         if self.shape.has_input_stream() && self.call.unread_bytes() == 0 {
             turn.http2.consume(turn.id, self.inbound.take_passed_bytes());
         }
-        turn.work_bytes += self.call.output().len() - before;
+        let sent_bytes = self.call.output().len() - before;
+        turn.work_bytes += sent_bytes;
+        turn.node.context.call_counters().count_traffic(received_bytes, sent_bytes);
         self.pass_output(turn);
     }
 
@@ -114,6 +133,7 @@ impl GrpcStream {
             return Err(refusal.status.clone());
         }
         node.site.rules.check_grpc()?;
+        self.meter = Some(CallMeter::start(self.call.method(), node.context));
         if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }

@@ -136,7 +136,7 @@ impl Responder {
 
     pub fn cancel(self, node: &mut EtcdNode<'_, '_>) {
         match self {
-            Responder::Grpc(stream) => stream.call.cancel(node),
+            Responder::Grpc(stream) => stream.cancel(node),
             Responder::Plain(mut stream) => stream.cancel(node),
         }
     }

@@ -103,10 +103,14 @@ pub fn health(HttpRequest { query, .. }: HttpRequest, site: &Site) -> Handled {
     let needs_leader = serializable.is_none_or(|value| value != "true");
     let must_read = is_strict && needs_leader && site.shared.status.leaderless_since().is_none();
     examine(must_read.then(probing_read), move |ProbeFindings { status, read_failure }, site| {
+        let counters = &site.shared.health_counters;
         let (lacks_leader, read_failure) = match status {
             Ok(status) => (status.leader.is_none() && needs_leader, read_failure),
             Err(error) if site.rules.has_strict_probes => (false, Some(error.code)),
-            Err(error) => return Err(error),
+            Err(error) => {
+                counters.count_failure();
+                return Err(error);
+            }
         };
         let reason = [(NodeCondition::Full, "NOSPACE"), (NodeCondition::Diverged, "CORRUPT")]
             .into_iter()
@@ -114,6 +118,10 @@ pub fn health(HttpRequest { query, .. }: HttpRequest, site: &Site) -> Handled {
             .map(|(_, name)| format!("ALARM {name}"))
             .or_else(|| lacks_leader.then(|| "RAFT NO LEADER".to_string()))
             .or_else(|| read_failure.map(|code| format!("RANGE ERROR:{}", describe(code, site))));
+        match reason {
+            Some(_) => counters.count_failure(),
+            None => counters.count_pass(),
+        }
         if site.rules.has_strict_probes {
             return respond(strict_health(reason));
         }

@@ -38,6 +38,13 @@ use super::view::View;
 /// Most URLs of members that the state keeps. A format constant.
 const URLS_MAX: usize = 64;
 
+/// The changes of keys since a store was made or loaded. They are no part of the state: only the metrics read them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeCounts {
+    pub puts: u64,
+    pub deletes: u64,
+}
+
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
 pub struct Store {
@@ -73,6 +80,7 @@ pub struct Store {
     date_ms: u64,
     /// See [`Store::hidden_work`].
     pub(super) hidden_work: u64,
+    pub(super) change_counts: ChangeCounts,
     /// The probable path in `records` to the key of the next put. It is no part of the state.
     pub(super) next_path: Path,
     /// See [`Store::apply_until`]. It is no part of the state.
@@ -122,6 +130,10 @@ impl Store {
     /// count is no part of the state.
     pub fn hidden_work(&self) -> u64 {
         self.hidden_work
+    }
+
+    pub fn change_counts(&self) -> ChangeCounts {
+        self.change_counts
     }
 
     /// The channels and messages that the commands since the last call have published. They are no part of the state.
@@ -331,6 +343,7 @@ impl Store {
     pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, end: Option<KeyExpiry>) -> bool {
         let old = match new {
             Some(new) => {
+                self.change_counts.puts += 1;
                 self.digest.add(new.parts());
                 self.bytes += record_bytes(key.len(), new.value().len());
                 self.records.insert_at(std::mem::take(&mut self.next_path), new)
@@ -348,6 +361,7 @@ impl Store {
                 .count(key, QuotaDelta::of(key, old.as_ref().map(value_bytes), new.map(value_bytes)));
         }
         let Some(old) = old else { return false };
+        self.change_counts.deletes += u64::from(new.is_none());
         let hash = self.digest.remove(old.parts());
         self.bytes -= record_bytes(key.len(), old.value().len());
         self.hidden_work += (old.value().len() / KEY_WORK_BYTES) as u64;

@@ -6,6 +6,7 @@ use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Request};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{Moment, Revision};
+use raftkv_metrics::CallCounters;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Requester};
 use raftkv_shared::users::UnmatchedCertificate;
@@ -90,6 +91,12 @@ impl<'a> RequestContext<'a> {
     #[inline]
     pub fn shared(&self) -> &SharedState {
         self.dispatcher.shared()
+    }
+
+    /// The counters of this loop.
+    #[inline]
+    pub fn call_counters(&self) -> &CallCounters {
+        &self.dispatcher.counters.calls
     }
 
     /// The user of the connection's certificate, if it has one.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
+use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 use raftkv_base::{Member, NodeId, is_dialable};
@@ -206,6 +207,9 @@ impl Peers {
                     read_bytes += length;
                     let ConnectionRole::Peer(peer) = &mut connection.role else { return };
                     peer.heard_at = now;
+                    if let Some(link) = self.links.get(&peer.from) {
+                        link.counters.count_received(length);
+                    }
                     let announced = raftkv_wire::input::announced_bytes(&peer.input, FRAME_BYTES_MAX);
                     raftkv_wire::input::append(&mut peer.input, &self.chunk[..length], announced);
                     self.take_peer_frames(table, consensus, id);
@@ -244,7 +248,10 @@ impl Peers {
             PeerFrame::Raft(message) => FromNet::Raft { message },
             PeerFrame::Forward { id, term, caller, request } => FromNet::Forwarded { from, id, term, caller, request },
             PeerFrame::ForwardReply { id, reply } => FromNet::ForwardReply { from, id, reply },
-            PeerFrame::Note(note) => FromNet::Told { from, note },
+            PeerFrame::Note(note) => {
+                self.measure_round_trip(from, &note);
+                FromNet::Told { from, note }
+            }
             PeerFrame::Reached(peers) => return self.on_reached(peers),
             PeerFrame::Subscribers(report) => {
                 return self.shared.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
@@ -252,6 +259,16 @@ impl Peers {
         };
         self.credit.take(event.credit_bytes());
         consensus.deliver(event);
+    }
+
+    /// Each peer sends a few fitness reports a second, so no request pays for this reading of the clock.
+    fn measure_round_trip(&self, from: NodeId, note: &PeerNote) {
+        if let PeerNote::FitnessReport(report) = note
+            && let Some(echo) = report.echo
+            && let Some(link) = self.links.get(&from)
+        {
+            link.counters.round_trips.record((self.clock)().since(echo));
+        }
     }
 
     /// Another node says where it reaches its peers.

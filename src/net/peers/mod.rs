@@ -29,7 +29,7 @@ use std::time::Instant;
 use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{ClusterId, Member, NodeId, Random, Term};
+use raftkv_base::{ClusterId, Member, Moment, NodeId, Random, Term};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{ConnectionId, Deliver, KnownMembers, PeerCredit};
 use raftkv_wire::HelloId;
@@ -60,6 +60,7 @@ pub struct Peers {
     limits: Arc<NetLimits>,
     shared: Arc<SharedState>,
     roster: SharedRoster,
+    clock: fn() -> Moment,
     tls: TlsPolicy,
     /// The threads that look up names send their answers here.
     mailbox: Mailbox,
@@ -88,12 +89,13 @@ impl Peers {
             link.set_peer_urls(me.peer_urls(peer.id));
             (peer.id, link)
         };
-        Peers {
+        let peers = Peers {
             links: me.peers().map(link).collect(),
             me,
             limits: Arc::clone(&port.limits),
             shared: Arc::clone(&port.shared),
             roster: port.roster.clone(),
+            clock: port.clock,
             tls: port.tls.clone(),
             mailbox,
             credit: InboundCredit::new(credit, port.limits.peer_credit_bytes_max),
@@ -105,7 +107,15 @@ impl Peers {
             duplicate_warnings: WarningLimit::default(),
             flap_warnings: WarningLimit::default(),
             random: Random::new(seed),
-        }
+        };
+        peers.publish_counters();
+        peers
+    }
+
+    /// Only adds, because the loops without peers share the roster.
+    fn publish_counters(&self) {
+        let counters = self.links.iter().map(|(id, link)| (*id, Arc::clone(&link.counters)));
+        self.roster.change(|roster| roster.peer_counters.extend(counters));
     }
 
     /// See [`crate::NetConfig::optional_addresses`].
@@ -156,6 +166,7 @@ impl Peers {
             self.roster.change(|roster| {
                 roster.http_urls.remove(&id);
                 roster.plain_links.remove(&id);
+                roster.peer_counters.remove(&id);
             });
             if let Some(&inbound) = self.inbound.get(&id)
                 && holds(Guard::FormerPeerIgnored)
@@ -169,6 +180,7 @@ impl Peers {
             link.set_peer_urls(self.me.peer_urls(peer.id));
             self.set_link(table, consensus, peer);
         }
+        self.publish_counters();
     }
 
     /// Ends the links to nodes that have named another cluster id. Links to nodes that named none stay, because these

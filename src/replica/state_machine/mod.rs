@@ -209,12 +209,14 @@ impl StateMachine {
         if cluster.is_draining() {
             self.shared.status.publish_stopping();
         }
-        self.shared.status.publish_term(cluster.raft().term_and_leader().0);
+        let (term, leader) = cluster.raft().term_and_leader();
+        self.shared.status.publish_term(term);
+        if leader.is_some() {
+            self.shared.status.note_leader(term);
+        }
         self.shared.served.publish_level(cluster.level());
         self.publish_soundness(cluster);
-        self.shared
-            .status
-            .publish_leaderless(cluster.leaderless_since().filter(|_| cluster.raft().term_and_leader().1.is_none()));
+        self.shared.status.publish_leaderless(cluster.leaderless_since().filter(|_| leader.is_none()));
         if until.is_some() || holds(Guard::LeaseGivenUp) {
             self.shared.served.publish(until);
         }

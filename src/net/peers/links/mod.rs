@@ -26,6 +26,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, Member};
+use raftkv_metrics::PeerCounters;
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 use raftkv_shared::events::ConnectionId;
@@ -56,6 +57,7 @@ pub struct Link {
     has_own_cluster: bool,
     /// Which of this node's subscriptions the present connection has reported.
     counts: CountCursor,
+    pub counters: Arc<PeerCounters>,
 }
 
 enum LinkState {
@@ -102,6 +104,7 @@ impl Link {
             has_tried_tls: false,
             has_own_cluster: false,
             counts: CountCursor::default(),
+            counters: Arc::default(),
         }
     }
 
@@ -165,6 +168,7 @@ impl Link {
     /// Counts the loss of a link, and returns whether the link flaps. A peer that restarts once gets a new connection
     /// soon. If the link ends again and again soon after it came up, the pauses grow.
     fn note_loss(&mut self, now: Instant) -> bool {
+        self.counters.count_failure();
         let Some(up) = self.up() else { return false };
         if up.is_steady(now) {
             self.flaps = 0;

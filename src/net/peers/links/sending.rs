@@ -209,6 +209,7 @@ impl Peers {
         }
         let bytes_max = self.limits.turn_peer_bytes_max;
         let (written, result) = link.queue.write_to(bytes_max, |slices| connection.transport.write(slices));
+        link.counters.count_sent(written);
         if written > 0 || link.queue.is_empty() {
             link.stalled_since = None;
         }

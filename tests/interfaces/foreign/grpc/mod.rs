@@ -6,6 +6,7 @@ mod coordination;
 mod frames;
 mod inflater;
 mod keys;
+mod metrics;
 mod operation;
 mod transport;
 mod users;

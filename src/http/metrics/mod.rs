@@ -1,0 +1,243 @@
+//! The metrics of a node in the text format of Prometheus. Units are seconds and bytes. An unknown figure has no sample.
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | the metrics `raftkv_*` |
+//! | `etcd`, `calls` | the metrics under etcd's names: `etcd_*`; `grpc_server_*` |
+//! | `exposition` | the text format |
+
+mod calls;
+mod etcd;
+mod exposition;
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+pub use calls::CallMeter;
+use exposition::{Exposition, label};
+use raftkv_api::access::AccessMode;
+use raftkv_api::{CapacityLimit, Cause, ClientShare, CloseReason, ErrorCode, Status, StoredData};
+use raftkv_base::{Members, Role};
+use raftkv_metrics::slow::Recorder;
+use raftkv_metrics::{NetCounters, Stages};
+use raftkv_workers::host::memory::resident;
+
+use super::port::Site;
+
+pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
+    let mut out = Exposition::new("raftkv_");
+    consensus(&mut out, status);
+    clients(&mut out, site);
+    users(&mut out, site);
+    if let Some(stored) = stored {
+        storage(&mut out, stored);
+    }
+    continuous_backup(&mut out, site);
+    if let Some(stages) = &site.stages {
+        stage_durations(&mut out, stages, &site.roster.get().known.members);
+        slow(&mut out, &stages.recorder);
+    }
+    [out.into_text(), process_text(), etcd::text(status, stored, site), calls::text(site)].concat()
+}
+
+/// The rank tells apart the clients whose names are withheld.
+pub fn shares_text(shares: &[ClientShare]) -> String {
+    let labelled = (1u64..).zip(shares).map(|(rank, share)| {
+        let user = label("user", share.user.as_deref().unwrap_or_default());
+        let address = label("address", share.address.as_deref().unwrap_or_default());
+        ([label("rank", rank), user, address].join(","), share)
+    });
+    let mut out = Exposition::new("raftkv_");
+    out.head("client_share_ratio", "gauge", "The largest shares of clients in this node's recent work.");
+    labelled.clone().for_each(|(labels, share)| out.sample("client_share_ratio", &labels, share.ratio()));
+    let costs = labelled.map(|(labels, share)| (labels, share.cost_bytes_per_second));
+    out.family("client_cost_bytes_per_second", "The recent cost of the clients with the largest shares.", costs);
+    out.into_text()
+}
+
+/// The usual name, which `etcdctl check datascale` looks for.
+fn process_text() -> String {
+    let mut out = Exposition::new("process_");
+    out.one("resident_memory_bytes", "Resident memory.", resident());
+    out.into_text()
+}
+
+fn reason_label(reason: CloseReason) -> String {
+    match reason {
+        // Released dashboards and alerts use this label.
+        CloseReason::BufferBudgetFull => "jam".to_string(),
+        _ => snake_case(&format!("{reason:?}")),
+    }
+}
+
+fn snake_case(name: &str) -> String {
+    let words =
+        name.chars().flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain(letter.to_lowercase()));
+    words.skip(1).collect()
+}
+
+fn consensus(out: &mut Exposition, status: &Status) {
+    let (name, id) = status.cluster_name_and_id();
+    let about = [
+        label("id", status.id),
+        label("cluster_name", name),
+        label("cluster_id", id.unwrap_or(Status::UNFORMED)),
+        label("version", &status.version),
+    ];
+    out.family("node_info", "The node, its cluster and its version.", [(about.join(","), 1)]);
+    let roles = [Role::Leader, Role::Follower, Role::PreCandidate, Role::Candidate, Role::Uncounted];
+    out.family(
+        "role",
+        "1 for the role of this node.",
+        roles.map(|role| (label("role", role.as_str()), (role == status.role).into())),
+    );
+    out.one("has_leader", "1 if this node knows a leader.", u64::from(status.leader.is_some()));
+    out.one("term", "The term. Each election raises it.", status.term.0);
+    out.one("uptime_seconds", "Time since the start of this node.", status.uptime.as_secs());
+    out.one("problems", "Problems that raftkv status shows for this node.", status.problems.len() as u64);
+    out.one("revision", "The revision of this node's data.", status.revision.0);
+    out.one("keys", "Stored keys.", status.keys);
+    out.one("commit_index", "The last committed log entry.", status.commit.0);
+    out.one(
+        "apply_lag_entries",
+        "Committed entries that are not applied.",
+        status.commit.0.saturating_sub(status.applied.0),
+    );
+    let peers = || status.peers.iter().map(|peer| (label("peer", peer.id), peer));
+    out.family(
+        "peer_up",
+        "1 if this node has a link to the peer.",
+        peers().map(|(id, peer)| (id, peer.down_because.is_empty().into())),
+    );
+    let lags = peers().filter_map(|(id, peer)| Some((id, status.commit.0.saturating_sub(peer.matched?.0))));
+    out.family("peer_lag_entries", "On the leader: committed entries that the peer lacks.", lags);
+    out.one("scrub_passes_total", "Complete checks of the disk.", status.scrub.passes);
+    out.one("damage_found_total", "Damaged places on the disk.", status.scrub.damaged);
+}
+
+fn users(out: &mut Exposition, site: &Site) {
+    let (mode, counters) = (site.shared.served.access_mode(), &site.shared.access_counters);
+    let modes = AccessMode::ALL.map(|other| (label("mode", other.as_str()), (other == mode).into()));
+    out.family("authentication", "1 for the mode of authentication.", modes);
+    out.one("logins_total", "Successful logins at this node.", counters.logins.load(Relaxed));
+    out.one(
+        "trial_refusals_total",
+        "Requests that a trial of authentication has let pass without their right.",
+        counters.trial_refusals.load(Relaxed),
+    );
+    let dropped = site.audit.as_ref().map(|sink| sink.dropped());
+    out.one("audit_dropped_total", "Lines that the audit log lacks.", dropped);
+}
+
+fn clients(out: &mut Exposition, site: &Site) {
+    let events = |counter: fn(&NetCounters) -> &AtomicU64| site.total(|counters| counter(counters).load(Relaxed));
+    let present = |gauge: fn(&NetCounters) -> &AtomicUsize| site.total(|counters| gauge(counters).load(Relaxed) as u64);
+    let requests = [("read", events(|counters| &counters.reads)), ("write", events(|counters| &counters.writes))];
+    out.family(
+        "requests_total",
+        "Requests of this node's clients.",
+        requests.map(|(kind, count)| (label("kind", kind), count)),
+    );
+    let errors = ErrorCode::ALL.iter().map(|code| (label("code", code), site.total(|counters| counters.errors(*code))));
+    out.family("request_errors_total", "Admitted requests that got an error.", errors);
+    let waiting = present(|counters| &counters.waiting_requests);
+    out.one("admission_waiting_requests", "Requests that wait for their turn.", waiting);
+    let windows = [
+        (label("kind", "read"), present(|counters| &counters.read_window_bytes)),
+        (label("kind", "write"), present(|counters| &counters.write_window_bytes)),
+    ];
+    out.family("admission_window_bytes", "The cost that all event loops together admit at a time.", windows);
+    out.one("watchers", "Watches that wait for a change.", present(|counters| &counters.watchers));
+    out.one("connections", "Open connections of clients and peers.", present(|counters| &counters.open));
+    out.one("connections_accepted_total", "Accepted connections.", events(|counters| &counters.accepted));
+    let closed = CloseReason::ALL
+        .iter()
+        .map(|reason| (label("reason", reason_label(*reason)), site.total(|counters| counters.closed(*reason))));
+    out.family("connections_closed_total", "Closed connections.", closed);
+    let refusals = CapacityLimit::ALL
+        .map(|limit| (label("limit", snake_case(&format!("{limit:?}"))), site.shared.refusals.total(limit)));
+    out.family("limit_refusals_total", "Connections and requests that were refused at a limit.", refusals);
+    out.one("buffered_bytes", "Memory of the connections' buffers.", present(|counters| &counters.buffered_bytes));
+}
+
+fn continuous_backup(out: &mut Exposition, site: &Site) {
+    out.head("backup_lag_seconds", "gauge", "Age of the latest moment that a continuous backup has stored.");
+    if let Some(backup) = site.shared.status.continuous_backup(raftkv_clock::now()) {
+        out.sample("backup_lag_seconds", "", format_args!("{:.3}", backup.lag.as_secs_f64()));
+    }
+}
+
+fn storage(out: &mut Exposition, stored: &StoredData) {
+    let seconds = |ms: Option<u64>| ms.filter(|ms| *ms > 0).map(|ms| ms / 1000);
+    out.one("data_bytes", "Memory of the keys and values.", stored.data_bytes);
+    out.one(
+        "data_limit_bytes",
+        "Memory that the keys and values may take.",
+        Some(stored.data_bytes_max).filter(|bytes| *bytes > 0),
+    );
+    let history = stored.history;
+    out.one("history_bytes", "Memory of the past versions.", history.map(|size| size.stored_bytes));
+    out.one(
+        "history_limit_bytes",
+        "Memory that the past versions may take.",
+        history.map(|size| size.stored_bytes_max),
+    );
+    out.one(
+        "history_plain_bytes",
+        "Size of the past versions without compression.",
+        history.map(|size| size.plain_bytes),
+    );
+    out.one("log_bytes", "Size of the log, with its prepared and spare segments.", stored.log_bytes);
+    out.one("disk_free_bytes", "Free space on the disk of the data.", stored.disk_free);
+    out.one("disk_size_bytes", "Size of that disk.", stored.disk_total);
+    out.one(
+        "snapshot_bytes",
+        "Size of the newest snapshot, with its history files.",
+        stored.snapshot.map(|snapshot| snapshot.bytes),
+    );
+    out.one(
+        "snapshot_timestamp_seconds",
+        "Date of the newest snapshot.",
+        seconds(stored.snapshot.map(|snapshot| snapshot.taken_ms)),
+    );
+    out.one(
+        "backup_timestamp_seconds",
+        "Date of the last backup from this node.",
+        seconds(stored.backup.map(|backup| backup.ended_ms)),
+    );
+    out.one(
+        "certificate_expiry_timestamp_seconds",
+        "Date at which this node's certificate expires.",
+        seconds(stored.certificate_expires_ms),
+    );
+}
+
+fn slow(out: &mut Exposition, recorder: &Recorder) {
+    let counts = Cause::ALL.map(|cause| (label("cause", cause.as_str()), recorder.counted(cause)));
+    out.family("slow_requests_total", "Slow requests of this node's clients, by their main cause.", counts);
+    out.head("slow_threshold_seconds", "gauge", "A request is slow from this duration on.");
+    out.sample("slow_threshold_seconds", "", recorder.threshold().as_secs_f64());
+}
+
+fn stage_durations(out: &mut Exposition, stages: &Stages, members: &Members) {
+    let series = stages.buckets(members).map(|(stage, peer, buckets)| {
+        let mut labels = label("stage", stage.name().replace(' ', "_"));
+        labels.extend(peer.map(|peer| format!(",{}", label("peer", peer))));
+        (labels, buckets)
+    });
+    out.histograms("stage_duration_seconds", "Time in each stage of a request.", series);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_user_stays_inside_its_label() {
+        let mut share = ClientShare::default();
+        share.user = Some("a\"\\\n".to_string());
+        share.permille = 250;
+        let text = shares_text(&[share]);
+        assert!(text.contains(r#"raftkv_client_share_ratio{rank="1",user="a\"\\\n",address=""} 0.25"#), "{text}");
+    }
+}
