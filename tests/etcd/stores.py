@@ -50,6 +50,10 @@ class Store(ABC):
         for node in self.nodes:
             self.await_service(node)
 
+    def stop(self) -> None:
+        for node in self.nodes:
+            node.process.stop()
+
     def spawn(self, node: Node) -> None:
         node.process = self.site.start(f"{type(self).__name__.lower()}{node.number}", self.command(node))
 
@@ -140,6 +144,18 @@ class Raftkv(Store):
 
 
 class Etcd(Store):
+    """A cluster that starts with etcd's flags. A test can swap its program."""
+
+    runs_raftkv = False
+
+    def etcd_program(self) -> str:
+        if not self.runs_raftkv:
+            return program("etcd")
+        link = self.site.folder / "etcd"
+        if not link.exists():
+            link.symlink_to(self.raftkv)
+        return str(link)
+
     def identity(self, node: Node) -> list[str]:
         members = ",".join(f"node{peer.number}=http://{peer.peer_address}" for peer in self.nodes)
         return [
@@ -150,7 +166,7 @@ class Etcd(Store):
         ]
 
     def command(self, node: Node) -> Command:
-        command = [program("etcd"), *self.identity(node), f"--listen-peer-urls=http://{node.peer_address}"]
+        command = [self.etcd_program(), *self.identity(node), f"--listen-peer-urls=http://{node.peer_address}"]
         command += [f"--listen-client-urls={self.url(node)}", f"--advertise-client-urls={self.url(node)}"]
         if self.certificates:
             files = Certificates.in_folder(self.certificates_folder / f"node{node.number}")

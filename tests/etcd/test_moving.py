@@ -73,39 +73,22 @@ def test_a_running_api_server_moves_from_etcd(stores: Stores, source: str) -> No
     server.await_status(f"{path_of('events')}/event", HTTPStatus.NOT_FOUND)
 
 
-def values(store: Store) -> dict[bytes, bytes]:
-    return {record["key"]: record["value"] for record in store.client().call("Range", **REGISTRY).get("kvs", [])}
-
-
-def test_stopped_api_servers_move_back_by_a_mirror_with_a_raised_revision(stores: Stores) -> None:
+def test_stopped_api_servers_move_back_by_a_snapshot(stores: Stores) -> None:
     store = stores.tested()
     server = ApiServer(store.site)
-    server.start(store)
+    server.start(store, "--event-ttl=30s")
     fill(server)
-    # A mirror has one revision for each key. Further writes take the source's revision well above that.
-    client = store.client()
-    for _ in range(500):
-        client.call("Put", key=b"counter")
+    server.create(path_of("events"), "event", involvedObject={"namespace": "default"})
     before = objects(server)
-    server.process.stop()
-    old_revision = client.revision()
+    server.process.kill()
+    records = store.client().call("Range", **REGISTRY)
 
-    interim = stores.etcd()
-    mirror = store.site.start("mirror", [*store.etcdctl(), "make-mirror", "--prefix=/registry/", interim.urls()[0]])
-    expected = values(store)
-    mirror.await_that("the mirror has all keys", lambda: values(interim) == expected)
-    mirror.stop()
-    assert interim.client().revision() < old_revision
     etcd = stores.unstarted_etcd()
-    etcd.start_from(save_snapshot(interim), f"--bump-revision={old_revision}", "--mark-compacted")
-    for node in [*store.nodes, *interim.nodes]:
-        node.process.kill()
+    etcd.start_from(save_snapshot(store))
+    store.stop()
+    assert etcd.client().call("Range", **REGISTRY)["kvs"] == records["kvs"]
 
     server.start(etcd)
-    after = objects(server)
-    for item in before + after:
-        del item["metadata"]["resourceVersion"]
-    assert after == before
-    # A client with a version of the old store must be told to list again.
-    assert next(server.watch(path_of(UNCACHED), old_revision))["object"]["code"] == HTTPStatus.GONE
-    check_writes_and_watches(server, old_revision)
+    assert objects(server) == before
+    check_writes_and_watches(server, records["header"]["revision"])
+    server.await_status(f"{path_of('events')}/event", HTTPStatus.NOT_FOUND)
