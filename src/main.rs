@@ -1,4 +1,4 @@
-//! The program `raftkv`. Its code is in the crate `raftkv-cli`. This file adds the allocator and the commit.
+//! The program `raftkv`. Its code is in the crate `raftkv-cli`. This file adds the allocator, the commit, and the settings of the process.
 
 use std::process::ExitCode;
 
@@ -18,5 +18,22 @@ fn main() -> ExitCode {
     {
         raftkv::cli::allow_huge_pages_in_commands();
     }
+    #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+    use_built_in_name_services();
     raftkv::cli::main(std::env::args_os(), raftkv_commit::commit!())
+}
+
+/// Looks up host names only in `/etc/hosts` and in DNS. For other sources in `nsswitch.conf`, a static glibc would load the
+/// machine's modules, which can crash it.
+#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+#[allow(unsafe_code)]
+fn use_built_in_name_services() {
+    use std::ffi::{c_char, c_int};
+
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
+    }
+    // SAFETY: The declaration is that of <nss.h>. Both strings are static and end with a zero, and no other thread runs yet.
+    let status = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    assert_eq!(status, 0, "glibc knows this database and both services");
 }

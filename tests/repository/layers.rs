@@ -38,9 +38,9 @@ const PURE_LIBRARIES: &[&str] = &[
 ];
 const PURITY_ATTRIBUTE: &str =
     "#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]";
-/// A hint to the processor, and the calls of libnghttp2. The workspace denies unsafe code in all other files.
-const UNSAFE_FILES: [&str; 4] =
-    ["src/api/prefetch.rs", "src/http2/allocator.rs", "src/http2/callbacks.rs", "src/http2/lib.rs"];
+/// A hint to the processor, the calls of libnghttp2, and one call of glibc. The workspace denies unsafe code in all other files.
+const UNSAFE_FILES: [&str; 5] =
+    ["src/api/prefetch.rs", "src/http2/allocator.rs", "src/http2/callbacks.rs", "src/http2/lib.rs", "src/main.rs"];
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.as_ref().display()))

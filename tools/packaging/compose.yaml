@@ -4,6 +4,7 @@ name: raftkv
 x-node: &node
   image: raftkv
   pull_policy: never
+  entrypoint: [raftkv]
   command: [node]
   environment:
     # The host raftkv-0 is node 1.

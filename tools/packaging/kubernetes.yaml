@@ -73,6 +73,7 @@ spec:
         - name: raftkv
           image: raftkv
           imagePullPolicy: IfNotPresent
+          command: [raftkv]
           args: [node]
           env:
             - name: NAMESPACE

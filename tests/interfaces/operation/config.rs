@@ -254,24 +254,6 @@ fn a_node_from_a_file_reports_its_start_and_its_stop_to_systemd() {
 }
 
 #[test]
-fn the_package_has_a_working_program_and_the_files_for_a_service() {
-    let site = Site::prepare(1);
-    let files = site.succeed(&format!("tar -tzf $('{}/tools/package' out)", env!("CARGO_MANIFEST_DIR")));
-    for file in [
-        "Containerfile",
-        "compose.yaml",
-        "kubernetes.yaml",
-        "system/raftkv.service",
-        "man1/raftkv-node.1",
-        "alerts.yml",
-        "completions/raftkv",
-    ] {
-        assert!(files.lines().any(|line| line.ends_with(file)), "{file}: {files}");
-    }
-    site.succeed("cd out/*/; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
-}
-
-#[test]
 fn doubtful_options_are_named_before_a_node_starts() {
     let site = Site::prepare(1);
     for (options, status, part) in [

@@ -7,6 +7,7 @@ mod http;
 mod http_limits;
 mod monitoring;
 mod net_threads;
+mod packages;
 mod page;
 mod probes;
 mod resumption;

@@ -20,7 +20,7 @@ use raftkv_api::IfNotLeading;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::loads::{DEPTH, KEYS, Kind, Load, Setting};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Profiler};
 use crate::record::{RISE_PERCENT_MAX, grouped, has_risen};
 use crate::talk::Talk;
 
@@ -43,6 +43,10 @@ struct Arguments {
     /// The raftkv to measure [default: the one beside this program]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+
+    /// Counts nothing, but runs the loads on an instrumented program, for the profile-guided build of tools/package
+    #[arg(long, requires = "program", conflicts_with_all = ["record", "profiles"])]
+    train: bool,
 
     /// Keeps each profile in this folder, for callgrind_annotate
     #[arg(long, value_name = "DIR")]
@@ -68,6 +72,12 @@ fn run(arguments: Arguments) -> io::Result<ExitCode> {
     let chosen = choose(&arguments.only)?;
     let page = fs::read_to_string(PAGE)?;
     let counter = Counter::new(&arguments)?;
+    if arguments.train {
+        for load in chosen {
+            counter.train(load).map_err(|error| io::Error::other(format!("{}: {error}", load.name)))?;
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     let (mut counts, mut risen) = (Vec::new(), Vec::new());
     println!("{:<24}{:>13}{:>10}{:>10}{:>8}", "request", "instructions", "recorded", "change", "goal");
     for load in chosen {
@@ -136,7 +146,28 @@ impl Counter {
     }
 
     fn profile(&self, load: &Load) -> io::Result<String> {
-        let nodes = Nodes::start(&self.program, load, &self.scratch)?;
+        let nodes = Nodes::start(&self.program, load, Profiler::Callgrind, &self.scratch)?;
+        self.send_load(load, &nodes, Nodes::end_count)
+    }
+
+    /// The compiler optimises code without a profile for size. So the training also covers snapshots, backups and restarts.
+    fn train(&self, load: &Load) -> io::Result<()> {
+        let mut nodes = Nodes::start(&self.program, load, Profiler::Instrumentation, &self.scratch)?;
+        self.send_load(load, &nodes, |_| Ok(()))?;
+        // The commands would need credentials.
+        if !matches!(load.setting, Setting::AsUser | Setting::Encrypted) {
+            for command in [&["snapshot"][..], &["scrub"], &["backup", "backup"]] {
+                nodes.ask(&self.program, command)?;
+            }
+            nodes.stop_all()?;
+            nodes.spawn_all(&self.program)?;
+            nodes.ask(&self.program, &["status", "--wait"])?;
+        }
+        nodes.stop_all()
+    }
+
+    /// Calls `finish` while the connections are still open.
+    fn send_load<T>(&self, load: &Load, nodes: &Nodes, finish: impl FnOnce(&Nodes) -> io::Result<T>) -> io::Result<T> {
         let (leader, certificates) = (nodes.leader_address()?, nodes.certificates.as_ref());
         let mut follower = match load.setting {
             Setting::AtFollower => Some(Talk::open(&nodes.addresses[0], certificates)?),
@@ -176,6 +207,6 @@ impl Counter {
         send(&mut talk, load.kind, 0, warm_up)?;
         nodes.begin_count()?;
         send(&mut talk, load.kind, warm_up.0 * warm_up.1, load.setting.depth_and_batches())?;
-        nodes.end_count()
+        finish(nodes)
     }
 }

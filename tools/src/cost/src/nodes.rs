@@ -1,4 +1,4 @@
-//! The nodes of one measurement, on loopback. Node 1 runs under callgrind. Dropping the nodes stops them and removes their data.
+//! The nodes of one load, on loopback. Dropping the nodes stops them and removes their data.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,16 @@ use crate::loads::{Kind, Load, Setting};
 /// The tool gives up if a node needs longer for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Profiler {
+    /// Node 1 runs under callgrind.
+    Callgrind,
+    /// The program is instrumented, and writes its own profile at a clean stop.
+    Instrumentation,
+}
+
 pub struct Nodes {
+    profiler: Profiler,
     processes: Vec<Child>,
     /// Node 1 comes first.
     pub addresses: Vec<String>,
@@ -28,13 +37,14 @@ pub struct Nodes {
 
 impl Nodes {
     /// Starts the nodes, and waits until the cluster knows all features.
-    pub fn start(program: &Path, load: &Load, parent: &Path) -> io::Result<Nodes> {
+    pub fn start(program: &Path, load: &Load, profiler: Profiler, parent: &Path) -> io::Result<Nodes> {
         let setting = load.setting;
         let count = if setting == Setting::AtFollower { 3 } else { 1 };
         let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
         let http = matches!(load.kind, Kind::Grpc(_)).then(|| TcpListener::bind("127.0.0.1:0")?.local_addr());
         let addresses = listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string()));
         let mut nodes = Nodes {
+            profiler,
             processes: Vec::new(),
             addresses: addresses.collect::<io::Result<_>>()?,
             http_address: http.transpose()?.map(|address| address.to_string()),
@@ -46,16 +56,37 @@ impl Nodes {
             let files = TlsFiles::in_directory(nodes.path("certs/client"));
             nodes.certificates = Some(Certificates::load(files).map_err(io::Error::other)?);
         }
-        for id in 1..=count {
-            nodes.spawn(program, id)?;
-        }
+        nodes.spawn_all(program)?;
         nodes.await_features()?;
         Ok(nodes)
     }
 
+    pub fn spawn_all(&mut self, program: &Path) -> io::Result<()> {
+        (1..=self.addresses.len()).try_for_each(|id| self.spawn(program, id))
+    }
+
+    /// Stops each node cleanly. Waiting for a process closes its standard input.
+    pub fn stop_all(&mut self) -> io::Result<()> {
+        while let Some(mut process) = self.processes.pop() {
+            let status = process.wait()?;
+            if !status.success() {
+                return Err(io::Error::other(format!("a node has ended with {status}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one of the program's commands on the cluster.
+    pub fn ask(&self, program: &Path, arguments: &[&str]) -> io::Result<()> {
+        let mut command = self.command(program);
+        command.args(arguments).args(["--server", &self.addresses.join(",")]);
+        run(command.args(["--timeout-ms", &PATIENCE.as_millis().to_string()]))
+    }
+
     fn spawn(&mut self, program: &Path, id: usize) -> io::Result<()> {
-        let mut command = self.command(if id == 1 { Path::new("valgrind") } else { program });
-        if id == 1 {
+        let is_counted = id == 1 && self.profiler == Profiler::Callgrind;
+        let mut command = self.command(if is_counted { Path::new("valgrind") } else { program });
+        if is_counted {
             command.args(["-q", "--tool=callgrind", "--fair-sched=yes", "--callgrind-out-file=counts"]).arg(program);
         }
         command.args(["node", "--id", &id.to_string(), "--listen", &self.addresses[id - 1]]);
@@ -99,7 +130,7 @@ impl Nodes {
                 return Ok(());
             }
             if self.processes[0].try_wait()?.is_some() || Instant::now() >= until {
-                return Err(io::Error::other(format!("the node does not start under valgrind:\n{log}")));
+                return Err(io::Error::other(format!("the node does not start:\n{log}")));
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -113,7 +144,10 @@ impl Nodes {
 
     /// Sets the count of node 1 to zero.
     pub fn begin_count(&self) -> io::Result<()> {
-        self.control("zero")
+        match self.profiler {
+            Profiler::Callgrind => self.control("zero"),
+            Profiler::Instrumentation => Ok(()),
+        }
     }
 
     /// Returns callgrind's file with all instructions since [`Nodes::begin_count`].

@@ -1,0 +1,72 @@
+# shellcheck shell=bash
+# The formats of tools/package. The functions run in the root of the repository, and need no root rights.
+
+# make_folder PROGRAM FOLDER
+# The content of the archive. The other formats take their files from it.
+make_folder() {
+  local program=$1 folder=$2
+  rm -rf "$folder"
+  install -D -m 755 "$program" "$folder/bin/raftkv"
+  strip --strip-debug "$folder/bin/raftkv"
+  # The link lies outside of the search path, so it never hides an installed etcd.
+  install -d "$folder/lib/raftkv"
+  ln -s ../../bin/raftkv "$folder/lib/raftkv/etcd"
+  install -D -m 644 -t "$folder" tools/packaging/{Containerfile,compose.yaml,kubernetes.yaml}
+  install -D -m 644 -t "$folder/lib/systemd/system" tools/packaging/raftkv.service
+  install -D -m 644 tools/packaging/sysusers.conf "$folder/lib/sysusers.d/raftkv.conf"
+  install -D -m 644 -t "$folder/share/raftkv" LICENSE tools/packaging/{raftkv.toml,etcd.conf} tools/monitoring/* proto/raftkv.proto
+  "$program" man-pages "$folder/share/man/man1"
+  "$program" completions bash | install -D -m 644 /dev/stdin "$folder/share/bash-completion/completions/raftkv"
+  "$program" completions zsh | install -D -m 644 /dev/stdin "$folder/share/zsh/site-functions/_raftkv"
+  "$program" completions fish | install -D -m 644 /dev/stdin "$folder/share/fish/vendor_completions.d/raftkv.fish"
+}
+
+# make_deb FOLDER VERSION SCRATCH FILE
+make_deb() {
+  local folder=$1 version=$2 root=$3 file=$4
+  install -d "$root/usr"
+  cp -a "$folder"/{bin,lib,share} "$root/usr"
+  sed -i 's|/usr/local/|/usr/|' "$root"/usr/{lib/systemd/system/raftkv.service,share/raftkv/etcd.conf}
+  mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
+  gzip -9 --no-name "$root"/usr/share/man/man1/*
+  install -D -m 644 -t "$root/usr/share/doc/raftkv" tools/packaging/debian/copyright
+  install -D -m 644 -t "$root/etc/raftkv" tools/packaging/raftkv.toml
+  install -D -m 755 -t "$root/DEBIAN" tools/packaging/debian/{postinst,prerm,postrm}
+  echo /etc/raftkv/raftkv.toml >"$root/DEBIAN/conffiles"
+  (cd "$root" && find usr -type f -exec md5sum {} + >DEBIAN/md5sums)
+  sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$(dpkg --print-architecture)/" -e "s/@KIB@/$(du -sk "$root" | cut -f1)/" \
+    tools/packaging/debian/control >"$root/DEBIAN/control"
+  dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$file" >/dev/null
+}
+
+# make_image FOLDER VERSION SCRATCH FILE
+# Like etcd's image, this one runs as root and has no entry point. The manifests of installers rely on both.
+make_image() {
+  local folder=$1 version=$2 scratch=$3 file=$4
+  local root=$scratch/root layer=$scratch/layer.tar layout=$scratch/layout library
+  install -D -m 755 -t "$root/usr/local/bin" "$folder/bin/raftkv"
+  ln -s raftkv "$root/usr/local/bin/etcd"
+  # Only a program from RAFTKV can need shared libraries.
+  for library in $(ldd "$folder/bin/raftkv" 2>/dev/null | grep -o '/[^ ]*'); do
+    install -D -m 755 "$library" "$root$library"
+  done
+  install -D -m 644 -t "$root/usr/local/share/raftkv" LICENSE tools/packaging/debian/copyright
+  install -d "$root"/{etc,var/etcd,var/lib/etcd}
+  install -d -m 1777 "$root/tmp"
+  tar -C "$root" --numeric-owner --owner=0 --group=0 --sort=name -cf "$layer" .
+  # A new volume takes its owner from this folder. The templates run as this user.
+  install -d -m 700 "$root/var/lib/raftkv"
+  tar -C "$root" --numeric-owner --owner=5001 --group=5001 -rf "$layer" ./var/lib/raftkv
+  (
+    # umoci would take a colon in a path for the start of the tag.
+    cd "$scratch" || exit
+    umoci init --layout layout
+    umoci new --image "layout:$version"
+    umoci raw add-layer --image "layout:$version" "$layer"
+    umoci config --image "layout:$version" --config.cmd /usr/local/bin/etcd --config.env PATH=/usr/local/bin \
+      --config.exposedports 2379/tcp --config.exposedports 2380/tcp \
+      --config.label org.opencontainers.image.title=raftkv --config.label "org.opencontainers.image.version=$version"
+    umoci gc --layout layout
+  )
+  tar -C "$layout" --owner=0 --group=0 --mode=a+rX --sort=name -cf "$file" oci-layout index.json blobs
+}
