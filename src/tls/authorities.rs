@@ -93,6 +93,13 @@ impl Authorities {
         shown.iter().zip(issuers).try_for_each(|(certificate, issuer)| self.revocations.check(certificate, issuer))
     }
 
+    /// Whether `der` is itself one of the first `anchor_count` authorities, and still counts.
+    pub fn is_valid_anchor(&self, der: &[u8], anchor_count: usize, now: SystemTime) -> bool {
+        let Some(shown) = Certificate::parse(der) else { return false };
+        let index = self.entries[..anchor_count].iter().position(|entry| entry.certificate.signed == shown.signed);
+        index.is_some_and(|index| self.check_entry(index, now, DEPTH_MAX).is_ok()) && !self.revocations.names(&shown)
+    }
+
     /// The faults without a context stand for an authority's dates. webpki's faults for dates always have a context.
     fn check_entry(&self, index: usize, now: SystemTime, depth: usize) -> Result<(), Fault> {
         let AuthorityEntry { certificate, issuers, is_revoked, .. } = &self.entries[index];

@@ -62,6 +62,9 @@ fn of_fault(fault: &Fault) -> String {
         Fault::Other(other) if other.to_string() == "UnsupportedCertVersion" => {
             "needs version 3; give it extensions, as with openssl x509 -extfile".into()
         }
+        Fault::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
+            "is that of an authority; issue it with basicConstraints=CA:FALSE".into()
+        }
         other => format!("is refused: {other}"),
     }
 }

@@ -116,10 +116,16 @@ impl Verifier {
             Side::Server => (self.authorities.of_nodes(), KeyUsage::server_auth()),
             Side::Client => (self.authorities.of_clients(), KeyUsage::client_auth()),
         };
+        let time = UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        // etcd takes a self-signed certificate that is its own authority. Its key could sign a certificate for any purpose.
+        let is_own_authority = || {
+            (self.rules.is_some() || side == Side::Server)
+                && self.authorities.is_valid_anchor(first, anchors.len(), time)
+        };
         let refusal = Cell::new(None);
         // After a refusal, webpki tries the other chains. One of them may end at a renewed authority.
         let check = |path: &VerifiedPath<'_>| {
-            self.authorities.check(path, UNIX_EPOCH + Duration::from_secs(now.as_secs())).map_err(|error| {
+            self.authorities.check(path, time).map_err(|error| {
                 refusal.set(Some(error));
                 webpki::Error::UnknownIssuer
             })
@@ -127,6 +133,7 @@ impl Verifier {
         let first = EndEntityCert::try_from(first).map_err(fault)?;
         match first.verify_for_usage(self.algorithms.all, anchors, rest, now, usage, None, Some(&check)) {
             Ok(_) => Ok(()),
+            Err(webpki::Error::CaUsedAsEndEntity) if is_own_authority() => Ok(()),
             Err(error) => Err(refusal.take().unwrap_or_else(|| fault(error).into())),
         }
     }

@@ -64,7 +64,7 @@ impl AuthorityId {
 /// ```text
 /// SEQUENCE { message, SEQUENCE { algorithm }, BIT STRING { 00, signature } }
 /// ```
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Signed {
     message: Vec<u8>,
     algorithm: Vec<u8>,

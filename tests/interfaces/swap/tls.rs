@@ -333,3 +333,22 @@ fn self_signed_certificates_encrypt_and_ask_for_no_certificate() {
     assert!(admits(&members[0], None, &[]));
     assert_refuses_plain_clients(&members[0]);
 }
+
+#[test]
+fn one_self_signed_certificate_can_serve_as_its_own_authority() {
+    let [shared, foreign] = [(); 2].map(|()| {
+        let files = Authority::new();
+        files.openssl("req -x509 -key key.pem -out cert.pem -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1");
+        files
+    });
+    let folder = shared.0.path();
+    for files in [&shared, &foreign] {
+        fs::copy(folder.join("cert.pem"), files.0.path().join("ca.pem")).unwrap();
+    }
+    let mut all = cluster(["one", "two"].map(|name| member(name, Some(folder), Some(folder))));
+    start_all(&mut all);
+    assert!(etcdctl(&all[0], folder, "put k stored").status.success());
+    assert!(text(&raftkv(&all[1], Some(folder), "get k")).contains("stored"));
+    assert!(!by_tls(&all[1].peer_address(), Some(foreign.0.path()), &[], "GET k\nQUIT\n").contains("stored"));
+    all[1].wait_for_log("is that of an authority");
+}
