@@ -5,14 +5,14 @@
 //! with one voter more or less. For an odd number of voters, that is the usual majority.
 
 use crate::error::BY_SNAPSHOT;
-use crate::report::{EtcdMember, LogPosition, LogSummary, Report};
+use crate::report::{EtcdMember, LogPosition, LogSummary, MemberReport};
 
 /// etcd 3.4 records its applied index only with a write.
 const BY_CLEAN_STOP: &str =
     "start etcd again on all members, stop its clients, put any key, and stop the members with SIGTERM";
 
 /// Checks the `answer` from the URLs of `peer`.
-pub(crate) fn check_agreement(own: &Report, peer: &EtcdMember, answer: &Report) -> Result<(), String> {
+pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &MemberReport) -> Result<(), String> {
     if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) {
         return Err(format!(
             "{peer} has the directory of member {:x} of etcd's cluster {:x}, and this cluster is {:x}; give each member its own \
@@ -34,10 +34,10 @@ pub(crate) fn check_agreement(own: &Report, peer: &EtcdMember, answer: &Report) 
 }
 
 /// `reports` come from all started members, and agree about the members.
-pub(crate) fn choose_source<'a>(reports: &[&'a Report]) -> Result<&'a Report, String> {
+pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a MemberReport, String> {
     let required = possibly_committed(reports);
-    let is_complete = |report: &&Report| required.iter().all(|entry| has_applied(&report.log, *entry));
-    let complete: Vec<&Report> = reports.iter().copied().filter(is_complete).collect();
+    let is_complete = |report: &&MemberReport| required.iter().all(|entry| has_applied(&report.log, *entry));
+    let complete: Vec<&MemberReport> = reports.iter().copied().filter(is_complete).collect();
     let Some(source) = complete.iter().copied().max_by_key(|report| (report.log.committed, report.member)) else {
         let last = required.iter().map(|entry| entry.index).max().unwrap_or(0);
         return Err(format!(
@@ -63,7 +63,7 @@ pub(crate) fn choose_source<'a>(reports: &[&'a Report]) -> Result<&'a Report, St
 
 /// The entries with which the committed log may end. An entry within a term has no more copies than the next end of that term
 /// in any log, so these ends suffice.
-fn possibly_committed(reports: &[&Report]) -> Vec<LogPosition> {
+fn possibly_committed(reports: &[&MemberReport]) -> Vec<LogPosition> {
     // A database can be ahead of its own log. The term is then unknown, and no entry has term 0.
     let known = reports.iter().map(|report| (report.log.committed, term_at(&report.log, report.log.committed)));
     let (index, term) = known.max().unwrap_or_default();
@@ -73,7 +73,7 @@ fn possibly_committed(reports: &[&Report]) -> Vec<LogPosition> {
     later.filter(|end| may_have_quorum(reports, *end)).chain([known]).collect()
 }
 
-fn may_have_quorum(reports: &[&Report], entry: LogPosition) -> bool {
+fn may_have_quorum(reports: &[&MemberReport], entry: LogPosition) -> bool {
     let voters = reports[0].members.iter().filter(|member| !member.is_learner);
     // A new voter stores entries before it counts as started.
     let may_hold = |voter: &&EtcdMember| {
@@ -111,14 +111,14 @@ mod tests {
         log(10, &[(11, 2)], Some(11))
     }
 
-    fn reports(logs: &[LogSummary]) -> Vec<Report> {
+    fn reports(logs: &[LogSummary]) -> Vec<MemberReport> {
         let member = |id| EtcdMember { id, name: format!("m{id}"), ..EtcdMember::default() };
         let members: Vec<_> = (1..=logs.len() as u64).map(member).collect();
-        let report = |(member, log)| Report { member, members: members.clone(), log, ..Report::default() };
+        let report = |(member, log)| MemberReport { member, members: members.clone(), log, ..MemberReport::default() };
         (1..).zip(logs.iter().cloned()).map(report).collect()
     }
 
-    fn source(reports: &[Report]) -> Option<u64> {
+    fn source(reports: &[MemberReport]) -> Option<u64> {
         choose_source(&Vec::from_iter(reports)).ok().map(|report| report.member)
     }
 
@@ -179,10 +179,10 @@ mod tests {
     #[test]
     fn a_peer_must_have_the_expected_directory_and_the_same_members() {
         let all = reports(&[clean(), clean(), clean()]);
-        let check = |answer: &Report| check_agreement(&all[0], &all[0].members[1], answer);
+        let check = |answer: &MemberReport| check_agreement(&all[0], &all[0].members[1], answer);
         assert_eq!(check(&all[1]), Ok(()));
         assert!(check(&all[2]).is_err());
-        assert!(check(&Report { etcd_cluster: 9, ..all[1].clone() }).is_err());
+        assert!(check(&MemberReport { etcd_cluster: 9, ..all[1].clone() }).is_err());
         assert!(check(&reports(&[clean(), clean()])[1]).unwrap_err().contains("disagree"));
     }
 }

@@ -72,7 +72,22 @@ pub struct Requirements {
     pub peer_urls: Vec<Url>,
 }
 
-/// Fences the directory, and takes over etcd's data if it has any. Waits for the other members without a time limit.
+/// Keeps etcd from starting on a directory that [`take_over`] has left as it was. Call it before the node starts.
+pub fn fence(data_dir: &Path) -> Result<(), TakeoverError> {
+    let directory = TakeoverDirectory::open(data_dir)?;
+    if directory.etcd_folder().is_some() {
+        return Err(TakeoverError::Refused(format!("etcd has just started on {}; stop it", data_dir.display())));
+    }
+    if !directory.is_fenced() && DataDir::has_log(data_dir) {
+        log::warn!(
+            "{} has raftkv's data, and gets the file member; to wipe a member, empty its whole directory",
+            data_dir.display()
+        );
+    }
+    Ok(directory.fence_without_takeover()?)
+}
+
+/// Takes over etcd's data if the directory has any, and fences it then. Waits for the other members without a time limit.
 pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<(), TakeoverError> {
     let directory = TakeoverDirectory::open(settings.data_dir)?;
     let files = match directory.etcd_folder() {
@@ -80,7 +95,12 @@ pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<(), TakeoverError> {
         folder => EtcdFiles::lock(settings, folder)?,
     };
     directory.check_movable()?;
-    let Some(files) = files else { return Ok(directory.fence_without_takeover()?) };
+    let Some(files) = files else {
+        if directory.etcd_folder().is_some() {
+            directory.fence_without_takeover()?;
+        }
+        return Ok(());
+    };
     let result = steps::run(settings, &directory, &files);
     // An etcd that already waits for these locks has passed the fence. So they stay until the process ends.
     std::mem::forget(files);

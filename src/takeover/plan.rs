@@ -9,19 +9,19 @@ use raftkv_base::profile::parse_urls;
 use raftkv_base::{ClusterId, InstanceId, Joining, Member, MemberProfile, Members, NodeId};
 
 use crate::decision::choose_source;
-use crate::report::{EtcdMember, Report};
+use crate::report::{EtcdMember, MemberReport};
 
-pub(crate) struct Plan<'a> {
+pub(crate) struct ClusterPlan<'a> {
     /// The member whose database all nodes get.
-    pub source: &'a Report,
+    pub source: &'a MemberReport,
     pub members: Members,
     /// The node id for each of etcd's member ids.
     pub node_ids: BTreeMap<u64, NodeId>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> ClusterPlan<'a> {
     /// `reports` come from all started members, and agree about the members.
-    pub fn of(mut reports: Vec<&'a Report>) -> Result<Plan<'a>, String> {
+    pub fn of(mut reports: Vec<&'a MemberReport>) -> Result<ClusterPlan<'a>, String> {
         reports.sort_by_key(|report| report.member);
         let source = choose_source(&reports)?;
         let node_ids = node_ids(&source.members);
@@ -44,12 +44,12 @@ impl<'a> Plan<'a> {
                 members.joining.push(Joining { id, replaces: None });
             }
         }
-        Ok(Plan { source, members, node_ids })
+        Ok(ClusterPlan { source, members, node_ids })
     }
 }
 
 /// Checks that the sender of `report` and its members can be part of a plan.
-pub(crate) fn check_members(report: &Report) -> Result<(), String> {
+pub(crate) fn check_members(report: &MemberReport) -> Result<(), String> {
     if !report.sender().is_some_and(EtcdMember::has_started) {
         return Err(format!(
             "member {:x} was removed from etcd's cluster, or has never finished joining it; let it join with an empty directory \
@@ -96,7 +96,7 @@ fn node_ids(members: &[EtcdMember]) -> BTreeMap<u64, NodeId> {
 }
 
 /// The instance ids in the reports make the result random.
-fn cluster_id(reports: &[&Report]) -> ClusterId {
+fn cluster_id(reports: &[&MemberReport]) -> ClusterId {
     let mut hash = Context::new(&SHA256);
     for report in reports {
         hash.update(&report.encode_length_delimited_to_vec());
@@ -121,10 +121,13 @@ mod tests {
 
     #[test]
     fn the_cluster_id_depends_on_each_report_and_not_on_their_order() {
-        let [one, two] =
-            [1, 2].map(|id| Report { member: id, members: vec![member(1), member(2)], ..Report::default() });
-        let id = |first, second| Plan::of(vec![first, second]).unwrap().members.cluster;
-        let other_directory = Report { instance: WideId::new(9), ..two.clone() };
+        let [one, two] = [1, 2].map(|id| MemberReport {
+            member: id,
+            members: vec![member(1), member(2)],
+            ..MemberReport::default()
+        });
+        let id = |first, second| ClusterPlan::of(vec![first, second]).unwrap().members.cluster;
+        let other_directory = MemberReport { instance: WideId::new(9), ..two.clone() };
         let mut longer_log = two.clone();
         longer_log.log.committed += 1;
         assert_eq!(id(&one, &two), id(&two, &one));
@@ -135,7 +138,11 @@ mod tests {
     #[test]
     fn a_removed_member_and_too_many_voters_are_refused() {
         let check = |id, count| {
-            check_members(&Report { member: id, members: (1..=count).map(member).collect(), ..Report::default() })
+            check_members(&MemberReport {
+                member: id,
+                members: (1..=count).map(member).collect(),
+                ..MemberReport::default()
+            })
         };
         assert_eq!(check(1, 7), Ok(()));
         assert!(check(1, 8).is_err());

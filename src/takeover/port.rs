@@ -1,6 +1,6 @@
 //! Serves the peer port during a takeover. The thread `takeover` accepts, and each connection gets a short-lived thread.
 //!
-//! These threads take no step of the takeover. They only exchange facts with the starting thread, through [`PortState`].
+//! These threads take no step of the takeover. They only exchange facts with the starting thread, through [`TakeoverPortState`].
 
 use std::io::{self, Read};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -18,7 +18,7 @@ use raftkv_wire::{FirstFrame, take_first};
 
 use crate::image::ImageFile;
 use crate::protocol::{IO_TIMEOUT, STATUS_REQUEST, Stream, UPLOAD_REQUEST, configure, write_status};
-use crate::report::{EtcdMember, MemberStatus, WideId};
+use crate::report::{EtcdMember, TakeoverStatus, WideId};
 
 /// Further connections are closed.
 const CONNECTIONS_MAX: usize = 64;
@@ -27,8 +27,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
-pub(crate) struct PortState {
-    pub status: MemberStatus,
+pub(crate) struct TakeoverPortState {
+    pub status: TakeoverStatus,
     pub received_image: Option<ImageFile>,
     /// The staged cluster, once a node of it has called. That node has seen the fences of all members.
     pub running_cluster: Option<WideId>,
@@ -42,7 +42,7 @@ pub(crate) struct TakeoverPort {
 }
 
 struct Responder {
-    state: Mutex<PortState>,
+    state: Mutex<TakeoverPortState>,
     certificates: Option<Certificates>,
     peer_addresses: Vec<String>,
     temporary_folder: PathBuf,
@@ -68,13 +68,13 @@ impl TakeoverPort {
     pub fn serve(
         listeners: Vec<TcpListener>,
         certificates: Option<Certificates>,
-        status: MemberStatus,
+        status: TakeoverStatus,
         temporary_folder: PathBuf,
     ) -> io::Result<TakeoverPort> {
         listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
         let peer_addresses = status.report.peers().flat_map(EtcdMember::urls).map(|url| url.address).collect();
         let responder = Arc::new(Responder {
-            state: Mutex::new(PortState { status, ..PortState::default() }),
+            state: Mutex::new(TakeoverPortState { status, ..TakeoverPortState::default() }),
             certificates,
             peer_addresses,
             temporary_folder,
@@ -86,7 +86,7 @@ impl TakeoverPort {
         Ok(TakeoverPort { responder, acceptor: Some(acceptor) })
     }
 
-    pub fn state(&self) -> MutexGuard<'_, PortState> {
+    pub fn state(&self) -> MutexGuard<'_, TakeoverPortState> {
         self.responder.state.lock()
     }
 }
@@ -207,7 +207,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let peer_urls = vec![format!("http://{}", listener.local_addr().unwrap())];
         let peer = EtcdMember { peer_urls, ..EtcdMember::default() };
-        let port = TakeoverPort::serve(vec![listener], None, MemberStatus::default(), folder.path().into()).unwrap();
+        let port = TakeoverPort::serve(vec![listener], None, TakeoverStatus::default(), folder.path().into()).unwrap();
         let [right, wrong] = [b"right", b"wrong"].map(|bytes| ImageFile::store(&bytes[..], folder.path()).unwrap());
         assert!(upload(&peer, None, &right).is_err());
         port.state().status.awaited_image = Some(right.id.clone());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request                                     answer
-//! | "TAKEOVER/1 status\r\n" |                 | "TAKEOVER" | length u32, big-endian | MemberStatus |
+//! | "TAKEOVER/1 status\r\n" |                 | "TAKEOVER" | length u32, big-endian | TakeoverStatus |
 //! | "TAKEOVER/1 upload\r\n" | an image |      the same, after the image is stored
 //! ```
 //!
@@ -13,15 +13,21 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use prost::Message;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::url::Url;
+use raftkv_base::{ClusterId, InstanceId, LogIndex, NodeId};
 use raftkv_tls::{Certificates, PeerStream};
+use raftkv_wire::{Hello, Identity};
 
 use crate::image::ImageFile;
-use crate::report::{EtcdMember, MemberStatus};
+use crate::report::{EtcdMember, MemberReport, TakeoverStatus};
 
 pub(crate) const STATUS_REQUEST: &[u8; 19] = b"TAKEOVER/1 status\r\n";
 pub(crate) const UPLOAD_REQUEST: &[u8; 19] = b"TAKEOVER/1 upload\r\n";
+/// The error of [`ask_status`] if a node answers.
+pub(crate) const RUNS_AS_NODE: io::ErrorKind = io::ErrorKind::Unsupported;
 const ANSWER_MAGIC: &[u8; 8] = b"TAKEOVER";
 const STATUS_BYTES_MAX: usize = 64 * 1024;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +46,7 @@ pub(crate) fn configure(socket: &TcpStream) -> io::Result<()> {
     socket.set_write_timeout(Some(IO_TIMEOUT))
 }
 
-pub(crate) fn ask_status(peer: &EtcdMember, certificates: Option<&Certificates>) -> io::Result<MemberStatus> {
+pub(crate) fn ask_status(peer: &EtcdMember, certificates: Option<&Certificates>) -> io::Result<TakeoverStatus> {
     let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
     stream.write_all(STATUS_REQUEST)?;
     read_status(&mut *stream)
@@ -53,13 +59,44 @@ pub(crate) fn upload(peer: &EtcdMember, certificates: Option<&Certificates>, ima
     read_status(&mut *stream).map(|_| ())
 }
 
-pub(crate) fn write_status(stream: &mut dyn Stream, status: &MemberStatus) -> io::Result<()> {
+/// Tells the node at `peer` that etcd's cluster lists it. If it has formed a cluster alone on an empty directory, its guard against
+/// the wrong cluster stops it. Every node refuses this hello, because the sender and the receiver have the same id.
+pub(crate) fn report_listing(
+    own: &MemberReport,
+    peer: &EtcdMember,
+    certificates: Option<&Certificates>,
+) -> io::Result<()> {
+    let id = NodeId::new(((own.member >> 32) as u32).max(1)).expect("the number is not 0");
+    let own_url = own.sender().into_iter().flat_map(EtcdMember::urls).next();
+    let from = Identity {
+        id,
+        level: PEER_PROTOCOL_LEVEL,
+        level_min: PEER_PROTOCOL_LEVEL,
+        cluster_name: String::new(),
+        cluster: Some(ClusterId(own.etcd_cluster.into())),
+        instance: InstanceId(own.instance.get()),
+        address: own_url.map(|url| url.address).unwrap_or_default().into(),
+        data_bytes_max: 0,
+        members_index: LogIndex(1),
+        founders: Vec::new(),
+        http_url: String::new(),
+        takes_addresses: false,
+    };
+    let mut hello = BytesMut::new();
+    raftkv_wire::encode_hello(&Hello { expects_directory: true, ..Hello::new(from, id) }, &mut hello);
+    let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
+    stream.write_all(&hello)?;
+    stream.flush()?;
+    stream.read_exact(&mut [0])
+}
+
+pub(crate) fn write_status(stream: &mut dyn Stream, status: &TakeoverStatus) -> io::Result<()> {
     let message = status.encode_to_vec();
     stream.write_all(&[&ANSWER_MAGIC[..], &(message.len() as u32).to_be_bytes(), &message].concat())?;
     stream.flush()
 }
 
-fn read_status(stream: &mut dyn Stream) -> io::Result<MemberStatus> {
+fn read_status(stream: &mut dyn Stream) -> io::Result<TakeoverStatus> {
     stream.flush()?;
     let mut magic = [0; ANSWER_MAGIC.len()];
     stream.read_exact(&mut magic).map_err(|error| match error.kind() {
@@ -71,7 +108,8 @@ fn read_status(stream: &mut dyn Stream) -> io::Result<MemberStatus> {
         return Err(io::Error::other("etcd still runs there; all members must stop, and then start as raftkv"));
     }
     if magic != *ANSWER_MAGIC {
-        return Err(io::Error::other("it runs without a takeover: it has finished, or has found no data of etcd"));
+        let why = "it runs without a takeover: it has finished, or has found no data of etcd";
+        return Err(io::Error::new(RUNS_AS_NODE, why));
     }
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
@@ -81,7 +119,7 @@ fn read_status(stream: &mut dyn Stream) -> io::Result<MemberStatus> {
     }
     let mut message = vec![0; length];
     stream.read_exact(&mut message)?;
-    Ok(MemberStatus::decode(&message[..])?)
+    Ok(TakeoverStatus::decode(&message[..])?)
 }
 
 fn dial(url: &Url, certificates: Option<&Certificates>) -> io::Result<Box<dyn Stream>> {

@@ -89,7 +89,7 @@ pub(crate) struct DatabaseSummary {
 
 /// Describes one member's files. The same files and the same instance id always give the same report.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Report {
+pub(crate) struct MemberReport {
     #[prost(uint64, tag = "1")]
     pub etcd_cluster: u64,
     #[prost(uint64, tag = "2")]
@@ -106,7 +106,7 @@ pub(crate) struct Report {
     pub database: DatabaseSummary,
 }
 
-impl Report {
+impl MemberReport {
     pub fn sender(&self) -> Option<&EtcdMember> {
         self.members.iter().find(|member| member.id == self.member)
     }
@@ -123,9 +123,9 @@ impl Report {
 
 /// A member's report, and its progress.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct MemberStatus {
+pub(crate) struct TakeoverStatus {
     #[prost(message, required, tag = "1")]
-    pub report: Report,
+    pub report: MemberReport,
     #[prost(message, optional, tag = "2")]
     pub awaited_image: Option<ImageId>,
     /// The cluster whose files are durably staged.

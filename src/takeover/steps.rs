@@ -12,15 +12,16 @@ use crate::decision::check_agreement;
 use crate::error::TakeoverError;
 use crate::etcd::EtcdFiles;
 use crate::image::ImageFile;
-use crate::plan::{Plan, check_members};
+use crate::plan::{ClusterPlan, check_members};
 use crate::port::TakeoverPort;
-use crate::protocol::{ask_status, upload};
-use crate::report::{DatabaseSummary, EtcdMember, MemberStatus, Report, WideId};
+use crate::protocol::{RUNS_AS_NODE, ask_status, report_listing, upload};
+use crate::report::{DatabaseSummary, EtcdMember, MemberReport, TakeoverStatus, WideId};
 use crate::{Requirements, TakeoverSettings};
 
 /// The pause between two rounds grows from the first to the second length while nothing changes.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A node that has formed alone serves after 300 ms, and should hear from this member before that.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// A member that refuses the reports still answers for this time, so that the others reach the same conclusion.
 const REFUSAL_DELAY: Duration = Duration::from_secs(2);
 
@@ -40,7 +41,7 @@ pub(crate) fn run(
     for member in report.members.iter().filter(|member| !member.has_started()) {
         log::warn!("takeover: {member} is not awaited; it can join afterwards, with an empty directory");
     }
-    let status = MemberStatus {
+    let status = TakeoverStatus {
         report: report.clone(),
         awaited_image: None,
         staged: staged.and_then(|identity| identity.cluster).map(|cluster| WideId::new(cluster.0)),
@@ -56,7 +57,7 @@ pub(crate) fn run(
 
 fn check_requirements(
     settings: &TakeoverSettings<'_>,
-    own: &Report,
+    own: &MemberReport,
     database: &DatabaseSummary,
 ) -> Result<(), TakeoverError> {
     let requirements = Requirements {
@@ -67,7 +68,7 @@ fn check_requirements(
     (settings.check)(&requirements).map_err(TakeoverError::Refused)
 }
 
-fn refuse_after_delay(own: &Report, why: String) -> TakeoverError {
+fn refuse_after_delay(own: &MemberReport, why: String) -> TakeoverError {
     if own.peers().next().is_some() {
         thread::sleep(REFUSAL_DELAY);
     }
@@ -77,7 +78,7 @@ fn refuse_after_delay(own: &Report, why: String) -> TakeoverError {
 struct Takeover<'a> {
     settings: &'a TakeoverSettings<'a>,
     directory: &'a TakeoverDirectory,
-    report: Report,
+    report: MemberReport,
     /// The image of this member's own database.
     image: ImageFile,
     port: TakeoverPort,
@@ -123,6 +124,12 @@ impl Takeover<'_> {
                     check_agreement(&self.report, peer, &answer.report).map_err(refuse)?;
                     answers.push(answer);
                 }
+                // No member can have finished before this one has fenced.
+                Err(error) if error.kind() == RUNS_AS_NODE && !self.directory.is_fenced() => {
+                    // The next round repeats a failed report.
+                    let _ = report_listing(&self.report, peer, self.settings.dial_certificates.as_ref());
+                    missing.push(format!("{peer}: it runs without etcd's data; check that its volume is mounted"));
+                }
                 Err(error) => missing.push(format!("{peer}: {error}")),
             }
         }
@@ -130,11 +137,11 @@ impl Takeover<'_> {
             return Ok(Round::WaitsFor(missing.join("; and for ")));
         }
         let reports = answers.iter().map(|answer| &answer.report).chain([&self.report]).collect();
-        self.follow(&Plan::of(reports).map_err(refuse)?, &answers)
+        self.follow(&ClusterPlan::of(reports).map_err(refuse)?, &answers)
     }
 
     /// `answers` have the order of the peers.
-    fn follow(&self, plan: &Plan<'_>, answers: &[MemberStatus]) -> Result<Round, TakeoverError> {
+    fn follow(&self, plan: &ClusterPlan<'_>, answers: &[TakeoverStatus]) -> Result<Round, TakeoverError> {
         let planned = Some(WideId::new(plan.members.cluster.0));
         if self.port.state().status.staged != planned {
             self.check_room(&plan.source.database)?;
@@ -184,7 +191,7 @@ impl Takeover<'_> {
         Ok(())
     }
 
-    fn take_or_await_image(&self, plan: &Plan<'_>) -> Option<ImageFile> {
+    fn take_or_await_image(&self, plan: &ClusterPlan<'_>) -> Option<ImageFile> {
         let wanted = &plan.source.database.image;
         let mut state = self.port.state();
         let image = state.received_image.take().filter(|image| image.id == *wanted);
@@ -192,7 +199,7 @@ impl Takeover<'_> {
         image
     }
 
-    fn stage(&self, plan: &Plan<'_>, image: &ImageFile) -> Result<(), TakeoverError> {
+    fn stage(&self, plan: &ClusterPlan<'_>, image: &ImageFile) -> Result<(), TakeoverError> {
         self.port.state().status.staged = None;
         self.port.state().status.awaited_image = None;
         let node = plan.node_ids[&self.report.member];

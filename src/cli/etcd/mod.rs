@@ -118,9 +118,12 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     storage::apply(&flags, &mut setup)?;
     ports::apply(&flags, &tls, &mut setup)?;
     let ports = ports::bind(&flags, &tls, &mut setup)?;
+    args.access.check_audit_log()?;
     takeover::run(&flags, &tls, &mut setup)?;
     cluster::apply(&flags, &tls, &mut setup)?;
     checks::members(&setup.settings, Audience::Operator)?;
+    // A member that could not join has ended by now, and etcd can still start on its empty directory.
+    raftkv_takeover::fence(&setup.settings.data_dir).map_err(|error| error.to_string())?;
     let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
     let mut node = node::start_node(&setup.settings, &setup.more).map_err(|error| error.to_string())?;
     node.access.shared.served.set_token_rules(token_rules);

@@ -1,5 +1,7 @@
 //! Gives the takeover of etcd's data its settings, and says whether this node could run on these data.
 
+use std::path::Path;
+
 use raftkv_base::address::is_loopback;
 use raftkv_base::mebibytes;
 use raftkv_net::SplitTls;
@@ -11,9 +13,13 @@ use super::Setup;
 use super::flags::Flags;
 use super::tls::EtcdTls;
 
-/// Afterwards, etcd can't start on the data directory, which holds a node's files or none.
+/// Afterwards, the data directory holds a node's files or none.
 pub fn run(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
     let Setup { settings, more, .. } = &*setup;
+    if let Some(folder) = flags.path("wal-dir") {
+        check_wal_dir(folder, &settings.data_dir)?;
+        log::warn!("--wal-dir is ignored, except for a takeover of etcd's log: raftkv's log is in --data-dir");
+    }
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
     let listens_with_tls = flags.urls("listen-peer-urls").iter().any(|url| url.scheme.has_tls());
     let takeover = TakeoverSettings {
@@ -31,6 +37,17 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String
         },
     };
     take_over(&takeover).map_err(|error| error.to_string())
+}
+
+fn check_wal_dir(folder: &Path, data_dir: &Path) -> Result<(), String> {
+    let own_log = data_dir.join("wal").canonicalize().ok();
+    if data_dir.join("member").is_dir() && own_log.is_some() && own_log == folder.canonicalize().ok() {
+        return Err(format!(
+            "raftkv needs the name {} for its own log; rename that folder with etcd's log, and correct --wal-dir",
+            folder.display()
+        ));
+    }
+    Ok(())
 }
 
 fn check_size(setup: &Setup, data_bytes: u64) -> Result<(), String> {

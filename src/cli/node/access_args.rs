@@ -1,6 +1,7 @@
 //! The options of a node for the audit log, for scripts, and for a lost root password.
 
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{ArgAction, Args};
@@ -67,16 +68,26 @@ impl AccessArgs {
         Ok(Some(password))
     }
 
+    /// Finds a faulty path before the node's id is known. It opens no pipe, because the reader would then see its end.
+    pub fn check_audit_log(&self) -> Result<(), String> {
+        let Some(path) = &self.audit_log else { return Ok(()) };
+        let checked = if path.exists() && !path.is_dir() {
+            rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(std::io::Error::from)
+        } else {
+            std::fs::File::options().append(true).create(true).mode(0o600).open(path).map(drop)
+        };
+        checked.map_err(|error| audit_log_error(path, &error))
+    }
+
     pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
         let Some(path) = &self.audit_log else { return Ok(None) };
-        let log = AuditLog::open(path, node).map_err(|error| {
-            format!(
-                "--audit-log {} can't be opened: {error}; name a file in a folder that this user may write",
-                path.display()
-            )
-        })?;
+        let log = AuditLog::open(path, node).map_err(|error| audit_log_error(path, &error))?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
         Ok(Some(log))
     }
+}
+
+fn audit_log_error(path: &Path, error: &std::io::Error) -> String {
+    format!("--audit-log {} can't be opened: {error}; name a file in a folder that this user may write", path.display())
 }

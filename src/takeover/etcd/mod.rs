@@ -29,17 +29,17 @@ use std::path::{self, Path, PathBuf};
 use database::DatabaseFacts;
 use raftkv_kv::Store;
 use records::{FileEnd, read_records};
-use requests::Effect;
+use requests::RequestEffect;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
-use unapplied::{AppliedState, first_unapplied};
+use unapplied::{EtcdState, first_unapplied};
 use v2_store::V2Store;
 use wal::EtcdLog;
 
 use crate::TakeoverSettings;
 use crate::error::{BY_SNAPSHOT, TakeoverError};
 use crate::image::ImageFile;
-use crate::report::{LogSummary, Report, WideId};
+use crate::report::{LogSummary, MemberReport, WideId};
 
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// Without keys of the v2 API, such a file has less than 1 MiB.
@@ -93,8 +93,8 @@ impl EtcdFiles {
         &self,
         instance: WideId,
         temporary_folder: &Path,
-        check: impl FnOnce(&Report) -> Result<(), TakeoverError>,
-    ) -> Result<(Report, ImageFile), TakeoverError> {
+        check: impl FnOnce(&MemberReport) -> Result<(), TakeoverError>,
+    ) -> Result<(MemberReport, ImageFile), TakeoverError> {
         let mut facts = DatabaseFacts::read(&self.database)?;
         let mut log = self.read_log(facts.applied)?;
         let owner = log.owner.ok_or_else(|| TakeoverError::damaged(&self.wal_dir, "the log names no member"))?;
@@ -105,7 +105,7 @@ impl EtcdFiles {
 
         let image = ImageFile::convert(received.as_ref().unwrap_or(&self.database), temporary_folder)?;
         log.term_ends.retain(|end| end.index >= committed);
-        let mut report = Report {
+        let mut report = MemberReport {
             etcd_cluster: owner.cluster,
             member: owner.member,
             instance,
@@ -116,10 +116,10 @@ impl EtcdFiles {
         check(&report)?;
 
         log.effects.retain(|(index, _)| *index > facts.applied);
-        let needs_keys = log.effects.iter().any(|(_, effect)| matches!(effect, Effect::Database(Some(_))));
+        let needs_keys = log.effects.iter().any(|(_, effect)| matches!(effect, RequestEffect::Database(Some(_))));
         let keys = if needs_keys { image.reader()?.load(|_| Ok(()))? } else { Store::new() };
         let has_authentication = report.database.has_authentication;
-        let state = AppliedState { keys: keys.view(), leases: facts.leases, has_authentication };
+        let state = EtcdState { keys: keys.view(), leases: facts.leases, has_authentication };
         report.log.first_unapplied = first_unapplied(&log.effects, committed, &state);
         Ok((report, image))
     }

@@ -9,7 +9,7 @@ const ACTIVATE_ALARM: i32 = 1;
 pub(super) const CORRUPT_ALARM: i32 = 2;
 
 /// The part of etcd's state that an entry may change.
-pub(super) enum Effect {
+pub(super) enum RequestEffect {
     /// `None`: the request is unknown.
     Database(Option<Box<LoggedRequest>>),
     Members(Box<ConfChange>),
@@ -17,31 +17,31 @@ pub(super) enum Effect {
     V2Store(Box<V2Request>),
 }
 
-impl Effect {
+impl RequestEffect {
     /// `None`: the entry changes nothing that raftkv takes over.
-    pub fn of_entry(kind: i32, data: Bytes) -> Option<Effect> {
-        let unknown = Effect::Database(None);
+    pub fn of_entry(kind: i32, data: Bytes) -> Option<RequestEffect> {
+        let unknown = RequestEffect::Database(None);
         match kind {
             NORMAL_ENTRY if data.is_empty() => None,
             NORMAL_ENTRY => match RequestEnvelope::decode(data.clone()) {
-                Ok(RequestEnvelope { request: Some(request) }) => Effect::of_request(request),
+                Ok(RequestEnvelope { request: Some(request) }) => RequestEffect::of_request(request),
                 Ok(_) => Some(unknown),
                 // Requests of the v2 API mostly have no envelope.
-                Err(_) => V2Request::decode(data).map_or(Some(unknown), Effect::of_v2_request),
+                Err(_) => V2Request::decode(data).map_or(Some(unknown), RequestEffect::of_v2_request),
             },
-            CONF_CHANGE_ENTRY => Some(Box::decode(data).map_or(unknown, Effect::Members)),
+            CONF_CHANGE_ENTRY => Some(Box::decode(data).map_or(unknown, RequestEffect::Members)),
             _ => Some(unknown),
         }
     }
 
-    fn of_request(request: LoggedRequest) -> Option<Effect> {
+    fn of_request(request: LoggedRequest) -> Option<RequestEffect> {
         use LoggedRequest::*;
         match request {
-            V2(request) => Effect::of_v2_request(request),
-            Attributes(change) => Some(Effect::Attributes(Box::new(change))),
-            Alarm(AlarmChange { action: ACTIVATE_ALARM, alarm: CORRUPT_ALARM }) => Some(Effect::Database(None)),
+            V2(request) => RequestEffect::of_v2_request(request),
+            Attributes(change) => Some(RequestEffect::Attributes(Box::new(change))),
+            Alarm(AlarmChange { action: ACTIVATE_ALARM, alarm: CORRUPT_ALARM }) => Some(RequestEffect::Database(None)),
             Put(_) | Delete(_) | Txn(_) | Grant(_) | Revoke(_) | EnableAuth(()) | DisableAuth(()) => {
-                Some(Effect::Database(Some(Box::new(request))))
+                Some(RequestEffect::Database(Some(Box::new(request))))
             }
             Range(()) | Login(()) | AuthStatus(()) | GetUser(()) | ListUsers(()) | ListRoles(()) | GetRole(()) => None,
             // The history is not taken over. Without its checkpoint, a lease only lasts longer.
@@ -49,11 +49,11 @@ impl Effect {
         }
     }
 
-    fn of_v2_request(request: V2Request) -> Option<Effect> {
+    fn of_v2_request(request: V2Request) -> Option<RequestEffect> {
         match request.method.as_str() {
-            "PUT" | "POST" | "DELETE" => Some(Effect::V2Store(Box::new(request))),
+            "PUT" | "POST" | "DELETE" => Some(RequestEffect::V2Store(Box::new(request))),
             "QGET" | "SYNC" => None,
-            _ => Some(Effect::Database(None)),
+            _ => Some(RequestEffect::Database(None)),
         }
     }
 }

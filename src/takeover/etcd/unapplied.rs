@@ -10,7 +10,9 @@ use bytes::Bytes;
 use raftkv_api::KeyRange;
 use raftkv_kv::View;
 
-use super::requests::{Effect, LoggedCompare, LoggedDelete, LoggedOperation, LoggedPut, LoggedRequest, LoggedTxn};
+use super::requests::{
+    LoggedCompare, LoggedDelete, LoggedOperation, LoggedPut, LoggedRequest, LoggedTxn, RequestEffect,
+};
 
 const TARGET_VERSION: i32 = 0;
 const TARGET_CREATE: i32 = 1;
@@ -22,34 +24,34 @@ const LESS: i32 = 2;
 const NOT_EQUAL: i32 = 3;
 
 /// The content of the database.
-pub(super) struct AppliedState<'a> {
+pub(super) struct EtcdState<'a> {
     pub keys: View<'a>,
     pub leases: BTreeSet<u64>,
     pub has_authentication: bool,
 }
 
 /// `effects` follow the applied index. The caller has applied the changes of members up to `committed`.
-pub(super) fn first_unapplied(effects: &[(u64, Effect)], committed: u64, state: &AppliedState<'_>) -> Option<u64> {
+pub(super) fn first_unapplied(effects: &[(u64, RequestEffect)], committed: u64, state: &EtcdState<'_>) -> Option<u64> {
     let mut replay = TrialReplay { state, revoked_at: BTreeMap::new(), granted: BTreeSet::new() };
     for (index, effect) in effects.iter().take_while(|(index, _)| *index <= committed) {
-        if let Effect::Database(Some(request)) = effect
+        if let RequestEffect::Database(Some(request)) = effect
             && let LoggedRequest::Revoke(revoke) = &**request
         {
             replay.revoked_at.insert(revoke.lease, *index);
         }
     }
     let found = effects.iter().find(|(index, effect)| match effect {
-        Effect::Database(Some(request)) => replay.may_change(*index, request),
-        Effect::Database(None) => true,
-        Effect::Members(_) => *index > committed,
-        Effect::V2Store(request) => *index > committed && request.is_for_keys(),
-        Effect::Attributes(_) => false,
+        RequestEffect::Database(Some(request)) => replay.may_change(*index, request),
+        RequestEffect::Database(None) => true,
+        RequestEffect::Members(_) => *index > committed,
+        RequestEffect::V2Store(request) => *index > committed && request.is_for_keys(),
+        RequestEffect::Attributes(_) => false,
     });
     found.map(|(index, _)| *index)
 }
 
 struct TrialReplay<'a> {
-    state: &'a AppliedState<'a>,
+    state: &'a EtcdState<'a>,
     /// The last committed entry that revokes each lease.
     revoked_at: BTreeMap<u64, u64>,
     /// The leases that exist at this entry, perhaps only until a later one.
@@ -147,8 +149,8 @@ mod tests {
         let mut store = Store::new();
         let operations = vec![Operation::Put { key: "a".into(), value: "1".into() }].into();
         store.apply(&Command { operations, ..Command::default() });
-        let effects = requests.into_iter().map(|request| Effect::Database(Some(Box::new(request))));
-        let state = AppliedState { keys: store.view(), leases: [7].into(), has_authentication: false };
+        let effects = requests.into_iter().map(|request| RequestEffect::Database(Some(Box::new(request))));
+        let state = EtcdState { keys: store.view(), leases: [7].into(), has_authentication: false };
         first_unapplied(&Vec::from_iter((1..).zip(effects)), committed, &state)
     }
 

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::checksum::crc32c;
 use super::records::invalid;
-use super::requests::{ConfChange, Effect, V2Request};
+use super::requests::{ConfChange, RequestEffect, V2Request};
 use crate::report::EtcdMember;
 
 const ADD_VOTER: i32 = 0;
@@ -103,9 +103,9 @@ impl V2Store {
     }
 
     /// After a restore, only the first entries of the log name the members. These members have data, although they never ran.
-    pub fn add_names_of_founders(&mut self, effects: &[(u64, Effect)]) -> io::Result<()> {
+    pub fn add_names_of_founders(&mut self, effects: &[(u64, RequestEffect)]) -> io::Result<()> {
         for (_, effect) in effects {
-            if let Effect::Members(change) = effect
+            if let RequestEffect::Members(change) = effect
                 && change.kind == ADD_VOTER
                 && let Some(member) = self.members.get_mut(&change.member)
                 && member.name.is_empty()
@@ -117,25 +117,25 @@ impl V2Store {
     }
 
     /// `buckets` are the members according to the database.
-    pub fn apply(&mut self, effect: &Effect, buckets: &V2Store) -> io::Result<()> {
+    pub fn apply(&mut self, effect: &RequestEffect, buckets: &V2Store) -> io::Result<()> {
         match effect {
-            Effect::Members(change) => self.change_members(change, buckets)?,
-            Effect::Attributes(change) => {
+            RequestEffect::Members(change) => self.change_members(change, buckets)?,
+            RequestEffect::Attributes(change) => {
                 self.set_attributes(
                     change.member,
                     change.attributes.name.clone(),
                     change.attributes.client_urls.clone(),
                 );
             }
-            Effect::V2Store(request) if request.is_for_keys() => self.change_keys(request),
-            Effect::V2Store(request) => {
+            RequestEffect::V2Store(request) if request.is_for_keys() => self.change_keys(request),
+            RequestEffect::V2Store(request) => {
                 let id = request.path.strip_prefix(b"/0/members/").and_then(|rest| rest.strip_suffix(b"/attributes"));
                 if let Some(id) = id {
                     let json = parse(&request.value)?;
                     self.set_attributes(parse_id(id)?, text(&json["name"]), texts(&json["clientURLs"]));
                 }
             }
-            Effect::Database(_) => {}
+            RequestEffect::Database(_) => {}
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::records::{ENTRY, HARD_STATE, METADATA, SNAPSHOT, WalRecord, invalid};
-use super::requests::Effect;
+use super::requests::RequestEffect;
 use crate::report::LogPosition;
 
 /// Most bytes of requests that are kept for a comparison with the database. Further ones count as unapplied writes.
@@ -47,7 +47,7 @@ pub(super) struct EtcdLog {
     /// The last entry of each term.
     pub term_ends: Vec<LogPosition>,
     /// The entries that may change the members, the v2 store or the database, with their indexes.
-    pub effects: Vec<(u64, Effect)>,
+    pub effects: Vec<(u64, RequestEffect)>,
     pub is_torn: bool,
     snapshots: Vec<LogPosition>,
     /// The log has no gap after this index. A snapshot from the leader leaves a gap, and so does the removal of old files.
@@ -88,8 +88,8 @@ impl EtcdLog {
         self.term_ends.push(LogPosition { index, term });
 
         let bytes = data.len();
-        let Some(mut effect) = Effect::of_entry(kind, data) else { return Ok(()) };
-        if let Effect::Database(request) = &mut effect {
+        let Some(mut effect) = RequestEffect::of_entry(kind, data) else { return Ok(()) };
+        if let RequestEffect::Database(request) = &mut effect {
             if index <= self.applied {
                 return Ok(());
             }

@@ -410,3 +410,50 @@ fn nothing_changes_until_all_members_accept_each_others_certificates() {
     all[0].wait_until_ready();
     assert_eq!(content(&all[0], &["--consistency=s"]), before);
 }
+
+#[test]
+fn members_that_take_over_separate_clusters_and_name_each_other_stop_serving() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = [Member::new("one"), Member::new("two")];
+    start_etcd(&mut all);
+    stop_all(&mut all);
+    let flag = format!("--initial-cluster={}", initial_cluster(&all));
+    all.iter_mut().for_each(|member| as_raftkv(member).flag(&flag).spawn());
+    all.iter_mut().for_each(|member| member.wait_for_log("is the wrong cluster"));
+}
+
+#[test]
+fn a_waiting_member_stops_a_member_that_has_started_without_its_volume() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = members(2);
+    start_etcd(&mut all);
+    stop_all(&mut all);
+    fs::remove_dir_all(all[0].data_dir()).unwrap();
+    all[0].flags.clear();
+    all.iter_mut().for_each(|member| as_raftkv(member).spawn());
+    all[0].wait_for_log("is the wrong cluster");
+    all[1].wait_for_log("check that its volume is mounted");
+}
+
+#[test]
+fn a_start_that_fails_by_its_settings_leaves_the_directory_to_etcd() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = members(2);
+    all[0].flags.clear();
+    as_etcd(&mut all[0]).start();
+    assert!(all[1].flag("--initial-cluster-state=existing").refusal().contains("can't join members of etcd"));
+    assert!(names(&all[1].data_dir()).is_empty());
+
+    let member = &mut all[0];
+    member.stop();
+    assert_refused(member.variable("RAFTKV_NODE_AUDIT_LOG", "absent/audit"), "can't be opened");
+    fs::rename(member.data_dir().join("member/wal"), member.data_dir().join("wal")).unwrap();
+    member.variable("RAFTKV_NODE_AUDIT_LOG", "audit").flag("--wal-dir=data/wal");
+    assert!(member.refusal().contains("correct --wal-dir"));
+}

@@ -35,6 +35,10 @@ impl RunningCluster {
                     answers.push(RunningCluster { name: cluster_name, members, index });
                 }
                 Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
+                // etcd takes the question for an incomplete request in HTTP.
+                Err(QueryError::Unanswered(error)) if error.kind() == std::io::ErrorKind::TimedOut => failures.push(
+                    format!("{url}: it does not answer; etcd may run there, and raftkv can't join members of etcd"),
+                ),
                 Err(QueryError::Unreachable(error) | QueryError::Unanswered(error)) => {
                     failures.push(format!("{url}: {error}"))
                 }
@@ -58,12 +62,21 @@ impl RunningCluster {
     }
 
     /// Refuses to form a cluster that already runs, unless it has formed with this directory.
-    pub fn check_founder(&self, urls: &[Url], instance: Option<InstanceId>) -> Result<(), String> {
+    pub fn check_founder(&self, id: NodeId, urls: &[Url], instance: Option<InstanceId>) -> Result<(), String> {
         let Some(member) = self.member_at(urls) else { return Ok(()) };
         if member.instance.is_none() {
             return Err(
                 "a running cluster has added this member; start it with --initial-cluster-state=existing".to_string()
             );
+        }
+        if member.id != id {
+            // The flags may describe a successor with another token. It can't form before the answering member has stopped.
+            log::warn!(
+                "a running cluster lists member {:x} at this peer URL, and this directory lacks its data. If that is a mistake, \
+                 mount its volume, or remove the member and add it again. A new cluster forms only once all members start empty",
+                member.id.get()
+            );
+            return Ok(());
         }
         check_directory(member, instance)
     }

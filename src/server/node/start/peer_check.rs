@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use raftkv_api::{ErrorCode, Status};
+use raftkv_base::LogIndex;
 use raftkv_base::url::Url;
 use raftkv_client::{Client, ClientSettings, Patience};
 use raftkv_net::{MemberQuery, QueryAnswer, SharedRoster};
@@ -111,7 +112,8 @@ impl CheckedNode {
         let own = self.roster.get().known.members.cluster;
         let members = report.members.filter(|members| cluster_name == self.cluster_name && members.cluster != own)?;
         let serves = if members.all().count() == 1 {
-            report.follows_restore
+            // A takeover keeps etcd's revision, so only the index of its members shows that the cluster did not begin empty.
+            report.follows_restore || report.index > LogIndex(1)
         } else {
             question == CheckRound::First && report.reaches_majority
         };
