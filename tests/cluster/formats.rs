@@ -127,7 +127,7 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.await_log(1, "feature level 16", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 13 ("), "{identity}");
+    assert!(identity.contains("\nformat: 14 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }

@@ -238,3 +238,27 @@ fn members_change_to_https_one_at_a_time_and_a_new_member_then_joins_by_tls() {
     new.spawn();
     new.wait_for_log(WRONG_CLUSTER);
 }
+
+#[test]
+fn a_cluster_with_a_new_token_replaces_the_old_one_member_by_member() {
+    let [mut one, mut two] = running();
+    one.etcdctl(&["put", "old", "1"]);
+    lose_volume(&mut one);
+    one.flag("--initial-cluster-token=successor").spawn();
+    one.wait_for_log("a running cluster lists member");
+    lose_volume(&mut two);
+    two.flag("--initial-cluster-token=successor").start();
+    assert_eq!(two.etcdctl(&["get", "old"]), "");
+}
+
+/// The snapshot names a voter and an unstarted learner. An entry after it changes the learner's URLs.
+#[test]
+fn a_directory_of_format_14_opens_with_the_names_and_urls_of_its_members() {
+    let mut member = Member::new("golden");
+    crate::common::golden::expand(include_str!("../../golden/format-14/directory.txt"), &member.data_dir());
+    member.start();
+    assert_eq!(member.etcdctl(&["get", "", "--prefix"]), "logged\n2\nsaved\n1\n");
+    let list = member.etcdctl(&["member", "list"]);
+    assert!(list.contains("started, golden, http://127.0.14.1:1,"), "{list}");
+    assert!(list.contains("unstarted, , http://127.0.14.3:1,http://127.0.14.4:1, , true"), "{list}");
+}

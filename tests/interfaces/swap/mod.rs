@@ -5,7 +5,6 @@ mod members;
 mod metrics;
 mod ports;
 mod quota;
-mod snapshot;
 mod takeover;
 mod tls;
 

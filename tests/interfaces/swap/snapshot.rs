@@ -1,1 +1,0 @@
-//! Snapshots in etcd's format.
