@@ -28,6 +28,7 @@ const FROM_VARIABLES: &[&str] = &[
     "memory-mib",
     "net-threads",
     "request-timeout-ms",
+    "requests-max",
     "rescue-password-file",
     "scripts",
     "scrub-hours",

@@ -76,6 +76,9 @@ fn auto_compaction(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<A
 fn call_limits(flags: &Flags, warnings: &mut Vec<String>) -> Result<CallLimits, String> {
     let count = |name| usize::try_from(flags.number(name)).unwrap_or(usize::MAX);
     let operations = count("max-txn-ops");
+    if operations == 0 {
+        return Err(format!("--max-txn-ops 0 would refuse every transaction; use up to {TRANSACTION_KEYS_MAX}"));
+    }
     warnings.extend(txn_operations_warning(operations));
     let bytes = count("max-request-bytes");
     if bytes == 0 {

@@ -195,6 +195,11 @@ impl SideFlags {
             return Ok(());
         }
         let file = [self.authority, self.dialing[0]].into_iter().find(|name| flags.path(name).is_some());
+        let is_for_metrics = self.tls_url(flags).is_some_and(|url| flags.urls("listen-metrics-urls").contains(&url));
+        if is_for_metrics {
+            // Tools search for this sentence of etcd.
+            return Err("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url".into());
+        }
         match self.tls_url(flags).map(|url| url.to_string()).or(file.map(|name| format!("--{name}"))) {
             Some(user) => Err(format!("{user} needs --{} and --{}", self.own[0], self.own[1])),
             None => Ok(()),
@@ -267,6 +272,7 @@ mod tests {
         let cases: &[(&[&str], &str)] = &[
             (&[CLIENTS], "needs --cert-file"),
             (&[PEERS], "needs --peer-cert-file"),
+            (&["--listen-metrics-urls=https://localhost:1"], "for metrics"),
             (&["--trusted-ca-file=a"], "needs --cert-file"),
             (&["--auto-tls"], "has no https:// URL"),
             (&["--key-file=k"], "both be present"),

@@ -281,7 +281,8 @@ impl AccessControl {
         }
         let message = format!(
             "authentication needs certificates between the nodes, because the member at {address} is not on loopback; start all \
-             nodes with --certs, and without --tls-mode optional; see raftkv manual tls"
+             nodes with --certs, and without --tls-mode optional; with etcd's flags, use peer URLs with https:// and \
+             --peer-trusted-ca-file; see raftkv manual tls"
         );
         Err(Error::new(ErrorCode::BadArguments, message))
     }

@@ -212,7 +212,8 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
         if census.nodes.iter().any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::TlsRequired))) {
             complain(
                 "tls_required: name a client's certificates with --certs DIR or RAFTKV_CERTS. With \
-                 --tls-mode login, a node needs only ca.pem in that folder",
+                 --tls-mode login, a node needs only ca.pem in that folder. A node that runs as etcd also needs a client URL \
+                 on this IP address",
             );
             return Exit::Refused;
         }

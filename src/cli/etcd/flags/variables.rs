@@ -12,7 +12,22 @@ type Variables = BTreeMap<String, OsString>;
 
 pub fn of_etcd(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Variables {
     let named = environment.into_iter().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
-    named.filter(|(name, value)| name.starts_with(PREFIX) && !value.is_empty()).collect()
+    named.filter(|(name, value)| normalized(name).starts_with(PREFIX) && !value.is_empty()).collect()
+}
+
+/// The first name in a file of variables can get the file's byte-order mark.
+fn normalized(name: &str) -> String {
+    name.trim_start_matches('\u{feff}').to_ascii_uppercase()
+}
+
+/// etcd ignores a misspelt name too. To apply it here could lead to another data directory than etcd's.
+fn unrecognized(variable: &str) -> String {
+    let meant = normalized(variable);
+    let warning = format!("unrecognized environment variable {}", variable.escape_debug());
+    match flag_of(&meant) {
+        Some(_) => format!("{warning}; write {meant}, in capitals and without a byte-order mark"),
+        None => warning,
+    }
 }
 
 /// Images and install scripts set `ETCD_VERSION` for their own use.
@@ -25,7 +40,7 @@ fn flag_of(variable: &str) -> Option<&'static Flag> {
 pub fn add(flags: &mut Flags, variables: &Variables) -> Result<(), String> {
     for (variable, value) in variables {
         let Some(flag) = flag_of(variable) else {
-            flags.warnings.push(format!("unrecognized environment variable {variable}"));
+            flags.warnings.push(unrecognized(variable));
             continue;
         };
         if let Some(Given { source, .. }) = flags.given.get(flag.name) {
@@ -34,6 +49,11 @@ pub fn add(flags: &mut Flags, variables: &Variables) -> Result<(), String> {
             ));
         }
         let value = value.to_str().ok_or_else(|| format!("{variable} is not UTF-8"))?;
+        if value.ends_with('\r') {
+            flags
+                .warnings
+                .push(format!("{variable} ends with a carriage return; save its file with LF instead of CRLF"));
+        }
         flags.set(flag, value, variable.clone())?;
     }
     Ok(())
@@ -44,4 +64,22 @@ pub fn unchecked(variables: &Variables) -> impl Iterator<Item = (&'static Flag, 
     variables.iter().filter_map(|(variable, value)| {
         Some((flag_of(variable)?, Given { value: value.to_string_lossy().into_owned(), source: variable.clone() }))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_names_small_letters_a_byte_order_mark_and_a_carriage_return() {
+        for (name, value, cause) in [
+            ("etcd_name", "a", "write ETCD_NAME"),
+            ("\u{feff}ETCD_NAME", "a", "byte-order"),
+            ("ETCD_NAME", "a\r", "CRLF"),
+        ] {
+            let mut flags = Flags::default();
+            add(&mut flags, &of_etcd([(name.into(), value.into())])).unwrap();
+            assert!(flags.warnings.concat().contains(cause), "{name}");
+        }
+    }
 }

@@ -176,7 +176,8 @@ impl Node {
             check_join(settings, &more.join)?;
         }
         let bootstrap = match &more.named_member {
-            Some(member) => member.bootstrap(settings, ClusterId(draw("a cluster id")?)),
+            // etcdctl shows the lower 64 bits, and pads a leading zero with a space, which breaks scripts that parse its output.
+            Some(member) => member.bootstrap(settings, ClusterId(draw("a cluster id")? | (1 << 63))),
             None => bootstrap(settings, joins)?,
         };
         let seed = draw("a seed")? as u64;
