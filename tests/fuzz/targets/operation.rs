@@ -23,8 +23,9 @@ fn first_request(bytes: &[u8], piece_bytes: usize) -> Option<Result<HttpRequest,
 pub fn http_request(bytes: &[u8]) -> bool {
     let whole = within_memory(bytes, || first_request(bytes, usize::MAX));
     assert_eq!(whole, first_request(bytes, 1));
-    let handled =
-        within_memory(bytes, || route(whole?.ok()?, ClientTrust::Trusted, &Default::default(), &Site::default()).ok());
+    // A node makes its site and its counters once, so they are no memory of a request.
+    let site = Site::default();
+    let handled = within_memory(bytes, || route(whole?.ok()?, ClientTrust::Trusted, &Default::default(), &site).ok());
     let Some(HttpStep::Ask(request, _)) = handled else { return false };
     check_frame(&request);
     true
