@@ -104,7 +104,13 @@ fn spans(report: &Value) -> Vec<(u64, u64)> {
 
 #[track_caller]
 fn await_stored(site: &Site, options: &str, revision: Revision) {
-    let is_stored = || spans(&report(site, options)).last().is_some_and(|(_, last)| *last == revision.0);
+    let is_stored = || {
+        let report = report(site, options);
+        // A base can have the revision before the changes reach it. Until then, the report has a gap without damage.
+        let last_gap = report["gaps"].as_array().and_then(|gaps| gaps.last());
+        let is_base_ahead = report["ok"] == true && last_gap.is_some_and(|gap| gap["cause"] == "lost");
+        !is_base_ahead && spans(&report).last().is_some_and(|(_, last)| *last == revision.0)
+    };
     eventually(&format!("revision {revision} is stored"), is_stored);
 }
 
