@@ -139,6 +139,9 @@ fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
     cluster.start_all();
     let keys = fill(&cluster);
     cluster.converge();
+    // After a start from an early snapshot, the data would be small enough for another snapshot at once.
+    let filled = cluster.client().status(&cluster.address(3)).unwrap().commit;
+    cluster.client().snapshot(&cluster.address(3), filled, PATIENCE).unwrap();
     cluster.kill(3);
     let snapshots = cluster.log(3).matches(SNAPSHOT_LINE).count();
     let mut client = cluster.client_of(&[1, 2], PATIENCE);
