@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use std::sync::{LazyLock, OnceLock};
 
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -217,10 +217,14 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
         output::complain(&why);
         return Exit::Usage.into();
     }
-    match parsed.command {
-        Command::Node(args) => node::run_node(*args, &sources),
+    run_command(parsed.command, &matches, &sources)
+}
+
+fn run_command(command: Command, matches: &ArgMatches, sources: &config::Sources) -> ExitCode {
+    match command {
+        Command::Node(args) => node::run_node(*args, sources),
         Command::Etcd(args) => etcd::run(&args.flags),
-        Command::Config(args) => config::run(&args, &sources).into(),
+        Command::Config(args) => config::run(&args, sources).into(),
         Command::Client(mut args) => {
             let given = matches.subcommand().and_then(|(_, client)| client.value_source(SERVERS));
             args.servers_given = given == Some(ValueSource::CommandLine);

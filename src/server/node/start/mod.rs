@@ -175,11 +175,7 @@ impl Node {
         if joins {
             check_join(settings, &more.join)?;
         }
-        let bootstrap = match &more.named_member {
-            // etcdctl shows the lower 64 bits, and pads a leading zero with a space, which breaks scripts that parse its output.
-            Some(member) => member.bootstrap(settings, ClusterId(draw("a cluster id")? | (1 << 63))),
-            None => bootstrap(settings, joins)?,
-        };
+        let bootstrap = bootstrap(settings, more, joins)?;
         let seed = draw("a seed")? as u64;
         let flags = peers_of(settings, &bootstrap);
         let opening = RecoveryProgress::new(name(settings, more, address, &limits, instance));
@@ -205,9 +201,6 @@ impl Node {
             warnings.extend(about_the_options(settings, &opened, cluster, &flags, &more.join));
         }
         log_start(&opened, &warnings, &more, tls.as_ref());
-        if more.net_threads > 1 {
-            log::info!("{} threads serve the clients of each port", more.net_threads);
-        }
         let is_alone = known.members.all().all(|member| member.id == settings.id) && !joins;
         let config = NetConfig {
             me: me(settings, &more, instance, cluster, known),
@@ -354,7 +347,11 @@ fn draw(what: &str) -> Result<u128, NodeError> {
 
 /// All members according to the options. If this node becomes the first leader, the cluster gets the new random id. A node
 /// that joins another cluster forms none, so it has no vote.
-fn bootstrap(settings: &Settings, joins: bool) -> Result<Members, NodeError> {
+fn bootstrap(settings: &Settings, more: &MoreSettings, joins: bool) -> Result<Members, NodeError> {
+    if let Some(member) = &more.named_member {
+        // etcdctl shows the lower 64 bits, and pads a leading zero with a space, which breaks scripts that parse its output.
+        return Ok(member.bootstrap(settings, ClusterId(draw("a cluster id")? | (1 << 63))));
+    }
     let member = |id: NodeId, address: &str| Member { id, instance: None, address: address.into() };
     if joins {
         let own = member(settings.id, &settings.advertise);
@@ -449,6 +446,9 @@ fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls:
     let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
     log::info!("TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
     log::info!("{}", opened.wakes);
+    if more.net_threads > 1 {
+        log::info!("{} threads serve the clients of each port", more.net_threads);
+    }
 }
 
 /// The first line of the log.
