@@ -63,6 +63,10 @@ impl<T: Clone> ChunkedQueue<T> {
 
     /// The number of items at the front for which `is_before` is true. It must be false for all later items.
     pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+        // Each tick asks several times for the size of the whole history. Those searches end at the front.
+        if !self.front().is_some_and(&is_before) {
+            return 0;
+        }
         let number = self.chunks.partition_point(|chunk| chunk.back().is_some_and(&is_before));
         let Some(chunk) = self.chunks.get(number) else { return self.len() };
         let before = number.checked_sub(1).map_or(0, |full| self.chunks[0].len() + full * CHUNK);
