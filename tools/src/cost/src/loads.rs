@@ -54,6 +54,8 @@ pub enum Setting {
     AsUser,
     /// The node holds Kubernetes' objects, and gets this many calls, each after the answer to the last one.
     Kubernetes { calls: u64 },
+    /// The same with a long history, so the node compresses one past version for each update.
+    LongHistory { calls: u64 },
 }
 
 impl Setting {
@@ -61,7 +63,7 @@ impl Setting {
     pub fn depth_and_batches(self) -> (u64, u64) {
         match self {
             Setting::Single => (1, 2560),
-            Setting::Kubernetes { calls } => (1, calls),
+            Setting::Kubernetes { calls } | Setting::LongHistory { calls } => (1, calls),
             _ => (DEPTH, 100),
         }
     }
@@ -80,7 +82,7 @@ const GET_GRPC: Kind = Kind::Grpc(Method {
     is_expected: |response| String::from_utf8_lossy(response).contains(VALUE),
 });
 
-pub const ALL: [Load; 28] = [
+pub const ALL: [Load; 29] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -100,6 +102,7 @@ pub const ALL: [Load; 28] = [
     load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, Some(13_000)),
     load("GET in gRPC", GET_GRPC, Setting::Pipelined, Some(11_000)),
     load("Kubernetes' update", Kind::Grpc(kubernetes::UPDATE), Setting::Kubernetes { calls: 2560 }, None),
+    load("update with compression", Kind::Grpc(kubernetes::UPDATE), Setting::LongHistory { calls: 4096 }, None),
     load("Kubernetes' list page", Kind::Grpc(kubernetes::LIST), Setting::Kubernetes { calls: 64 }, None),
     load("event on a line", Kind::Event { key_count: 1 }, Setting::Pipelined, None),
     load("PUT and its one event", Kind::Event { key_count: DEPTH }, Setting::Pipelined, None),

@@ -188,7 +188,7 @@ impl Counter {
         };
         let all_keys = (DEPTH, KEYS.div_ceil(DEPTH));
         let (fill, filling, warm_up) = match load.setting {
-            Setting::Kubernetes { calls } => {
+            Setting::Kubernetes { calls } | Setting::LongHistory { calls } => {
                 (Kind::Frame(kubernetes::create), (DEPTH, kubernetes::OBJECTS / DEPTH), (1, calls / 4))
             }
             _ => (Kind::Frame(loads::put), all_keys, all_keys),

@@ -26,6 +26,7 @@ pub enum Profiler {
 
 pub struct Nodes {
     profiler: Profiler,
+    has_long_history: bool,
     processes: Vec<Child>,
     /// Node 1 comes first.
     pub addresses: Vec<String>,
@@ -45,6 +46,7 @@ impl Nodes {
         let addresses = listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string()));
         let mut nodes = Nodes {
             profiler,
+            has_long_history: matches!(setting, Setting::LongHistory { .. }),
             processes: Vec::new(),
             addresses: addresses.collect::<io::Result<_>>()?,
             http_address: http.transpose()?.map(|address| address.to_string()),
@@ -87,10 +89,18 @@ impl Nodes {
         let is_counted = id == 1 && self.profiler == Profiler::Callgrind;
         let mut command = self.command(if is_counted { Path::new("valgrind") } else { program });
         if is_counted {
-            command.args(["-q", "--tool=callgrind", "--fair-sched=yes", "--callgrind-out-file=counts"]).arg(program);
+            command.args(["-q", "--tool=callgrind", "--fair-sched=yes", "--callgrind-out-file=counts"]);
+            if !self.has_long_history {
+                // A short history is compressed by age, so the share of that work would depend on the length of the run.
+                command.args(["--toggle-collect=*HistoryCompressor*::step", "--collect-atstart=yes"]);
+            }
+            command.arg(program);
         }
         command.args(["node", "--id", &id.to_string(), "--listen", &self.addresses[id - 1]]);
         command.args(["--data-dir", &format!("node{id}"), "--spin-us", "0"]);
+        if self.has_long_history {
+            command.args(["--history-mib", "256"]);
+        }
         // A panic of this program drops no guards, but closes the pipe.
         command.arg("--exit-on-stdin-close").stdin(Stdio::piped());
         for (peer, address) in (1..).zip(&self.addresses).filter(|(peer, _)| *peer != id) {
