@@ -27,6 +27,8 @@ fn main() -> ExitCode {
 /// machine's modules, which can crash it.
 #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
 #[allow(unsafe_code)]
+// The profile of tools/package comes from a dynamic build. It fits only if `main` has the same branches in both builds.
+#[inline(never)]
 fn use_built_in_name_services() {
     use std::ffi::{c_char, c_int};
 
