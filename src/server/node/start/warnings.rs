@@ -121,7 +121,7 @@ mod tests {
     fn a_node_without_peers_gets_a_warning_now_and_when_peers_are_named_later() {
         let alone = settings(&[]);
         assert!(about_a_new_cluster(&alone).unwrap().contains("a cluster of its own"));
-        let members = bootstrap(&alone, false).unwrap();
+        let members = bootstrap(&alone, &Default::default(), false).unwrap();
         assert_eq!(about_members(&alone, &members, &[]), Vec::<String>::new());
         let joining = settings(&[(2, "two:5001")]);
         assert_eq!(about_a_new_cluster(&joining), None);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn peers_that_differ_from_the_log_cause_a_warning() {
         let three = settings(&[(2, "two:5001"), (3, "three:5001")]);
-        let members = bootstrap(&three, false).unwrap();
+        let members = bootstrap(&three, &Default::default(), false).unwrap();
         assert_eq!(about_members(&three, &members, &flags(&three)), Vec::<String>::new());
         let said = about_members(&settings(&[]), &members, &[]);
         assert!(said[0].starts_with("the options name no peers; the log of cluster"), "{said:?}");
