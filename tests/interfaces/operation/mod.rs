@@ -10,6 +10,7 @@ mod net_threads;
 mod packages;
 mod page;
 mod probes;
+mod production;
 mod resumption;
 mod revocation;
 mod slow;

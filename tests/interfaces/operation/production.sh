@@ -1,0 +1,39 @@
+# shellcheck shell=bash
+# Stand-ins for the commands of the manual's page `production` that would change this machine or reach another one.
+# ROOT stands for the root directory of the current machine. The folders of the other machines are beside it.
+
+# scp -rp FOLDER HOST:
+scp() {
+  cp "$1" "$2" "$ROOT/../${3%:}/root/"
+}
+
+# chown -R USER PATH...
+# The services' users don't exist here, so this only checks the paths.
+chown() {
+  ls -d "${@:3}" >/dev/null
+}
+
+systemctl() {
+  case $* in
+    "enable --now "*)
+      run_unit "$ROOT/etc/systemd/system/$3.service" >"$ROOT/../logs/$3-${ROOT##*/}" 2>&1 &
+      ;;
+    "restart prometheus")
+      prometheus --config.file "$ROOT/etc/prometheus/prometheus.yml" --storage.tsdb.path "$ROOT/var/lib/prometheus" \
+        --web.listen-address "$PROMETHEUS" >"$ROOT/../logs/prometheus" 2>&1 &
+      ;;
+    *)
+      echo "no stand-in for systemctl $*" >&2
+      return 1
+      ;;
+  esac
+}
+
+# Like systemd, this passes on neither the caller's variables nor its directory.
+run_unit() {
+  local variables command
+  mapfile -t variables < <(sed -n 's/^Environment=//p' "$1")
+  read -ra command < <(sed -n 's/^ExecStart=//p' "$1")
+  cd "$ROOT" || return
+  exec env -i "${variables[@]}" "${command[@]}"
+}
