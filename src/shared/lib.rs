@@ -10,6 +10,7 @@
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
+//! | [`cluster_events`] | the recent elections, outages and changes of members, for operators |
 //! | [`counters`] | the counts of refusals, logins and health checks |
 //! | [`audit`] | the events of the audit log |
 
@@ -17,6 +18,7 @@ pub mod audit;
 pub mod call_limits;
 mod charge;
 pub mod client_shares;
+pub mod cluster_events;
 pub mod counters;
 pub mod events;
 pub mod fair_queue;
@@ -39,6 +41,7 @@ pub struct SharedState {
     pub redis: raftkv_redis::SharedRedis,
     pub read_samples: reads::ReadSamples,
     pub client_shares: client_shares::ClientShares,
+    pub cluster_events: cluster_events::ClusterEvents,
     pub refusals: counters::RefusalCounts,
     pub health_counters: counters::HealthCounters,
     pub access_counters: counters::AccessCounters,

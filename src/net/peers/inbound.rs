@@ -12,6 +12,7 @@ use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 use raftkv_base::{Member, NodeId, is_dialable};
+use raftkv_shared::cluster_events::ClusterEventKind;
 use raftkv_shared::events::{ConnectionId, Deliver, FromNet};
 use raftkv_wire::{Hello, HelloReply, Identity, PeerFrame};
 
@@ -82,6 +83,7 @@ impl Peers {
         let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, now);
         table.make_peer(id, PeerInput { from, cluster, process, attempt, heard_at, input, output });
         self.inbound.insert(from, id);
+        self.note_process(hello);
         self.shared.redis.change_channels(|channels| channels.peers_mut().forget(from));
         consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
@@ -91,6 +93,15 @@ impl Peers {
         }
         table.touch(id);
         self.take_peer_frames(table, consensus, id);
+    }
+
+    fn note_process(&mut self, hello: &Hello) {
+        if let Some(attempt) = hello.attempt
+            && self.links.contains_key(&hello.from.id)
+            && self.processes.insert(hello.from.id, attempt.process).is_some_and(|last| last != attempt.process)
+        {
+            self.shared.cluster_events.add((self.clock)(), hello.from.id, ClusterEventKind::Restarted);
+        }
     }
 
     /// A node that knows later members than this one gets a link, too, so that this node can answer it.

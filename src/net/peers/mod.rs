@@ -72,6 +72,8 @@ pub struct Peers {
     attempt: HelloId,
     /// The newest accepted connection of each peer.
     inbound: BTreeMap<NodeId, ConnectionId>,
+    /// The process behind the last accepted hello of each peer. Another process means a restart.
+    processes: BTreeMap<NodeId, NonZeroU64>,
     /// The reasons for refused handshakes that the log has already.
     refusals: BTreeSet<String>,
     /// For each peer that connected again while its older connection was open: the processes that may run under its id.
@@ -102,6 +104,7 @@ impl Peers {
             chunk: vec![0; port.limits.read_chunk_bytes],
             attempt: HelloId { process: NonZeroU64::MIN | RandomState::new().hash_one(seed), number: 0 },
             inbound: BTreeMap::new(),
+            processes: BTreeMap::new(),
             refusals: BTreeSet::new(),
             duplicates: BTreeMap::new(),
             duplicate_warnings: WarningLimit::default(),
@@ -163,6 +166,7 @@ impl Peers {
         for id in former_peers.copied().collect::<Vec<_>>() {
             self.lose_link(table, consensus, id, CloseReason::NotAPeer, "it is no longer a peer");
             self.links.remove(&id);
+            self.processes.remove(&id);
             self.roster.change(|roster| {
                 roster.http_urls.remove(&id);
                 roster.plain_links.remove(&id);

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `problems` | the problems that the Raft state shows |
 //! | `refusal_report` | the refusals at this node's limits |
+//! | `observer` | the events of the cluster, for the live page |
 //! | `dismissal` | when a node that can't serve closes the connections of its clients |
 
 mod dismissal;
+mod observer;
 pub(crate) mod problems;
 mod refusal_report;
 
@@ -22,6 +24,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::availability::why_term_uncommitted;
 use crate::effects::Effects;
 use crate::health::dismissal::update_dismissal;
+use crate::health::observer::ClusterObserver;
 use crate::health::problems::{
     data_loss_problem, describe_lost_vote, describe_silence, disk_space_problem, is_intact, log_problems,
 };
@@ -43,6 +46,7 @@ pub struct NodeHealth {
     /// repeats a report while both processes are alive.
     duplicate_ids: BTreeMap<NodeId, (Moment, String)>,
     refusal_report: RefusalReport,
+    observer: ClusterObserver,
     /// The time of the last [`ToNet::Dismiss`].
     dismissed_at: Moment,
 }
@@ -56,6 +60,7 @@ impl NodeHealth {
             snapshot_refused: None,
             duplicate_ids: BTreeMap::new(),
             refusal_report: RefusalReport::default(),
+            observer: ClusterObserver::default(),
             dismissed_at: now,
         }
     }
@@ -75,6 +80,10 @@ impl NodeHealth {
 
     pub fn on_duplicate_id(&mut self, now: Moment, node: NodeId, text: String) {
         self.duplicate_ids.insert(node, (now, text));
+    }
+
+    pub fn observer(&mut self) -> &mut ClusterObserver {
+        &mut self.observer
     }
 
     pub fn warn_of_refusals(&mut self, state: &StateMachine, now: Moment) {

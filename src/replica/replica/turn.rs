@@ -58,6 +58,7 @@ impl Replica {
                 if report.has_light_writers {
                     self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
                 }
+                self.health.observer().on_fitness_report(now, from);
                 self.placement.on_fitness_report(&self.cluster, now, from, &report)
             }
             FromNet::Told { from, note: PeerNote::HistoryReport(report) } => {
@@ -245,6 +246,7 @@ impl Replica {
         signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         self.state.shared().read_samples.tick(now);
         self.health.warn_of_refusals(&self.state, now);
+        self.health.observer().tick(&self.cluster, self.state.shared(), now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
         for recipient in self.transfers.tick(&self.cluster, now, effects) {
             self.placement.suspend_priorities(&self.cluster);

@@ -1,0 +1,91 @@
+//! The recent events of the cluster as this node has seen them, in bounded memory. They only inform operators.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raftkv_base::{Moment, NodeId, Term};
+
+const EVENTS_MAX: usize = 100;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterEvent {
+    pub at: Moment,
+    pub node: NodeId,
+    pub kind: ClusterEventKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterEventKind {
+    Started,
+    Restarted,
+    Elected(Term),
+    /// The node no longer knows a leader.
+    LostLeader,
+    Down {
+        reason: String,
+    },
+    Up,
+    Added,
+    Removed,
+    Promoted,
+    Demoted,
+    Moved {
+        address: Arc<str>,
+    },
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct RecentEvents {
+    /// The oldest event comes first.
+    pub events: VecDeque<ClusterEvent>,
+    /// An entry outlasts its event.
+    pub down_since: BTreeMap<NodeId, Moment>,
+}
+
+#[derive(Debug, Default)]
+pub struct ClusterEvents(Mutex<RecentEvents>);
+
+impl ClusterEvents {
+    /// `at` may precede the last event, because a node needs some time to notice a failure.
+    #[cold]
+    pub fn add(&self, at: Moment, node: NodeId, kind: ClusterEventKind) {
+        let mut recent = self.0.lock();
+        if let ClusterEventKind::Down { .. } = kind {
+            recent.down_since.insert(node, at);
+        }
+        if recent.events.len() == EVENTS_MAX {
+            recent.events.pop_front();
+        }
+        let place = recent.events.partition_point(|event| event.at <= at);
+        recent.events.insert(place, ClusterEvent { at, node, kind });
+    }
+
+    /// The node is reachable again, or is no longer a member.
+    pub fn end_outage(&self, node: NodeId) {
+        self.0.lock().down_since.remove(&node);
+    }
+
+    pub fn recent(&self) -> RecentEvents {
+        self.0.lock().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_events_stay_in_order_and_an_outage_outlasts_its_event() {
+        let events = ClusterEvents::default();
+        let node = NodeId::new(2).unwrap();
+        events.add(Moment(1), node, ClusterEventKind::Down { reason: String::new() });
+        for time in (2..200).chain([150]) {
+            events.add(Moment(time), node, ClusterEventKind::LostLeader);
+        }
+        let recent = events.recent();
+        assert_eq!((recent.events.len(), recent.events[0].at), (EVENTS_MAX, Moment(101)));
+        assert!(recent.events.iter().is_sorted_by_key(|event| event.at));
+        assert_eq!(recent.down_since[&node], Moment(1));
+    }
+}
