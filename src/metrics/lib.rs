@@ -11,10 +11,12 @@
 //! | `net`, `consensus` | the measurements of these two threads; the wal thread writes to `stages` directly |
 //! | `counters`, `calls`, `peer` | the counters of an event loop; of etcd's calls in that loop; of the links to one peer |
 //! | `bucket_histogram` | durations in etcd's buckets |
+//! | `client_latency` | the latency of whole requests. Only a sample of the turns takes its lock |
 //! | `slow` | the evidence about slow requests, and their causes. Only slow requests and incidents take its lock |
 
 mod bucket_histogram;
 mod calls;
+mod client_latency;
 mod consensus;
 mod counters;
 mod histogram;
@@ -25,6 +27,7 @@ mod stages;
 
 pub use bucket_histogram::BucketHistogram;
 pub use calls::{CallCounters, MethodCounters, STATUS_CODES};
+pub use client_latency::{ClientLatency, LatencyCounts, LatencySummary, TurnGaps};
 pub use consensus::ConsensusMeter;
 pub use counters::NetCounters;
 pub use histogram::{BUCKET_BOUNDS_US, Buckets};

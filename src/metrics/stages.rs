@@ -36,6 +36,7 @@ use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, LATENCY_PERIOD};
 use raftkv_base::{Members, Moment, NodeId, Stage};
 
 use super::bucket_histogram::{BucketHistogram, FSYNC_BOUNDS_US};
+use super::client_latency::ClientLatency;
 use super::histogram::{Buckets, Histogram, Summed};
 use super::slow::Recorder;
 
@@ -57,6 +58,7 @@ pub struct Stages {
     /// [`Stage::Fsync`] in etcd's buckets.
     pub fsyncs: BucketHistogram,
     pub recorder: Recorder,
+    pub client_latency: ClientLatency,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +80,7 @@ impl Stages {
             acks: Default::default(),
             fsyncs: BucketHistogram::new(&FSYNC_BOUNDS_US),
             recorder: Recorder::default(),
+            client_latency: ClientLatency::default(),
         }
     }
 

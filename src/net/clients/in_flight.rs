@@ -143,6 +143,12 @@ impl InFlightRequests {
         Some(UnreadAnswer { summary: timing.summary, caller: timing.caller, blocked: None })
     }
 
+    /// The reads and writes whose answers have arrived in this turn.
+    pub fn answered(&self) -> impl Iterator<Item = &RequestTiming> {
+        let requests = self.answered.iter().map(|place| &self.table[*place as usize % REQUESTS_MAX]);
+        requests.filter(|request| request.may_be_slow).map(|request| &request.timing)
+    }
+
     /// `written`: the loop's last reading of the clock.
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {

@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::{Moment, NodeId};
-use raftkv_metrics::NetMeter;
+use raftkv_metrics::{NetCounters, NetMeter};
 use raftkv_shared::SharedState;
 use raftkv_shared::events::{LoopId, Origin};
 
 use crate::clients::in_flight::{Handoff, InFlightRequests, add_timeline};
+use crate::clients::latency_sampler::LatencySampler;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 use crate::port::PortHandles;
@@ -23,16 +24,18 @@ pub struct RequestMeter {
     shared: Arc<SharedState>,
     stages: NetMeter,
     in_flight: InFlightRequests,
+    latency: LatencySampler,
 }
 
 impl RequestMeter {
-    pub fn new(loop_id: LoopId, port: &PortHandles) -> RequestMeter {
+    pub fn new(loop_id: LoopId, port: &PortHandles, counters: Arc<NetCounters>) -> RequestMeter {
         RequestMeter {
             node: port.node,
             roster: port.roster.clone(),
             shared: Arc::clone(&port.shared),
             stages: NetMeter::new(port.stages.clone()),
             in_flight: InFlightRequests::new(loop_id, port.stages.clone()),
+            latency: LatencySampler::new(loop_id.0.into(), port.stages.clone(), counters),
         }
     }
 
@@ -132,8 +135,11 @@ impl RequestMeter {
     }
 
     #[inline]
-    pub fn end_turn(&mut self) {
+    pub fn end_turn(&mut self, table: &ConnectionTable) {
         self.stages.end_turn();
+        if self.latency.count_turn() {
+            self.latency.sample(&self.in_flight, &self.shared, table.now());
+        }
         self.in_flight.end_turn(self.stages.last_reading());
     }
 }

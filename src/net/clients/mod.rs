@@ -8,6 +8,7 @@
 //! | `recipients` | the dispatcher's way to the connections |
 //! | `budget`, `cost_sampler` | the bound on the work of a turn; samples of that work, which show each client's share |
 //! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
+//! | `latency_sampler` | the latency of whole requests, in a sample of the turns |
 //! | `notices` | messages for the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
 //! | `watches`, `postponed_pages` | the pages of the watch engine; large pages that wait for memory |
@@ -17,6 +18,7 @@ mod budget;
 mod closing;
 mod cost_sampler;
 pub(crate) mod in_flight;
+mod latency_sampler;
 mod lingering;
 mod meter;
 pub(crate) mod multiplexed;
@@ -114,7 +116,7 @@ pub struct Clients {
 impl Clients {
     pub fn new(loop_id: LoopId, handles: &PortHandles, port: ClientPort, counters: Arc<NetCounters>) -> Clients {
         let PortHandles { limits, shared, .. } = handles;
-        let dispatcher = Dispatcher::new(loop_id, Arc::clone(shared), counters, limits.requests_max);
+        let dispatcher = Dispatcher::new(loop_id, Arc::clone(shared), Arc::clone(&counters), limits.requests_max);
         dispatcher.publish_gauges();
         Clients {
             node: handles.node,
@@ -124,7 +126,7 @@ impl Clients {
             phase: LoopPhase::Running,
             clock: handles.clock,
             dispatcher,
-            meter: RequestMeter::new(loop_id, handles),
+            meter: RequestMeter::new(loop_id, handles, counters),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
             sampler: CostSampler::new(loop_id.0.into()),
             notices: Notices::default(),
@@ -187,7 +189,7 @@ impl Clients {
 
     #[inline]
     pub fn end_turn(&mut self, table: &mut ConnectionTable) {
-        self.meter.end_turn();
+        self.meter.end_turn(table);
         self.resume_pages(table);
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.maybe_end_drain(table);
