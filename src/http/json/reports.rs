@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use raftkv_api::{Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup};
-use raftkv_base::NodeId;
+use raftkv_api::{
+    ContinuousBackup, Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+};
+use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
 pub fn status_json(status: &Status) -> Value {
@@ -79,6 +81,7 @@ pub fn storage_json(storage: &StoredData) -> Value {
     json!({
         "snapshot": snapshot,
         "backup": storage.backup.as_ref().map(backup_json),
+        "continuous_backup": storage.continuous_backup.as_ref().map(continuous_backup_json),
         "certificate_expires_ms": storage.certificate_expires_ms,
         "log_bytes": storage.log_bytes,
         "disk_free": storage.disk_free,
@@ -90,6 +93,10 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "history_bytes_max": storage.history.map(|history| history.stored_bytes_max),
         "progress": Value::from_iter(storage.progress.by_name()),
     })
+}
+
+pub fn continuous_backup_json(backup: &ContinuousBackup) -> Value {
+    json!({ "running": backup.is_running(), "lag_ms": whole_ms(backup.lag), "since_poll_ms": whole_ms(backup.since_poll) })
 }
 
 pub fn backup_json(TakenBackup { index, revision, ended_ms, .. }: &TakenBackup) -> Value {

@@ -4,9 +4,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftkv_api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
-use raftkv_base::{NodeId, mebibytes, whole_ms};
+use raftkv_base::{NodeId, mebibytes};
 use raftkv_client::{Census, Client, Seen};
-use raftkv_http::json::{backup_json, storage_json};
+use raftkv_http::json::{backup_json, continuous_backup_json, storage_json};
 use serde_json::{Value, json};
 
 use super::leadership;
@@ -135,12 +135,12 @@ impl Stored<'_> {
             last
         });
         census["last_backup"] = json!(last);
-        census["continuous_backup"] = json!(self.continuous_backup().map(|(node, backup)| json!({
-            "running": backup.is_running(),
-            "lag_ms": whole_ms(backup.lag),
-            "since_poll_ms": whole_ms(backup.since_poll),
-            "node": node.map(NodeId::get),
-        })));
+        let continuous = self.continuous_backup().map(|(node, backup)| {
+            let mut continuous = continuous_backup_json(&backup);
+            continuous["node"] = json!(node.map(NodeId::get));
+            continuous
+        });
+        census["continuous_backup"] = json!(continuous);
     }
 }
 
