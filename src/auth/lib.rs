@@ -48,6 +48,6 @@ pub use denial::keys_text;
 pub use lockout::may_lock_out;
 pub use quotas::{QuotaDelta, Quotas};
 pub use rates::Rates;
-pub use reports::RoleGrant;
+pub use reports::{RoleGrant, rule_text};
 pub use rights::{BACKUP, BUILT_IN_ROLES, HOME, ROOT, Rights};
 pub use state::Access;

@@ -37,6 +37,10 @@ pub struct RoleGrant {
     pub readable_prefix: Option<Bytes>,
 }
 
+pub fn rule_text(rule: &Rule) -> String {
+    format!("{} on {}", rule.permission.as_str(), denial::keys_text(&rule.range, &Home::default()))
+}
+
 fn readable_prefix(Rule { permission, range }: &Rule, home: &Home) -> Option<Bytes> {
     let is_listable = permission.reads() && *range == KeyRange::prefix(&range.start);
     (is_listable && range.start.starts_with(&home.0)).then(|| range.start.slice(home.0.len()..))
@@ -55,11 +59,7 @@ impl Access {
             if let Some(stored) = self.roles.get(role).filter(|_| role != ROOT) {
                 grants.extend(stored.rules.iter().map(|rule| RoleGrant {
                     role: role.clone(),
-                    text: format!(
-                        "{} on {}",
-                        rule.permission.as_str(),
-                        denial::keys_text(&rule.range, &Home::default())
-                    ),
+                    text: rule_text(rule),
                     readable_prefix: readable_prefix(rule, &rights.home),
                 }));
             } else if let Some((_, meaning)) = BUILT_IN_ROLES.iter().find(|(name, _)| name == role) {

@@ -69,7 +69,7 @@ pub struct Rights {
     pub home: Home,
     /// 0 sets no limit.
     pub requests_per_second: u64,
-    pub(crate) roles: Vec<String>,
+    pub roles: Vec<String>,
     powers: Vec<Privilege>,
     keys: Vec<Arc<RoleKeys>>,
 }

@@ -18,7 +18,7 @@ use raftkv_api::access::{Caller, Secret, TOKEN_PREFIX};
 pub const COST: u32 = 10;
 /// One check of a higher cost would keep all other logins waiting for seconds. A format constant.
 const COST_MAX: u32 = 14;
-const SIGNED_PREFIX: &str = "rkvs_";
+pub const SIGNED_PREFIX: &str = "rkvs_";
 
 /// Stands in for the hash of an unknown user, so that the answer takes as long.
 pub(crate) const DECOY_HASH: &str = "$2b$10$......................4kvtVdQnS8yGmJ1cB0pZxWq7uLrT2He";

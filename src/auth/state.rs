@@ -177,7 +177,7 @@ impl Access {
         Some((user.by_password, user.password.clone()?))
     }
 
-    /// Signs a token for etcd's clients. By default, each node accepts the token until the credential ends.
+    /// Signs a token for etcd's clients or the live page. By default, each node accepts the token until the credential ends.
     ///
     /// etcd renews a token at each use, so many clients never log in again. A node doesn't see the uses at other nodes, so it can't
     /// expire an idle token either.

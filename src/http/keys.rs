@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
-use raftkv_api::{Action, Comparison, Expected, Order, Outcome, PagedScan, Request, ScanContent};
+use raftkv_api::{
+    Action, Attribute, Comparison, Expected, Expiry, Instruction, KeyRange, Order, Outcome, PagedScan, Request,
+    RoutineCondition, ScanContent,
+};
 use raftkv_base::Revision;
 use raftkv_wire::{LineForm, Selection};
 use serde_json::json;
@@ -10,7 +13,7 @@ use serde_json::json;
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, ask, respond, unexpected};
+use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use crate::json::{outcome_json, page_json, transaction_json};
 
 pub const PATH: &str = "/v1/kv/";
@@ -34,6 +37,15 @@ impl EntityTag {
 
     fn matches(self, revision: Revision) -> bool {
         if let EntityTag::Of(own) = self { own == revision } else { true }
+    }
+
+    fn condition(self, key: &Bytes, for_any: fn(Bytes) -> RoutineCondition, how: Comparison) -> RoutineCondition {
+        let EntityTag::Of(revision) = self else { return for_any(key.clone()) };
+        RoutineCondition::Each {
+            range: KeyRange::key(key),
+            how,
+            attribute: Attribute::Modified(revision.0.cast_signed()),
+        }
     }
 
     fn expected(self, for_any: Expected, comparison: Comparison) -> Expected {
@@ -64,6 +76,9 @@ pub fn one(request: HttpRequest) -> Handled {
         // A partial upload would replace the whole value.
         "PUT" if request.header("content-range").is_some() => {
             return Err(HttpError::bad("send the whole value, without Content-Range"));
+        }
+        "PUT" if query.is("ttl", "keep") && query.bytes("lease").is_none() => {
+            return put_keeping_lifetime(key, request.body.freeze(), wanted, unwanted);
         }
         "PUT" => {
             Action::put_for(key, request.body.freeze(), query::lifetime(query.bytes("ttl"), query.bytes("lease"))?)
@@ -113,6 +128,20 @@ fn write(action: Action, expected: Vec<Expected>) -> Handled {
         };
         let response = HttpResponse::json(200, &object);
         respond(if has_tag { tagged(response, revision) } else { response })
+    })
+}
+
+/// A transaction can't keep a lifetime, so this put is a routine.
+fn put_keeping_lifetime(key: Bytes, value: Bytes, wanted: Option<EntityTag>, unwanted: Option<EntityTag>) -> Handled {
+    let wanted = wanted.map(|tag| tag.condition(&key, RoutineCondition::Exists, Comparison::Equal));
+    let unwanted = unwanted.map(|tag| tag.condition(&key, RoutineCondition::Absent, Comparison::NotEqual));
+    let put = Instruction::Put { key, value, end: Expiry::Kept };
+    run_routine(Instruction::when(wanted.into_iter().chain(unwanted).collect(), vec![put]), |result, _| {
+        if !result.returned.has_held() {
+            return Err(HttpError::new(412, "unmet", "the key is not in the expected state; read it again"));
+        }
+        let object = outcome_json(&Outcome::Put { revision: result.revision });
+        respond(tagged(HttpResponse::json(200, &object), result.revision))
     })
 }
 

@@ -11,6 +11,7 @@
 //! | `rules` | the services of one listener, and the clients that it admits |
 //! | `origin` | keeps the pages of other sites out |
 //! | `login`, `user` | finds the user of a request; shows its rights |
+//! | `token`, `access` | issues short-lived tokens; shows users, roles and quotas |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
 //! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
@@ -20,11 +21,16 @@
 //! | `limits` | the limits of this crate |
 //! | `json` | answers as JSON |
 //! | `history` | the versions of one key |
+//! | `folders` | listings by folder, and Redis's databases |
+//! | `activity` | the load of the last hour, and the recent events |
 
+mod access;
+mod activity;
 mod connection;
 mod etcd_node;
 mod events;
 mod exchange;
+mod folders;
 mod gateway;
 mod grpc;
 mod history;
@@ -44,6 +50,7 @@ pub mod request;
 pub mod response;
 pub mod routes;
 mod rules;
+mod token;
 mod transaction;
 mod user;
 

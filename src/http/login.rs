@@ -11,11 +11,11 @@ use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Reque
 use raftkv_net::RequestContext;
 use raftkv_shared::users::{UnmatchedCertificate, check_users_confirmed};
 
-use super::gateway;
 use super::request::HttpRequest;
 use super::response::HttpError;
 use super::routes::{Handled, HttpStep, ask};
 use super::rules::{ListenerRules, Services};
+use super::{gateway, token};
 
 #[derive(Clone, Default)]
 pub struct HttpUser {
@@ -27,6 +27,8 @@ pub struct HttpUser {
     awaited: Option<(Option<String>, u64)>,
     /// The certificate, for the requests without a user.
     unmatched: Option<UnmatchedCertificate>,
+    /// The expiry in Unix seconds, if `identity` comes from a signed token.
+    until_s: Option<u64>,
 }
 
 /// The header of a request that needs a login first.
@@ -66,7 +68,7 @@ pub fn check_certificate(
     Ok(())
 }
 
-fn credentials_of(header: &str) -> Result<Credentials, Error> {
+pub fn credentials_of(header: &str) -> Result<Credentials, Error> {
     let malformed = || {
         let message =
             "the header Authorization needs Basic with name:password in base64 and UTF-8, or Bearer with a token";
@@ -112,21 +114,39 @@ impl HttpUser {
             let key = Some((header.map(str::to_string), changes));
             self.identity = context.certified_user().map(Arc::new);
             self.unmatched = context.unmatched_certificate();
+            self.until_s = None;
             (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
             if let Some(header) = header {
-                return Some(HeaderLogin::Needed(credentials_of(header)));
+                return match credentials_of(header) {
+                    Ok(signed) if token::is_signed(&signed) => self.take_signed(signed, context),
+                    credentials => Some(HeaderLogin::Needed(credentials)),
+                };
             }
         }
         let ignored = sent.filter(|_| header.is_none() && !has_lease)?;
         credentials_of(ignored).ok().map(HeaderLogin::IfInEffect)
     }
 
-    /// Moves a request into the user's home.
+    /// Only this port knows signed tokens, so they need no login at the node.
+    fn take_signed(&mut self, signed: Credentials, context: &mut RequestContext<'_>) -> Option<HeaderLogin> {
+        context.has_seen_secret = true;
+        let Some((identity, until_s)) = token::identify(&signed, context.shared()) else {
+            *self = HttpUser::default();
+            return Some(HeaderLogin::Needed(Ok(signed)));
+        };
+        self.identity = Some(Arc::new(identity));
+        self.until_s = Some(until_s);
+        self.holds_for = self.awaited.take();
+        None
+    }
+
+    /// Moves a request into the user's home. Each poll of a watch passes here too, so a watch ends with its token.
     pub fn enter(&self, request: Request) -> Result<Request, Error> {
-        match self.identity.as_ref().filter(|identity| !identity.home.is_none()) {
-            Some(identity) => identity.home.enter(request),
-            None => Ok(request),
+        let Some(identity) = &self.identity else { return Ok(request) };
+        if let Some(until_s) = self.until_s {
+            token::check_expiry(until_s)?;
         }
+        if identity.home.is_none() { Ok(request) } else { identity.home.enter(request) }
     }
 
     /// Each answer of the node passes here, also that to a login. A login without effect gets the user that the request has anyway.
@@ -170,12 +190,22 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
 }
 
 fn log_in(credentials: Credentials, then: Handled) -> Handled {
+    if token::is_signed(&credentials) {
+        return token::refuse_unknown(credentials);
+    }
     ask(Request::Login(Box::new(credentials)), |answer, _| answer.map_err(Into::into).and(then))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_loses_its_user_when_the_token_expires() {
+        let user = |until_s| HttpUser { identity: Some(Arc::default()), until_s: Some(until_s), ..HttpUser::default() };
+        assert_eq!(user(u64::MAX).enter(Request::Status), Ok(Request::Status));
+        assert_eq!(user(1).enter(Request::Status).unwrap_err().code, ErrorCode::LoginFailed);
+    }
 
     #[test]
     fn a_header_gives_its_credentials_in_any_letter_case() {

@@ -18,7 +18,7 @@ use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, ask, respond, unexpected};
+use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use crate::json::{bytes_json, slow_json, status_json, storage_json};
 
 /// A scrape that has taken this long leaves out the shares of the clients.
@@ -110,8 +110,7 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
 
 pub fn prefixes(request: &HttpRequest) -> Handled {
     let prefix = Query::parse(&request.query, &["prefix"])?.bytes("prefix").unwrap_or_default();
-    ask(Instruction::Survey(prefix).into(), |outcome, _| {
-        let Outcome::Routine(result) = outcome? else { return unexpected() };
+    run_routine(Instruction::Survey(prefix), |result, _| {
         let InstructionResult::Survey(survey) = result.returned else { return unexpected() };
         let Some((others, groups)) = survey.groups.split_first() else { return unexpected() };
         let groups: Value = groups.iter().map(group_json).collect();

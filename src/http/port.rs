@@ -14,6 +14,7 @@ use raftkv_shared::SharedState;
 use raftkv_shared::audit::AuditSink;
 use raftkv_tls::{Certificates, TlsMode};
 
+use super::activity::{ActivitySamples, spawn_sampler};
 use super::connection::HttpConnection;
 use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
@@ -67,6 +68,7 @@ pub struct Site {
     /// The counters of the first loop of the node's own port, and of this port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
+    pub activity: Arc<ActivitySamples>,
     pub roster: SharedRoster,
     pub shared: Arc<SharedState>,
     pub audit: Option<Arc<dyn AuditSink>>,
@@ -113,11 +115,16 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         roster,
         shared,
         audit,
+        activity: Arc::new(ActivitySamples::new(raftkv_clock::now())),
         node_timeout: 2 * request_timeout,
         ..Site::default()
     };
     let site_of = |listener: &HttpListener| Arc::new(Site { rules: listener.rules.clone(), ..site.clone() });
     let sites: Vec<Arc<Site>> = listeners.iter().map(site_of).collect();
+    if let Some(site) = sites.iter().find(|site| site.rules.has_json) {
+        let what = "the activity thread can't be started".to_string();
+        spawn_sampler(site).map_err(|source| NodeError::Io { what, source })?;
+    }
     let listeners = listeners.into_iter().map(|listener| listener.into_settings(&site)).collect();
     let limits = NetLimits {
         connections_max,

@@ -62,6 +62,10 @@ impl Query {
         self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
     }
 
+    pub fn is(&self, name: &str, word: &str) -> bool {
+        self.0.iter().any(|(known, value)| *known == name && value.eq_ignore_ascii_case(word.as_bytes()))
+    }
+
     pub fn number(&self, name: &str) -> Result<Option<u64>, HttpError> {
         self.bytes(name).map(|digits| number(name, &String::from_utf8_lossy(&digits))).transpose()
     }

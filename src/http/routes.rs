@@ -1,14 +1,16 @@
 //! Finds the handler of a request. Handlers return steps, and the exchange performs them.
 
 use raftkv_api::Answer;
-use raftkv_api::{Error, ErrorCode, Request};
+use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineResult};
 use raftkv_net::PortState;
 
 use super::gateway::GatewayCall;
 use super::port::Site;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::{events, gateway, history, keys, monitoring, origin, probes, transaction};
+use super::{
+    access, activity, events, folders, gateway, history, keys, monitoring, origin, probes, token, transaction,
+};
 
 /// The last rule makes the browser refuse each text that a script would insert as markup.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
@@ -46,6 +48,13 @@ pub enum HttpStep {
 pub fn ask(request: Request, then: impl FnOnce(Answer, &Site) -> Handled + Send + 'static) -> Handled {
     request.check()?;
     Ok(HttpStep::Ask(request, Box::new(then)))
+}
+
+pub fn run_routine(root: Instruction, then: impl FnOnce(RoutineResult, &Site) -> Handled + Send + 'static) -> Handled {
+    ask(root.into(), |answer, site| {
+        let Outcome::Routine(result) = answer? else { return unexpected() };
+        then(*result, site)
+    })
 }
 
 pub fn respond(response: HttpResponse) -> Handled {
@@ -97,10 +106,16 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
         _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port, site))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
+        "/v1/activity" => ("GET, HEAD", &|request| activity::recent(&request)),
+        "/v1/folder" => ("GET, HEAD", &|request| folders::list(&request)),
+        "/v1/databases" => ("GET, HEAD", &|request| folders::databases(&request)),
+        "/v1/access" => ("GET, HEAD", &|request| access::describe(&request)),
+        "/v1/login" => ("POST", &|request| token::issue(&request)),
         _ if probes::has_checks(&request) => ("GET, HEAD, OPTIONS", &|request| probes::run_checks(&request)),
         _ => {
             let known = "/, /health, /ready, /livez, /readyz, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
-                         /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /version, /v3/";
+                         /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /v1/activity, /v1/folder, \
+                         /v1/databases, /v1/access, /v1/login, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }
     };

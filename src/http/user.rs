@@ -2,11 +2,15 @@
 //!
 //! The page asks here first, so that it sends no request that the node would refuse.
 
-use raftkv_api::access::{AccessMode, Identity, Need, Permission, Privilege, Right};
+use std::sync::Arc;
+
+use raftkv_api::access::{AccessMode, Caller, Identity, Need, Permission, Privilege, Right};
 use raftkv_api::{Credentials, KeyRange, Outcome, Request};
+use raftkv_auth::Access;
 use raftkv_shared::SharedState;
 use serde_json::{Value, json};
 
+use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::HttpResponse;
@@ -15,19 +19,30 @@ use crate::json::bytes_json;
 
 pub fn own(request: &HttpRequest) -> Handled {
     let prefix = Query::parse(&request.query, &["prefix"])?.bytes("prefix").unwrap_or_default();
-    // The answer to an empty login names the user of the request.
-    ask(Request::Login(Box::new(Credentials::token(""))), move |answer, site| {
-        let Outcome::LoggedIn(identity) = answer? else { return unexpected() };
+    with_identity(move |identity, site| {
         respond(HttpResponse::json(200, &describe(&identity, KeyRange::prefix(prefix), &site.shared)))
     })
+}
+
+/// Goes on with the user of the request, who may be anonymous. The answer to an empty login names this user.
+pub fn with_identity(then: impl FnOnce(Arc<Identity>, &Site) -> Handled + Send + 'static) -> Handled {
+    ask(Request::Login(Box::new(Credentials::token(""))), move |answer, site| {
+        let Outcome::LoggedIn(identity) = answer? else { return unexpected() };
+        then(identity, site)
+    })
+}
+
+/// Predicts the verdict, so that a handler can choose its requests. The node still checks each request.
+pub fn has_right(access: &Access, caller: Caller, right: Right<'_>) -> bool {
+    // While authentication is on trial, a user sees the rights that will apply afterwards.
+    let is_open = access.mode() == AccessMode::Off || (access.mode() == AccessMode::Trial && caller.is_anonymous());
+    is_open || access.grants(caller, Need { operation: "use", right })
 }
 
 fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, shared: &SharedState) -> Value {
     home.enter_range(&mut asked);
     let access = shared.served.access();
-    // While authentication is on trial, a user sees the rights that will apply afterwards.
-    let is_open = access.mode() == AccessMode::Off || (access.mode() == AccessMode::Trial && caller.is_anonymous());
-    let has = |right| is_open || access.grants(*caller, Need { operation: "use", right });
+    let has = |right| has_right(&access, *caller, right);
     let rights = access.grants_of(*caller).into_iter().map(|grant| {
         json!({ "role": grant.role, "grants": grant.text, "readable_prefix": grant.readable_prefix.as_deref().map(bytes_json) })
     });

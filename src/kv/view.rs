@@ -264,6 +264,11 @@ impl<'a> View<'a> {
         below_end.saturating_sub(self.store.records.count_below(&range.start))
     }
 
+    pub fn first_key_in(self, range: &KeyRange) -> Option<&'a [u8]> {
+        let first = self.store.records.iter_from(Bound::Included(&range.start)).next()?;
+        Some(first.key()).filter(|key| range.contains(key))
+    }
+
     /// The keys that start with `prefix` and are greater than `after`. A page has at most `limit` keys (0: no limit)
     /// and at most `bytes_max` bytes, but always the first key. Each key counts its length and `KEY_OVERHEAD_BYTES`.
     pub fn list(self, prefix: &[u8], after: Option<&[u8]>, limit: usize, bytes_max: usize) -> KeyPage {

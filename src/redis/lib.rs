@@ -40,6 +40,7 @@ mod scripting;
 #[allow(clippy::disallowed_types, reason = "several threads use the subscriptions")]
 mod shared;
 
+pub use commands::databases::{RESERVED, Scope, database_of};
 pub use commands::sentinel::switch_messages;
 pub use connection::Resp;
 pub use host::{NodeFigures, PlanHost, RespHost};

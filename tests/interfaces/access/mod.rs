@@ -4,6 +4,7 @@ mod audit;
 mod bounds;
 pub mod guarded;
 mod http;
+mod http_users;
 mod lagging;
 mod matrix;
 mod redis;

@@ -9,6 +9,7 @@ mod monitoring;
 mod net_threads;
 mod packages;
 mod page;
+pub mod page_routes;
 mod probes;
 mod production;
 mod resumption;

@@ -1,0 +1,201 @@
+//! `/v1/folder` and `/v1/databases`: the keys as folders that end with `/`, and Redis's databases.
+//!
+//! A listing has three steps. Its cost follows the number of entries, whatever the number of keys below them.
+//!
+//! 1. A read checks the right to the range, and makes this node catch up.
+//! 2. The handler finds the names in this node's state, with one search in the tree for each name.
+//! 3. One routine reads the counts, sizes and lifetimes. The leader runs it, because lifetimes need the cluster time.
+
+use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use raftkv_api::access::{Home, Identity, Permission, Right};
+use raftkv_api::redis::DATABASES;
+use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, KeyRange, Order, Scan, check_key};
+use raftkv_base::Revision;
+use raftkv_kv::View;
+use raftkv_redis::{RESERVED, Scope, database_of};
+use serde_json::{Value, json};
+
+use super::port::Site;
+use super::query::Query;
+use super::request::HttpRequest;
+use super::response::{HttpError, HttpResponse};
+use super::routes::{Handled, respond, run_routine, unexpected};
+use super::user::{has_right, with_identity};
+use crate::json::bytes_json;
+
+const PAGE_ENTRIES: u64 = 100;
+/// Consensus can't apply entries during the search.
+const PAGE_ENTRIES_MAX: u64 = 200;
+/// The routine has each name four times, and must fit the limit of a transaction.
+const PAGE_NAME_BYTES_MAX: usize = 128 * 1024;
+
+#[derive(Debug, PartialEq, Eq)]
+enum FolderEntry {
+    Key(Bytes),
+    Folder { prefix: Bytes, database: Option<u8> },
+}
+
+struct FolderQuery {
+    prefix: Bytes,
+    range: KeyRange,
+    limit: u64,
+}
+
+#[derive(Default)]
+struct FolderPage {
+    entries: Vec<FolderEntry>,
+    /// The address of the next page.
+    next: Option<String>,
+}
+
+pub fn list(request: &HttpRequest) -> Handled {
+    let query = Query::parse(&request.query, &["prefix", "from", "limit", "key"])?;
+    if let Some(key) = query.bytes("key") {
+        Query::parse(&request.query, &["key"])?;
+        check_key(&key)?;
+        return describe(FolderPage { entries: vec![FolderEntry::Key(key)], next: None });
+    }
+    let limit = query.number("limit")?.unwrap_or(PAGE_ENTRIES);
+    if !(1..=PAGE_ENTRIES_MAX).contains(&limit) {
+        return Err(HttpError::bad(format!("limit is 1 to {PAGE_ENTRIES_MAX}")));
+    }
+    let prefix = query.bytes("prefix").unwrap_or_default();
+    let range = KeyRange::prefix(&prefix).starting_at(&query.bytes("from").unwrap_or_default(), Order::Ascending);
+    let folder = FolderQuery { prefix, range, limit };
+    run_routine(Instruction::RequireRead(folder.range.clone()), |confirmed, _| {
+        with_identity(move |identity, site| describe(folder.read(&identity, confirmed.revision, site)?))
+    })
+}
+
+impl FolderQuery {
+    fn read(&self, identity: &Identity, confirmed: Revision, site: &Site) -> Result<FolderPage, Error> {
+        let mut range = self.range.clone();
+        identity.home.enter_range(&mut range);
+        let needs = Instruction::RequireRead(range.clone());
+        let search = |view: View<'_>| (view.revision() >= confirmed).then(|| self.search(view, range, &identity.home));
+        let page = site.shared.served.read_sound(identity.caller, &needs, search).transpose()?.flatten();
+        page.ok_or_else(|| Error::new(ErrorCode::Busy, "this node is catching up; try again, or ask another node"))
+    }
+
+    /// `range` has whole keys. The names of the page lack the home.
+    fn search(&self, view: View<'_>, mut range: KeyRange, home: &Home) -> FolderPage {
+        let mut page = FolderPage::default();
+        let mut names = 0;
+        let mut name_bytes = 0;
+        while let Some(whole_key) = view.first_key_in(&range) {
+            let mut key = Bytes::copy_from_slice(whole_key);
+            home.leave_key(&mut key);
+            names += 1;
+            name_bytes += whole_key.len();
+            if names > self.limit || name_bytes > PAGE_NAME_BYTES_MAX {
+                let [prefix, from] = [&self.prefix, &key].map(|bytes| percent_encode(bytes, NON_ALPHANUMERIC));
+                page.next = Some(format!("/v1/folder?prefix={prefix}&limit={}&from={from}", self.limit));
+                break;
+            }
+            let entry = FolderEntry::of(&key, self.prefix.len());
+            let covered = match &entry {
+                Some(FolderEntry::Folder { prefix, .. }) => KeyRange::prefix(prefix),
+                _ => KeyRange::key(&key),
+            };
+            range.start = covered.end.expect("a key has a successor, and a folder ends with a slash");
+            home.enter_key(&mut range.start);
+            page.entries.extend(entry);
+        }
+        page
+    }
+}
+
+impl FolderEntry {
+    /// The entry that shows `key` in the listing of its first `prefix_bytes`. `None`: the key is the mark of Redis's databases, or
+    /// the home itself, which its user can't name.
+    fn of(key: &Bytes, prefix_bytes: usize) -> Option<FolderEntry> {
+        let rest = &key[prefix_bytes..];
+        let slash = rest.iter().position(|byte| *byte == b'/');
+        let segment = &rest[..slash.unwrap_or(rest.len())];
+        if let Some(reserved) = segment.windows(RESERVED.len()).rposition(|window| window == RESERVED)
+            && let (database @ 1.., name) = database_of(&rest[reserved..])?
+        {
+            return Some(FolderEntry::Folder { prefix: key.slice(..key.len() - name.len()), database: Some(database) });
+        }
+        match slash {
+            Some(slash) => Some(FolderEntry::Folder { prefix: key.slice(..=prefix_bytes + slash), database: None }),
+            None => (!key.is_empty()).then(|| FolderEntry::Key(key.clone())),
+        }
+    }
+
+    fn instruction(&self) -> Instruction {
+        match self {
+            FolderEntry::Folder { prefix, .. } => Instruction::Count(KeyRange::prefix(prefix)),
+            FolderEntry::Key(key) => Instruction::all(vec![
+                Instruction::Scan { scan: Box::new(Scan::keys(KeyRange::key(key))), at: None },
+                Instruction::Length(key.clone()),
+                Instruction::TimeLeft(key.clone()),
+            ]),
+        }
+    }
+
+    /// `None`: the entry no longer exists.
+    fn json(&self, result: &InstructionResult) -> Option<Value> {
+        use InstructionResult::{Branch, Number, Page};
+        match (self, result) {
+            (FolderEntry::Folder { prefix, database }, Number(keys @ 1..)) => {
+                let mut object = json!({ "folder": bytes_json(prefix), "keys": keys });
+                if let Some(database) = database {
+                    object["database"] = json!(database);
+                }
+                Some(object)
+            }
+            (FolderEntry::Key(key), Branch { results, .. }) => {
+                let [Page { page, leases }, Number(value_bytes), Number(ttl_ms)] = &results[..] else { return None };
+                let ((_, found), lease) = page.pairs.first().zip(leases.first())?;
+                Some(json!({
+                    "key": bytes_json(key),
+                    "value_bytes": value_bytes,
+                    "mod_revision": found.mod_revision.0,
+                    "ttl_ms": u64::try_from(*ttl_ms).ok(),
+                    "lease": lease.map(|id| id.to_string()),
+                }))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn describe(FolderPage { entries, next }: FolderPage) -> Handled {
+    run_routine(Instruction::all(entries.iter().map(FolderEntry::instruction).collect()), move |result, _| {
+        let InstructionResult::Branch { results, .. } = result.returned else { return unexpected() };
+        let entries: Value = entries.iter().zip(&results).filter_map(|(entry, result)| entry.json(result)).collect();
+        respond(HttpResponse::json(200, &json!({ "entries": entries, "next": next, "revision": result.revision.0 })))
+    })
+}
+
+pub fn databases(request: &HttpRequest) -> Handled {
+    Query::parse(&request.query, &[])?;
+    with_identity(|identity, site| {
+        let readable = readable_databases(&identity, site);
+        let counts = readable.iter().map(|(_, range)| Instruction::Count(range.clone())).collect();
+        run_routine(Instruction::all(counts), move |result, _| {
+            let InstructionResult::Branch { results, .. } = result.returned else { return unexpected() };
+            let databases = readable.iter().zip(results).filter_map(|((database, range), count)| {
+                let InstructionResult::Number(keys @ 1..) = count else { return None };
+                Some(json!({ "database": database, "prefix": bytes_json(&range.start), "keys": keys }))
+            });
+            respond(HttpResponse::json(200, &json!({ "databases": databases.collect::<Value>() })))
+        })
+    })
+}
+
+/// The ranges lack the user's home.
+fn readable_databases(Identity { caller, home, .. }: &Identity, site: &Site) -> Vec<(u8, KeyRange)> {
+    let access = site.shared.served.access();
+    let base = if home.is_none() { Home(access.redis_prefix().clone()) } else { Home::default() };
+    let readable = (0..DATABASES).filter_map(|database| {
+        let mut range = Scope::range_of(database, true);
+        base.enter_range(&mut range);
+        let mut whole = range.clone();
+        home.enter_range(&mut whole);
+        has_right(&access, *caller, Right::Range(Permission::Read, &whole)).then_some((database, range))
+    });
+    readable.collect()
+}

@@ -1,0 +1,86 @@
+//! `/v1/login`: exchanges a password or a program's token for a short-lived token, so that the page need not keep them.
+//!
+//! The token is a signed login, as for etcd's clients. No node stores it, each node accepts it, and it ends with its credential.
+
+use std::time::{Duration, SystemTime};
+
+use raftkv_api::access::{Caller, Identity};
+use raftkv_api::{Credentials, Error, ErrorCode, Request};
+use raftkv_auth::secrets::{SIGNED_PREFIX, TokenRules};
+use raftkv_base::whole_ms;
+use raftkv_shared::SharedState;
+use raftkv_shared::users::{check_users_confirmed, may_lack_users};
+use serde_json::json;
+
+use super::login::credentials_of;
+use super::query::Query;
+use super::request::HttpRequest;
+use super::response::{HttpError, HttpResponse};
+use super::routes::{Handled, ask, respond};
+use super::user::with_identity;
+
+const LIFETIME_MAX: Duration = Duration::from_secs(3600);
+
+pub fn issue(request: &HttpRequest) -> Handled {
+    Query::parse(&request.query, &[])?;
+    // A token that could renew itself would never expire. A token for a certificate would outlast its revocation.
+    if request.header("authorization").map(credentials_of).transpose()?.as_ref().is_none_or(is_signed) {
+        let message = "send a password, or a token from raftkv user token add, in the header Authorization";
+        return Err(Error::new(ErrorCode::LoginRequired, message).into());
+    }
+    with_identity(|identity, site| {
+        let served = &site.shared.served;
+        if identity.caller.is_anonymous() || served.access().ignores_logins() {
+            return Err(HttpError::bad("authentication is off, so this login has no effect").with_status(409));
+        }
+        // A token would stay valid on all nodes after the rescue has ended.
+        if identity.caller == Caller::RESCUE {
+            return Err(
+                HttpError::bad("the rescue password gets no token; run raftkv user password root").with_status(409)
+            );
+        }
+        let TokenRules { lifetime, key } = served.token_rules();
+        let lifetime = lifetime.unwrap_or(LIFETIME_MAX).min(LIFETIME_MAX);
+        let rules = TokenRules { lifetime: Some(lifetime), key: key.clone() };
+        let Some(token) = served.access().sign_login(identity.caller, &rules, now_unix_ms()) else {
+            return Err(
+                Error::new(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment").into()
+            );
+        };
+        respond(HttpResponse::json(
+            200,
+            &json!({ "token": token, "user": identity.user, "ttl_ms": whole_ms(lifetime) }),
+        ))
+    })
+}
+
+fn now_unix_ms() -> u64 {
+    raftkv_clock::unix_ms(SystemTime::now())
+}
+
+fn ended() -> Error {
+    Error::new(ErrorCode::LoginFailed, "the token is wrong, or has ended; log in again")
+}
+
+pub fn is_signed(credentials: &Credentials) -> bool {
+    credentials.user.is_empty() && credentials.secret.expose().starts_with(SIGNED_PREFIX.as_bytes())
+}
+
+/// The user of a signed token, and the expiry for [`check_expiry`].
+pub fn identify(token: &Credentials, shared: &SharedState) -> Option<(Identity, u64)> {
+    shared.served.access().identify_signed(token.secret.expose(), shared.served.token_rules())
+}
+
+#[cold]
+pub fn check_expiry(until_s: u64) -> Result<(), Error> {
+    if now_unix_ms() / 1000 < until_s { Ok(()) } else { Err(ended()) }
+}
+
+/// Another node may have signed the token for a user that this node had not applied yet. The client must then try again.
+pub fn refuse_unknown(token: Credentials) -> Handled {
+    ask(Request::for_revision(), move |answer, site| {
+        check_users_confirmed(&site.shared, answer)?;
+        let error = if identify(&token, &site.shared).is_some() { may_lack_users() } else { ended() };
+        Err(error.into())
+    })
+}
