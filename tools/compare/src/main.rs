@@ -67,8 +67,8 @@ Examples:
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
-  compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd, with goals
-  compare scripts --seconds 2              a limiter and a lock beside Redis, and a failover, with goals
+  compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd
+  compare scripts --seconds 2              a limiter and a lock beside Redis, and a failover
   compare overload --seconds 5             a polite client beside a greedy client, and beside a slow leader
   compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page

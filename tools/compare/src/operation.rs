@@ -104,7 +104,7 @@ pub fn with_tls(programs: &Programs, directory: &Path, further: &[String]) -> io
 pub struct Turns {
     figures: [Spread; 2],
     /// Variant 1 divided by variant 0, round by round.
-    pub ratio: Spread,
+    ratio: Spread,
 }
 
 impl Turns {

@@ -108,7 +108,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let versions = [Some(&programs.raftkv), programs.redis.as_ref()];
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
     let settings = "3 nodes of raftkv unless a row says otherwise, defaults; loopback; keys of 16 bytes, values of \
-                    128; one thread drives each load; goal: the project's own target for these medians";
+                    128; one thread drives each load";
     let text = format!("{}{}", crate::heading(common, &versions, directory.path(), settings), results.markdown());
     println!("{text}");
     common.place.out.as_ref().map_or(Ok(()), |out| write(out, &text, &results))

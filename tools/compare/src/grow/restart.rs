@@ -66,27 +66,25 @@ impl Restart {
         }
         let redis = self.redis.as_mut().map(|redis| first_answer(redis, Protocol::Resp, self.keys)).transpose()?;
         let raftkv = first_answer(&mut self.raftkv, Protocol::Frames, self.keys)?;
-        self.add(FIRST_ANSWER, Some(raftkv), redis, Some(1.0), results);
+        self.add(FIRST_ANSWER, Some(raftkv), redis, results);
         self.weigh(RESIDENT_AGAIN, results);
         let (speaks, caught_up) = self.restart_a_follower()?;
-        self.add(ONE_SPEAKS, Some(speaks), None, None, results);
-        self.add(ONE_CAUGHT_UP, Some(caught_up), None, None, results);
+        self.add(ONE_SPEAKS, Some(speaks), None, results);
+        self.add(ONE_CAUGHT_UP, Some(caught_up), None, results);
         eprintln!("{}: {FIRST_ANSWER}: {raftkv:.0}", NAME);
         Ok(())
     }
 
     fn weigh(&self, what: &'static str, results: &mut Results) {
         let megabytes = |running: &Running| running.resident_bytes().into_iter().reduce(f64::max).map(|it| it / 1e6);
-        let at_most = (what == RESIDENT).then_some(1.0);
-        self.add(what, megabytes(&self.raftkv), self.redis.as_ref().and_then(megabytes), at_most, results);
+        self.add(what, megabytes(&self.raftkv), self.redis.as_ref().and_then(megabytes), results);
     }
 
-    fn add(&self, what: &str, raftkv: Option<f64>, redis: Option<f64>, at_most: Option<f64>, results: &mut Results) {
+    fn add(&self, what: &str, raftkv: Option<f64>, redis: Option<f64>, results: &mut Results) {
         results.compare(Compared {
             what: format!("{}: {what}", counted(self.keys, "keys")),
             raftkv: raftkv.into_iter().collect(),
             redis: redis.into_iter().collect(),
-            at_most,
         });
     }
 

@@ -26,8 +26,6 @@ pub struct Compared {
     /// One value for each round.
     pub raftkv: Vec<f64>,
     pub redis: Vec<f64>,
-    /// The goal, as a multiple of Redis's figure.
-    pub at_most: Option<f64>,
 }
 
 #[derive(Debug, Default)]
@@ -36,24 +34,6 @@ pub struct Results {
     rows: Vec<(Row, Vec<Value>)>,
     compared: Vec<Compared>,
 }
-
-/// The highest ratio that one figure may have between a variant that has grown and the one that has not.
-struct Goal {
-    growth: Growth,
-    variant: usize,
-    part: &'static str,
-    key: &'static str,
-    name: &'static str,
-    at_most: f64,
-}
-
-/// 1.1 x counts as no change, because rounds differ by that much.
-const GOALS: [Goal; 4] = [
-    Goal { growth: Growth::Keys, variant: 1, part: "writes", key: "p50_us", name: "p50", at_most: 1.2 },
-    Goal { growth: Growth::Connections, variant: 1, part: "writes", key: "p99_us", name: "p99", at_most: 1.1 },
-    Goal { growth: Growth::Connections, variant: 1, part: "reads", key: "p99_us", name: "p99", at_most: 1.1 },
-    Goal { growth: Growth::Nodes, variant: 1, part: "writes", key: "p50_us", name: "p50", at_most: 1.2 },
-];
 
 impl Results {
     /// Adds the figures of one round.
@@ -105,14 +85,13 @@ impl Results {
             return;
         }
         let _ = writeln!(out, "\n### {}\n", restart::NAME);
-        out.push_str("| | raftkv | Redis | ratio | goal |\n|---|---|---|---|---|\n");
-        for Compared { what, raftkv, redis, at_most } in &self.compared {
+        out.push_str("| | raftkv | Redis | ratio |\n|---|---|---|---|\n");
+        for Compared { what, raftkv, redis } in &self.compared {
             let (raftkv, redis) = (Spread::of(raftkv.clone()), Spread::of(redis.clone()));
             let text = |spread: Option<Spread>| spread.map_or("-".to_string(), Spread::text);
             let ratio = raftkv.zip(redis).map(|(raftkv, redis)| raftkv.median / redis.median);
-            let goal = at_most.map_or(String::new(), |at_most| verdict("", at_most, ratio));
             let ratio = ratio.map_or(String::new(), |ratio| format!("{ratio:.2} x"));
-            let _ = writeln!(out, "| {what} | {} | {} | {ratio} | {goal} |", text(raftkv), text(redis));
+            let _ = writeln!(out, "| {what} | {} | {} | {ratio} |", text(raftkv), text(redis));
         }
     }
 }
@@ -121,17 +100,12 @@ impl Results {
 fn write_section(section: &[&(Row, Vec<Value>)], out: &mut String) {
     let Some((first, base)) = section.first() else { return };
     let _ = writeln!(out, "\n### {}: {}\n", first.growth.name(), first.load);
-    let _ = writeln!(out, "| | {} | its rate | its p50 | its p99 | goal |", table::FIGURES);
-    out.push_str("|---|---|---|---|---|---|---|---|---|---|\n");
+    let _ = writeln!(out, "| | {} | its rate | its p50 | its p99 |", table::FIGURES);
+    out.push_str("|---|---|---|---|---|---|---|---|---|\n");
     for (row, rounds) in section {
         let grown = (row.variant > 0).then_some(rounds);
         let ratios = table::ratios(row.part, grown, Some(base));
-        let goal =
-            GOALS.iter().find(|goal| (goal.growth, goal.variant, goal.part) == (row.growth, row.variant, row.part));
-        let goal = goal.map_or(String::new(), |goal| {
-            verdict(goal.name, goal.at_most, table::ratio(row.part, goal.key, rounds, base))
-        });
-        let _ = writeln!(out, "| {} | {} | {ratios} | {goal} |", row.name, table::figures(row.part, rounds));
+        let _ = writeln!(out, "| {} | {} | {ratios} |", row.name, table::figures(row.part, rounds));
     }
     out.push('\n');
     for (row, rounds) in section {
@@ -140,11 +114,6 @@ fn write_section(section: &[&(Row, Vec<Value>)], out: &mut String) {
             let _ = writeln!(out, "- {}: {}", row.name, also.join("; "));
         }
     }
-}
-
-fn verdict(what: &str, at_most: f64, ratio: Option<f64>) -> String {
-    let is_met = ratio.map_or("not measured", |ratio| if ratio <= at_most { "met" } else { "missed" });
-    format!("{what} at most {at_most} x: {is_met}").trim_start().to_string()
 }
 
 /// Further figures of the rounds, by name.
@@ -181,12 +150,11 @@ mod tests {
     }
 
     #[test]
-    fn what_grew_is_held_against_what_did_not_and_against_its_goal() {
+    fn a_grown_variant_has_its_ratios_to_the_first_variant() {
         let table = results(12.0).markdown();
-        let few = table.find("| few | 100 | 10 | 20 | 30 | 40 |  |  |  |  |").expect("the first variant");
-        let many = table.find("| many | 100 | 12 | 20 | 30 | 40 | 1.00 x | 1.20 x | 1.00 x | p50 at most 1.2 x: met |");
+        let few = table.find("| few | 100 | 10 | 20 | 30 | 40 |  |  |  |").expect("the first variant");
+        let many = table.find("| many | 100 | 12 | 20 | 30 | 40 | 1.00 x | 1.20 x | 1.00 x |");
         assert!(few < many.expect("the second variant"), "{table}");
-        assert!(results(13.0).markdown().contains("1.30 x | 1.00 x | p50 at most 1.2 x: missed |"));
     }
 
     #[test]
@@ -197,18 +165,17 @@ mod tests {
     }
 
     #[test]
-    fn without_redis_a_goal_is_not_called_met() {
+    fn without_redis_a_row_has_no_ratio() {
         let mut results = Results::default();
         let round = |raftkv, redis: &[f64]| Compared {
             what: "memory".to_string(),
             raftkv: vec![raftkv],
             redis: redis.to_vec(),
-            at_most: Some(1.0),
         };
         results.compare(round(200.0, &[]));
-        assert!(results.markdown().contains("| memory | 200 | - |  | at most 1 x: not measured |"));
+        assert!(results.markdown().contains("| memory | 200 | - |  |"));
         results.compare(round(300.0, &[500.0]));
         let table = results.markdown();
-        assert!(table.contains("| memory | 250 (200-300) | 500 | 0.50 x | at most 1 x: met |"), "{table}");
+        assert!(table.contains("| memory | 250 (200-300) | 500 | 0.50 x |"), "{table}");
     }
 }

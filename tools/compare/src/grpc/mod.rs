@@ -16,7 +16,7 @@ use crate::systems::{Running, System, free_ports};
 use crate::table::Spread;
 use crate::{Common, foreign, machine};
 
-mod goals;
+mod results;
 mod watches;
 
 const SYSTEMS: [System; 2] = [System::Raftkv, System::Etcd];
@@ -79,7 +79,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
          leader; 10,000 keys, values of 2 KiB; a list of {objects} objects in pages of {page_objects}"
     );
     let mut text = crate::heading(common, &[&programs.raftkv, &etcd], directory.path(), &settings);
-    text += &goals::markdown(&rounds[0], &rounds[1]);
+    text += &results::markdown(&rounds[0], &rounds[1]);
     if let Some(etcdctl) = etcdctl {
         text += "\n| `etcdctl check perf --load=l` | result | report |\n|---|---|---|\n";
         for system in SYSTEMS {

@@ -28,10 +28,6 @@ const LIMITER_CLIENTS: u32 = 64;
 /// redis-benchmark ends after a count. It needs about one second for this count.
 const LIMITER_REQUESTS: u64 = 30_000;
 
-const LIMITER_RATIO_MIN: f64 = 0.5;
-const LOCK_RATIO_MAX: f64 = 2.0;
-const FAILOVER_MS_MAX: f64 = 1000.0;
-
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause of the client after all sentinels have failed it.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -62,7 +58,7 @@ pub fn run(Arguments { common, times }: &Arguments) -> io::Result<()> {
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.redis.as_deref()).collect();
     let settings = "3 nodes, defaults; one Redis with appendfsync always; loopback";
     let heading = crate::heading(common, &versions, directory.path(), settings);
-    let text = format!("{heading}\n{}", table("figure | Redis | raftkv | ratio in the same round | goal", &rows));
+    let text = format!("{heading}\n{}", table("figure | Redis | raftkv | ratio in the same round", &rows));
     println!("{text}");
     common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("scripts.md"), &text))
 }
@@ -75,20 +71,14 @@ fn beside_redis(common: &Common, redis: &Running, raftkv: &Running) -> io::Resul
         let name = format!("limiter on one key, {LIMITER_CLIENTS} clients, rate/s");
         let requests = LIMITER_REQUESTS * common.seconds;
         let turns = Turns::measure(&name, common.rounds, |variant| limiter_rate(address(variant)?, requests))?;
-        let verdict = verdict(turns.ratio.median >= LIMITER_RATIO_MIN);
-        rows.push(format!("{name} | {} | at least {LIMITER_RATIO_MIN} x: {verdict}", turns.cells()));
+        rows.push(format!("{name} | {}", turns.cells()));
     }
     if common.wants("lock") {
         let name = "acquire and release of a lock, 1 client, p50 us";
         let turns = Turns::measure(name, common.rounds, |variant| lock_p50_us(address(variant)?, common.duration()))?;
-        let verdict = verdict(turns.ratio.median <= LOCK_RATIO_MAX);
-        rows.push(format!("{name} | {} | at most {LOCK_RATIO_MAX} x: {verdict}", turns.cells()));
+        rows.push(format!("{name} | {}", turns.cells()));
     }
     Ok(rows)
-}
-
-fn verdict(is_met: bool) -> &'static str {
-    if is_met { "met" } else { "missed" }
 }
 
 fn limiter_rate(address: &str, requests: u64) -> io::Result<f64> {
@@ -118,14 +108,12 @@ fn lock_p50_us(address: &str, duration: Duration) -> io::Result<f64> {
     Spread::of(latencies_us).map(|spread| spread.median).ok_or_else(|| io::Error::other("no lock was acquired"))
 }
 
-/// The goal holds for the slowest failover.
 fn failover_row(cluster: &mut Running, times: u32) -> io::Result<String> {
     let name = format!("from a kill of the leader to the next write by Sentinel, {times} kills, ms");
     eprintln!("{name}");
     let all_ms = (0..times).map(|_| failover_ms(cluster)).collect::<io::Result<_>>()?;
     let spread = Spread::of(all_ms).expect("the leader was killed at least once");
-    let verdict = verdict(spread.high <= FAILOVER_MS_MAX);
-    Ok(format!("{name} | - | {} | - | each within {FAILOVER_MS_MAX} ms: {verdict}", spread.text()))
+    Ok(format!("{name} | - | {} | -", spread.text()))
 }
 
 fn failover_ms(cluster: &mut Running) -> io::Result<f64> {

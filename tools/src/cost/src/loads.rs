@@ -18,8 +18,6 @@ pub struct Load {
     pub name: &'static str,
     pub kind: Kind,
     pub setting: Setting,
-    /// The count that the project aims at.
-    pub goal: Option<u64>,
 }
 
 /// The form of a request. Each function gets the request's number.
@@ -83,39 +81,39 @@ const GET_GRPC: Kind = Kind::Grpc(Method {
 });
 
 pub const ALL: [Load; 29] = [
-    load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
-    load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
-    load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
-    load("GET in frames", Kind::Frame(get), Setting::Pipelined, Some(1750)),
-    load("SET", SET, Setting::Pipelined, Some(4800)),
-    load("GET in RESP", GET_RESP, Setting::Pipelined, Some(1750)),
-    load("SET ... EX", SET_EX, Setting::Pipelined, Some(7700)),
-    load("INCR", INCR, Setting::Pipelined, Some(3850)),
-    load("PUT in a session", Kind::InSession(put), Setting::Pipelined, Some(6500)),
-    load("conditional PUT", Kind::Frame(|number| transaction(number, 1)), Setting::Pipelined, None),
-    load("transaction of 10 PUTs", Kind::Frame(|number| transaction(number, 10)), Setting::Pipelined, Some(45_000)),
-    load("PUT at a follower", Kind::Frame(put), Setting::AtFollower, None),
-    load("PUT by TLS", Kind::Frame(put), Setting::Encrypted, None),
-    load("GET by TLS", Kind::Frame(get), Setting::Encrypted, None),
-    load("single PUT", Kind::Frame(put), Setting::Single, Some(20_000)),
-    load("single GET", Kind::Frame(get), Setting::Single, Some(3500)),
-    load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, Some(13_000)),
-    load("GET in gRPC", GET_GRPC, Setting::Pipelined, Some(11_000)),
-    load("Kubernetes' update", Kind::Grpc(kubernetes::UPDATE), Setting::Kubernetes { calls: 2560 }, None),
-    load("update with compression", Kind::Grpc(kubernetes::UPDATE), Setting::LongHistory { calls: 4096 }, None),
-    load("Kubernetes' list page", Kind::Grpc(kubernetes::LIST), Setting::Kubernetes { calls: 64 }, None),
-    load("event on a line", Kind::Event { key_count: 1 }, Setting::Pipelined, None),
-    load("PUT and its one event", Kind::Event { key_count: DEPTH }, Setting::Pipelined, None),
-    load("user's PUT in frames", Kind::Frame(put), Setting::AsUser, None),
-    load("user's GET in frames", Kind::Frame(get), Setting::AsUser, None),
-    load("user's SET", SET, Setting::AsUser, None),
-    load("user's GET in RESP", GET_RESP, Setting::AsUser, None),
-    load("user's PUT in gRPC", PUT_GRPC, Setting::AsUser, None),
-    load("user's GET in gRPC", GET_GRPC, Setting::AsUser, None),
+    load("PUT in lines", PUT_LINE, Setting::Pipelined),
+    load("PUT in frames", Kind::Frame(put), Setting::Pipelined),
+    load("GET in lines", GET_LINE, Setting::Pipelined),
+    load("GET in frames", Kind::Frame(get), Setting::Pipelined),
+    load("SET", SET, Setting::Pipelined),
+    load("GET in RESP", GET_RESP, Setting::Pipelined),
+    load("SET ... EX", SET_EX, Setting::Pipelined),
+    load("INCR", INCR, Setting::Pipelined),
+    load("PUT in a session", Kind::InSession(put), Setting::Pipelined),
+    load("conditional PUT", Kind::Frame(|number| transaction(number, 1)), Setting::Pipelined),
+    load("transaction of 10 PUTs", Kind::Frame(|number| transaction(number, 10)), Setting::Pipelined),
+    load("PUT at a follower", Kind::Frame(put), Setting::AtFollower),
+    load("PUT by TLS", Kind::Frame(put), Setting::Encrypted),
+    load("GET by TLS", Kind::Frame(get), Setting::Encrypted),
+    load("single PUT", Kind::Frame(put), Setting::Single),
+    load("single GET", Kind::Frame(get), Setting::Single),
+    load("PUT in gRPC", PUT_GRPC, Setting::Pipelined),
+    load("GET in gRPC", GET_GRPC, Setting::Pipelined),
+    load("Kubernetes' update", Kind::Grpc(kubernetes::UPDATE), Setting::Kubernetes { calls: 2560 }),
+    load("update with compression", Kind::Grpc(kubernetes::UPDATE), Setting::LongHistory { calls: 4096 }),
+    load("Kubernetes' list page", Kind::Grpc(kubernetes::LIST), Setting::Kubernetes { calls: 64 }),
+    load("event on a line", Kind::Event { key_count: 1 }, Setting::Pipelined),
+    load("PUT and its one event", Kind::Event { key_count: DEPTH }, Setting::Pipelined),
+    load("user's PUT in frames", Kind::Frame(put), Setting::AsUser),
+    load("user's GET in frames", Kind::Frame(get), Setting::AsUser),
+    load("user's SET", SET, Setting::AsUser),
+    load("user's GET in RESP", GET_RESP, Setting::AsUser),
+    load("user's PUT in gRPC", PUT_GRPC, Setting::AsUser),
+    load("user's GET in gRPC", GET_GRPC, Setting::AsUser),
 ];
 
-const fn load(name: &'static str, kind: Kind, setting: Setting, goal: Option<u64>) -> Load {
-    Load { name, kind, setting, goal }
+const fn load(name: &'static str, kind: Kind, setting: Setting) -> Load {
+    Load { name, kind, setting }
 }
 
 /// A key of 11 bytes. Any [`KEYS`] consecutive numbers give all keys, in a scattered order.

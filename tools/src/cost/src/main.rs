@@ -79,7 +79,7 @@ fn run(arguments: Arguments) -> io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let (mut counts, mut risen) = (Vec::new(), Vec::new());
-    println!("{:<24}{:>13}{:>10}{:>10}{:>8}", "request", "instructions", "recorded", "change", "goal");
+    println!("{:<24}{:>13}{:>10}{:>10}", "request", "instructions", "recorded", "change");
     for load in chosen {
         let recorded = record::recorded(&page, load);
         let is_high = |count: u64| !arguments.record && recorded.is_none_or(|recorded| has_risen(count, recorded));
@@ -114,9 +114,8 @@ fn choose(only: &[String]) -> io::Result<Vec<&'static Load>> {
 
 fn print_row(load: &Load, count: u64, recorded: Option<u64>) {
     let change = recorded.map(|recorded| format!("{:+.1} %", (count as f64 / recorded as f64 - 1.0) * 100.0));
-    let [recorded, change, goal] =
-        [recorded.map(grouped), change, load.goal.map(grouped)].map(Option::unwrap_or_default);
-    println!("{:<24}{:>13}{recorded:>10}{change:>10}{goal:>8}", load.name, grouped(count));
+    let [recorded, change] = [recorded.map(grouped), change].map(Option::unwrap_or_default);
+    println!("{:<24}{:>13}{recorded:>10}{change:>10}", load.name, grouped(count));
 }
 
 impl Counter {

@@ -5,7 +5,7 @@ use crate::loads::Load;
 /// A count may exceed its record by this share.
 pub const RISE_PERCENT_MAX: u64 = 3;
 
-const HEAD: &str = "| request | instructions | goal |\n|---|---|---|\n";
+const HEAD: &str = "| request | instructions |\n|---|---|\n";
 
 /// The count that `page` records for the load.
 pub fn recorded(page: &str, load: &Load) -> Option<u64> {
@@ -21,9 +21,7 @@ pub fn has_risen(count: u64, recorded: u64) -> bool {
 pub fn with_counts(page: &str, counts: &[(&Load, u64)]) -> Option<String> {
     let (before, rest) = page.split_once(HEAD)?;
     let after: String = rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')).collect();
-    let row = |(load, count): &(&Load, u64)| {
-        format!("| {} | {} | {} |\n", load.name, grouped(*count), load.goal.map_or(String::new(), grouped))
-    };
+    let row = |(load, count): &(&Load, u64)| format!("| {} | {} |\n", load.name, grouped(*count));
     Some(format!("{before}{HEAD}{}{after}", counts.iter().map(row).collect::<String>()))
 }
 
@@ -40,7 +38,7 @@ mod tests {
     const PAGE: &str = include_str!("../../../../bench/instructions.md");
 
     #[test]
-    fn the_page_records_every_load_with_its_goal() {
+    fn the_page_records_every_load() {
         let counts: Vec<_> = ALL.iter().map(|load| (load, recorded(PAGE, load).expect(load.name))).collect();
         assert_eq!(with_counts(PAGE, &counts).as_deref(), Some(PAGE));
     }
