@@ -59,3 +59,33 @@ END
     chmod +x "$launcher"
   done
 }
+
+# unpack_etcd FOLDER
+# Does nothing if etcd 3.5 is on the PATH. Otherwise FOLDER/usr/bin gets etcd, etcdctl and etcdutl.
+# Debian 12 has etcd 3.4, whose progress notices Kubernetes ignores. Debian 13's packages come from this machine's own mirror.
+# apt gets private lists for them, so the system's packages stay as they are.
+unpack_etcd() {
+  if [[ $(etcd --version 2>/dev/null) == 'etcd Version: 3.5.'* ]] && type etcdctl etcdutl >/dev/null 2>&1; then
+    return
+  fi
+  local folder=$1 apt=$1/apt mirror package
+  # shellcheck disable=SC2016 # apt expands this variable.
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+  if [[ -z $mirror ]]; then
+    echo "apt knows no mirror of Debian: run apt-get update, or put etcd, etcdctl and etcdutl 3.5 on the PATH" >&2
+    return 1
+  fi
+  echo "unpacking into $folder, without installing: etcd-client etcd-server"
+  rm -rf "$apt"
+  mkdir -p "$apt/lists/partial" "$apt/cache" || return 1
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$apt/sources.list"
+  local options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=-
+    -o "Dir::State::Lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
+  apt-get "${options[@]}" update || return 1
+  (cd "$apt" && apt-get "${options[@]}" download etcd-client etcd-server) || return 1
+  for package in "$apt"/*.deb; do
+    dpkg --extract "$package" "$folder" || return 1
+  done
+  rm -r "$apt"
+  hash -r
+}
