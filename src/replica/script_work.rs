@@ -20,6 +20,7 @@ use raftkv_shared::SharedState;
 use raftkv_shared::reads::routine_error;
 
 /// After this time, a job reports its results, and leaves its other scripts to the next job.
+/// Jobs of 0.1 ms lower the rate of short scripts. Each job costs two hand-overs between threads.
 pub const JOB_TIME: Duration = Duration::from_millis(2);
 /// A job also ends with the script whose effects reach this total.
 const JOB_EFFECTS_BYTES_MAX: usize = 1024 * 1024;

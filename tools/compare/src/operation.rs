@@ -122,8 +122,7 @@ impl Turns {
 
     pub fn cells(&self) -> String {
         let [without, with] = self.figures.map(Spread::text);
-        let Spread { low, median, high } = self.ratio;
-        format!("{without} | {with} | {median:.2} x ({low:.2}-{high:.2})")
+        format!("{without} | {with} | {}", self.ratio.ratio_text())
     }
 }
 

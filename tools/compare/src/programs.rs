@@ -2,10 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
-
-use serde_json::Value;
 
 /// The programs must land beside this program, so they need its profile.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
@@ -102,23 +100,6 @@ fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
     }
     done.push(build);
     Ok(())
-}
-
-/// Builds a benchmark of the product, and returns its program.
-pub fn build_benchmark(name: &str) -> io::Result<PathBuf> {
-    let mut command = Command::new("cargo");
-    let profile = if cfg!(debug_assertions) { "dev" } else { "bench" };
-    command.args(["bench", "--no-run", "--profile", profile, "--locked", "-p", "raftkv", "--bench", name]);
-    // Benchmarks always unwind. With another setting for the program, cargo would build every crate twice.
-    command.env("CARGO_PROFILE_RELEASE_PANIC", "unwind");
-    command.arg("--message-format=json-render-diagnostics").current_dir(repository()).stderr(Stdio::inherit());
-    let output = command.output()?;
-    let program = |line: &str| {
-        let message: Value = line.parse().ok()?;
-        message["executable"].as_str().filter(|_| message["target"]["name"] == name).map(PathBuf::from)
-    };
-    let program = String::from_utf8_lossy(&output.stdout).lines().find_map(program);
-    program.ok_or_else(|| io::Error::other(format!("cargo bench --bench {name} failed")))
 }
 
 /// Looks for a program in the search path.

@@ -39,6 +39,12 @@ impl Spread {
         self.text_with(number)
     }
 
+    /// The text for ratios, such as `1.20 x (1.10-1.35)`.
+    pub fn ratio_text(self) -> String {
+        let Spread { low, median, high } = self;
+        if low < high { format!("{median:.2} x ({low:.2}-{high:.2})") } else { format!("{median:.2} x") }
+    }
+
     pub fn text_with(self, number: fn(f64) -> String) -> String {
         let (low, median, high) = (number(self.low), number(self.median), number(self.high));
         if low == high { median } else { format!("{median} ({low}-{high})") }

@@ -56,6 +56,9 @@ pub struct Arguments {
     /// Number of objects on each page of the list
     #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
     page_objects: u32,
+    /// Add this round trip between the nodes, through TCP proxies
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=1000))]
+    round_trip_ms: Option<u64>,
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
@@ -83,7 +86,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     if let Some(etcdctl) = etcdctl {
         text += "\n| `etcdctl check perf --load=l` | result | report |\n|---|---|---|\n";
         for system in SYSTEMS {
-            let cells = Cluster::start(system, &programs, directory.path())?.check_performance(&etcdctl)?;
+            let cells = Cluster::start(system, arguments, &programs, directory.path())?.check_performance(&etcdctl)?;
             text += &format!("| {} | {cells} |\n", system.name());
         }
     }
@@ -101,19 +104,20 @@ fn take_turn(system: System, arguments: &Arguments, programs: &Programs, directo
     let common = &arguments.common;
     let mut figures = json!({});
     if LOADS.iter().any(|(name, ..)| common.wants(name)) {
-        let cluster = Cluster::start(system, programs, directory)?;
+        let cluster = Cluster::start(system, arguments, programs, directory)?;
         cluster.fill(KEYS)?;
         for (name, option, part) in LOADS.into_iter().filter(|(name, ..)| common.wants(name)) {
             figures[name] = cluster.load(option, part, common.seconds)?;
         }
     }
     if common.wants(LIST) {
-        let cluster = Cluster::start(system, programs, directory)?;
+        let cluster = Cluster::start(system, arguments, programs, directory)?;
         cluster.fill(arguments.objects)?;
         figures[LIST] = cluster.list(arguments.objects, arguments.page_objects)?;
     }
     for name in watches::NAMES.into_iter().filter(|name| common.wants(name)) {
-        figures[name] = Cluster::start(system, programs, directory)?.measure_watches(name, common.seconds)?;
+        figures[name] =
+            Cluster::start(system, arguments, programs, directory)?.measure_watches(name, common.seconds)?;
     }
     Ok(figures)
 }
@@ -134,8 +138,8 @@ pub struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn start(system: System, programs: &'a Programs, parent: &Path) -> io::Result<Cluster<'a>> {
-        Cluster::with_round_trip(system, programs, parent, None)
+    fn start(system: System, arguments: &Arguments, programs: &'a Programs, parent: &Path) -> io::Result<Cluster<'a>> {
+        Cluster::with_round_trip(system, programs, parent, arguments.round_trip_ms.map(Duration::from_millis))
     }
 
     /// `round_trip`: an added delay between the nodes.

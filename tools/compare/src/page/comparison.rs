@@ -1,30 +1,30 @@
-//! Measures the page's main comparison. Returns its tables, and writes its plots and the headline figures of README.md.
+//! Measures the page's main comparison. Returns its tables, and writes its plots.
 
 use std::io;
 use std::time::Duration;
 
 use super::markdown::table;
-use super::{PLOTS, README, Setup, write_region};
+use super::{PLOTS, Setup, Sizes};
 use crate::plot;
 use crate::systems::{Running, System};
-use crate::table::{Rounds, Spread, number, part, ratio, spread};
+use crate::table::{Rounds, Spread, part, spread};
 use crate::workload::{self, WORKLOADS, Workload};
 
+pub const WRITES: &str = "durable write, 64 clients";
+pub const READS: &str = "linearizable read, 64 clients";
+const STORES: [System; 3] = [System::Raftkv, System::Etcd, System::Redis];
 /// Each load's name in `WORKLOADS`, and its name on the page.
-const LOADS: [(&str, &str); 11] = [
+const LOADS: [(&str, &str); 9] = [
     ("write, 1 client", "durable write, 1 client"),
-    ("write, 16 clients", "durable write, 16 clients"),
-    ("write, 64 clients", "durable write, 64 clients"),
+    ("write, 64 clients", WRITES),
     ("write, 256 clients", "durable write, 256 clients"),
     ("write, 16 clients, 32 deep", "durable write, 16 clients, 32 deep"),
-    (OPEN_LOOP, "durable write, 64 clients, open loop of 4,000/s"),
     ("conditional write, 64 clients", "conditional write, 64 clients"),
     ("transaction of 10, 64 clients", "transaction of 10 puts, 64 clients"),
     ("read, 1 client", "linearizable read, 1 client"),
-    ("read, 64 clients", "linearizable read, 64 clients"),
+    ("read, 64 clients", READS),
     ("read, 16 clients, 32 deep", "linearizable read, 16 clients, 32 deep"),
 ];
-const OPEN_LOOP: &str = "write, 64 clients, 4000/s (open loop)";
 const HEADLINES: [&str; 2] = ["write, 64 clients", "read, 64 clients"];
 /// Each file, and the load whose latencies it shows. `None`: the rates of writes by clients.
 pub const PLOT_FILES: [(&str, Option<&str>); 3] =
@@ -32,63 +32,39 @@ pub const PLOT_FILES: [(&str, Option<&str>); 3] =
 
 pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
     let rounds = run(setup)?;
-    let (mut rates, mut latencies, mut headlines) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut rates, mut latencies) = (Vec::new(), Vec::new());
     for (name, label) in LOADS {
         let load = Load { rounds: &rounds, at: position(name) };
-        let Some((rate, latency)) = load.figure("per_second").zip(load.latencies()) else {
-            if setup.arguments.quick {
-                continue;
-            }
-            return Err(io::Error::other(format!("the load {name:?} gave no figures")));
-        };
-        // An open loop sets its own rate.
-        if name != OPEN_LOOP {
-            rates.push(format!("{label} | {} | {}", rate.text(), load.ratios(&["per_second"])));
-        }
-        latencies.push(format!("{label} | {latency} | {}", load.ratios(&["p50_us", "p99_us"])));
-        if HEADLINES.contains(&name) {
-            let [etcd, redis] = [System::Etcd, System::Redis].map(|system| load.beside(system, &["per_second"]));
-            headlines.push(format!("{label} | {}/s | {latency} | {etcd} | {redis}", number(rate.median)));
+        let rate = |system| load.figure(system, "per_second").map(Spread::text).unwrap_or_default();
+        let limit = if WORKLOADS[load.at].read_share > 0.0 { System::Echo } else { System::Relay };
+        rates.push(format!("{label} | {} | {}", STORES.map(rate).join(" | "), rate(limit)));
+        if HEADLINES.contains(&name) || WORKLOADS[load.at].clients == 1 {
+            let cells = STORES.map(|system| load.latencies(system).unwrap_or_default());
+            latencies.push(format!("{label} | {}", cells.join(" | ")));
         }
     }
-    let others = "beside bare relay or echo | beside threaded relay | beside etcd | beside Redis";
-    let text = format!(
-        "Rounds of 1 s: {} for the plain writes and reads of 64 clients, {} for the other loads.\n\n{}\n{}\n{}",
-        setup.sizes.headline_rounds,
-        setup.sizes.rounds,
-        table(&format!("load | raftkv, per second | {others}"), &rates),
-        table(&format!("load | raftkv, p50 and p99 | {others}"), &latencies),
-        draw(setup, &rounds)?
-    );
-    let header = "load | raftkv | p50, p99 | rate beside etcd | rate beside one Redis";
-    write_region(&setup.root.join(README), "headline", &table(header, &headlines))?;
-    Ok(text)
+    let header =
+        format!("per second | raftkv | {} | one {} | bare relay or echo", setup.origin.etcd, setup.origin.redis);
+    Ok([table(&header, &rates), table("p50, p99 | raftkv | etcd | Redis", &latencies), draw(setup, &rounds)?]
+        .join("\n"))
 }
 
 fn run(setup: &Setup<'_>) -> io::Result<Rounds> {
     let directory = limit::leftovers::directory_in(&setup.arguments.directory)?;
     let mut running = Vec::new();
-    for system in System::ALL {
+    for system in [System::Echo, System::Relay].into_iter().chain(STORES) {
         let started = Running::start(system, &setup.programs, directory.path())?;
         workload::fill(&started, &setup.programs)?;
         running.push(started);
     }
-    let rounds_of = |load: &Workload| {
-        if HEADLINES.contains(&load.name) {
-            setup.sizes.headline_rounds
-        } else if !setup.arguments.quick && LOADS.iter().any(|(name, _)| *name == load.name) {
-            setup.sizes.rounds
-        } else {
-            0
-        }
+    let Sizes { headline_rounds, headline_seconds, .. } = setup.sizes;
+    let headlines = |load: &Workload| if HEADLINES.contains(&load.name) { headline_rounds } else { 0 };
+    let others = |load: &Workload| {
+        let is_wanted = LOADS.iter().any(|(name, _)| *name == load.name) && !HEADLINES.contains(&load.name);
+        if is_wanted { setup.sizes.rounds } else { 0 }
     };
-    let second = Duration::from_secs(1);
-    let closed_loops = |load: &Workload| if load.name == OPEN_LOOP { 0 } else { rounds_of(load) };
-    let mut rounds = crate::measure(closed_loops, second, &setup.programs, &running)?;
-    // The open loop runs only beside the relays, to keep the page's run short.
-    running.retain(|started| ![System::Etcd, System::Redis].contains(&started.system));
-    let open_loop = |load: &Workload| if load.name == OPEN_LOOP { rounds_of(load) } else { 0 };
-    rounds.extend(crate::measure(open_loop, second, &setup.programs, &running)?);
+    let mut rounds = crate::measure(headlines, Duration::from_secs(headline_seconds), &setup.programs, &running)?;
+    rounds.extend(crate::measure(others, Duration::from_secs(1), &setup.programs, &running)?);
     Ok(rounds)
 }
 
@@ -120,25 +96,18 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    fn figure(&self, key: &str) -> Option<Spread> {
-        spread(self.rounds.get(&(self.at, System::Raftkv))?, part(&WORKLOADS[self.at]), key)
+    /// `None`: the system does not take the load.
+    fn figure(&self, system: System, key: &str) -> Option<Spread> {
+        spread(self.rounds.get(&(self.at, system))?, part(&WORKLOADS[self.at]), key)
     }
 
-    fn latencies(&self) -> Option<String> {
+    fn latencies(&self, system: System) -> Option<String> {
         let text = |us: f64| if us < 1000.0 { format!("{us:.0} us") } else { format!("{:.1} ms", us / 1000.0) };
-        Some(format!("{}, {}", text(self.figure("p50_us")?.median), text(self.figure("p99_us")?.median)))
-    }
-
-    /// One cell with raftkv's ratios to `system`. It is empty if that system does not take the load.
-    fn beside(&self, system: System, keys: &[&str]) -> String {
-        let of = |system| self.rounds.get(&(self.at, system));
-        let ratio = |key: &&str| ratio(part(&WORKLOADS[self.at]), key, of(System::Raftkv)?, of(system)?);
-        keys.iter().filter_map(ratio).map(|ratio| format!("{ratio:.2} x")).collect::<Vec<_>>().join(", ")
-    }
-
-    fn ratios(&self, keys: &[&str]) -> String {
-        let limit = if WORKLOADS[self.at].read_share > 0.0 { System::Echo } else { System::Relay };
-        [limit, System::ThreadedRelay, System::Etcd, System::Redis].map(|system| self.beside(system, keys)).join(" | ")
+        Some(format!(
+            "{}, {}",
+            text(self.figure(system, "p50_us")?.median),
+            text(self.figure(system, "p99_us")?.median)
+        ))
     }
 }
 

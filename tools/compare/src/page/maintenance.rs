@@ -38,8 +38,8 @@ pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
     let spread = |at: usize| Spread::of(rounds.iter().map(|round| round[at]).collect()).expect("a round has run");
     let mut rows: Vec<_> =
         STEPS.iter().enumerate().map(|(at, step)| format!("{step} | {}", spread(at).text())).collect();
-    rows.push(format!("`raftkv import`, measured once | {}", number(import_ms)));
+    rows.push(format!("`raftkv import`, one round | {}", number(import_ms)));
     let megabytes = fs::metadata(directory.join("0.backup"))?.len() as f64 / 1e6;
-    let header = format!("with {} keys | time, ms", number(sizes.keys as f64));
-    Ok(format!("Rounds: {}. The backup has {megabytes:.0} MB.\n\n{}", sizes.rounds, table(&header, &rows)))
+    let header = format!("{} keys, a backup of {megabytes:.0} MB | time, ms", number(sizes.keys as f64));
+    Ok(table(&header, &rows))
 }

@@ -30,17 +30,23 @@ pub fn below<'a>(report: &'a str, title: &str) -> io::Result<&'a str> {
     Ok(rest.split_once("\n### ").map_or(rest, |(text, _)| text))
 }
 
-/// The `columns` of each table row whose first cell is `name`. A missing row or cell is an error.
+/// The `columns` of each table row that begins with the cell or cells `name`. A missing row or figure is an error.
 pub fn select(report: &str, name: &str, columns: &[usize]) -> io::Result<Vec<String>> {
+    let selected = select_with_gaps(report, name, columns)?;
+    if selected.iter().flat_map(|row| row.split(" | ")).any(|cell| ["", "-"].contains(&cell)) {
+        return Err(io::Error::other(format!("a figure is missing in the row {name:?}")));
+    }
+    Ok(selected)
+}
+
+/// Like [`select`], but a cell may lack its figure.
+pub fn select_with_gaps(report: &str, name: &str, columns: &[usize]) -> io::Result<Vec<String>> {
+    let start = format!("| {name} |");
     let mut selected = Vec::new();
-    for row in report.lines().filter_map(|line| line.strip_prefix('|')?.strip_suffix('|')) {
-        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        if cells[0] == name {
-            let cell = |at: &usize| cells.get(*at).copied().filter(|cell| !["", "-"].contains(cell));
-            let cells: Option<Vec<&str>> = columns.iter().map(cell).collect();
-            selected
-                .push(cells.ok_or_else(|| io::Error::other(format!("a figure is missing in |{row}|")))?.join(" | "));
-        }
+    for row in report.lines().filter(|line| line.starts_with(&start)) {
+        let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let cells: Option<Vec<&str>> = columns.iter().map(|at| cells.get(*at).copied()).collect();
+        selected.push(cells.ok_or_else(|| io::Error::other(format!("a column is missing in {row}")))?.join(" | "));
     }
     if selected.is_empty() { Err(io::Error::other(format!("no row {name:?}"))) } else { Ok(selected) }
 }
@@ -81,6 +87,8 @@ mod tests {
     #[test]
     fn rows_are_selected_by_their_heading_and_their_whole_name() {
         assert_eq!(select(below(REPORT, "one").unwrap(), "1", &[2, 1]).unwrap(), ["b | a", "f | e"]);
+        assert_eq!(select(REPORT, "1 | e", &[2]).unwrap(), ["f"]);
+        assert_eq!(select_with_gaps(REPORT, "100", &[1, 2]).unwrap(), ["c | -"]);
         let row = relabel(below(REPORT, "one more").unwrap(), "1", "x", &[2]).unwrap();
         assert_eq!(table("name | value", &[row]), "| name | value |\n|---|---|\n| x | h |\n");
     }

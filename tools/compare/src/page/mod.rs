@@ -2,7 +2,8 @@
 //! the headline figures of README.md. The prose between the marked regions stays untouched.
 //!
 //! `comparison` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
-//! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs.
+//! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs. `headline` copies
+//! the figures for README.md from the page.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -10,9 +11,10 @@ use std::{fs, io};
 
 use clap::{Args, ValueEnum};
 
-use crate::programs::{self, Programs, installed};
+use crate::programs::{self, Programs};
 
 mod comparison;
+mod headline;
 mod maintenance;
 pub mod markdown;
 mod origin;
@@ -24,18 +26,16 @@ const PAGE: &str = "bench/README.md";
 const README: &str = "README.md";
 const PLOTS: &str = "bench/plots";
 const NOT_MEASURED: &str = "Not measured.";
-/// Each program, and its package in Debian.
-const NEEDED: [(&str, &str); 4] =
-    [("etcd", "etcd-server"), ("redis-server", "redis-server"), ("redis-benchmark", "redis-tools"), ("wrk", "wrk")];
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: under 10 minutes on two cores, after the builds
-  compare page --only leader          one section again, on the page's machine
+  compare page                        all sections: about 20 minutes on two cores, after the builds
+  compare page --only failover        one section again, on the page's machine
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
-Needs etcd, redis-server, redis-benchmark and wrk. The exit status is 1 if a section has failed.")]
+Needs redis-server, redis-benchmark, and etcd 3.5 or later. tools/figures fetches that etcd, and runs this command.
+The exit status is 1 if a section has failed.")]
 pub struct Arguments {
     /// Measure only this section; the machine must be the page's machine
     #[arg(long, value_enum, value_name = "SECTION")]
@@ -49,21 +49,28 @@ pub struct Arguments {
     /// Directory for the data; it decides which disk is measured
     #[arg(long, value_name = "PATH", default_value = ".")]
     directory: PathBuf,
+    /// Build nothing: take raftkv, limit and compare-etcd from this directory
+    #[arg(long, value_name = "PATH")]
+    programs: Option<PathBuf>,
 }
 
 /// The sections in the order of their measurement. Each section has a region of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Section {
     Comparison,
+    Grpc,
+    Memory,
+    Redis,
     Watch,
-    Foreign,
     Tls,
-    Embedded,
     Growth,
-    Restart,
+    Distance,
     Maintenance,
+    Interference,
+    Disk,
+    Overload,
     // Last, because a failure leaves the threads of its clients running.
-    Leader,
+    Failover,
 }
 
 impl Section {
@@ -72,65 +79,92 @@ impl Section {
     }
 }
 
-/// The sizes of a run. Each load lasts one second.
+/// The sizes of a run. Most loads last one second.
 struct Sizes {
     rounds: u32,
     headline_rounds: u32,
+    headline_seconds: u64,
+    /// For loads that must fill queues or the log.
+    long_seconds: u64,
     keys: u64,
+    /// The length of the list in gRPC.
+    objects: u64,
     watchers: u64,
+    /// The data whose disk space is measured.
+    overwritten_mib: u64,
+    /// The data that a snapshot, a backup and a replacement copy beside writers.
+    copied_mib: u64,
     leader_changes: u32,
 }
 
-const FULL: Sizes = Sizes { rounds: 3, headline_rounds: 5, keys: 1_000_000, watchers: 1000, leader_changes: 5 };
-const QUICK: Sizes = Sizes { rounds: 1, headline_rounds: 1, keys: 20_000, watchers: 200, leader_changes: 1 };
+const FULL: Sizes = Sizes {
+    rounds: 3,
+    headline_rounds: 5,
+    headline_seconds: 2,
+    long_seconds: 8,
+    keys: 1_000_000,
+    objects: 100_000,
+    watchers: 1000,
+    overwritten_mib: 64,
+    copied_mib: 256,
+    leader_changes: 7,
+};
+const QUICK: Sizes = Sizes {
+    rounds: 1,
+    headline_rounds: 1,
+    headline_seconds: 1,
+    long_seconds: 1,
+    keys: 20_000,
+    objects: 1000,
+    watchers: 200,
+    overwritten_mib: 1,
+    copied_mib: 16,
+    leader_changes: 1,
+};
 
 /// Shared by all sections.
 struct Setup<'a> {
     arguments: &'a Arguments,
     sizes: Sizes,
     programs: Programs,
-    /// The program of `cargo bench --bench embedded`. An error fails only its section.
-    embedded: io::Result<PathBuf>,
+    origin: Origin,
     /// The repository, or --out.
     root: PathBuf,
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    check_installed()?;
     let is_wanted = |section: &Section| arguments.only.is_empty() || arguments.only.contains(section);
     let sections: Vec<Section> = Section::value_variants().iter().copied().filter(is_wanted).collect();
     // Finds an unusable --directory before the builds.
     drop(limit::leftovers::directory_in(&arguments.directory)?);
+    let origin = Origin::find(&arguments.directory)?;
     let root = destination(arguments)?;
     let recorded = markdown::region(&fs::read_to_string(root.join(PAGE))?, "origin")?.to_string();
-    let is_repeat = !arguments.only.is_empty() && !arguments.quick;
-    if is_repeat {
-        origin::check_machine(&recorded, &origin::machine(&arguments.directory))?;
+    let is_repeat = !arguments.only.is_empty();
+    if is_repeat && !arguments.quick {
+        origin.check(&recorded)?;
     }
-    // `cargo bench` also links `raftkv`, with the features of the tests. The product's own build must come after it.
-    let embedded = if sections.contains(&Section::Embedded) {
-        programs::build_benchmark("embedded")
-    } else {
-        Err(io::Error::other("the benchmark was not built"))
-    };
-    let programs = Programs::find(None, Vec::new())?.with_etcd()?;
-    let origin = Origin::find(&programs, &arguments.directory);
-    let setup = Setup { arguments, sizes: if arguments.quick { QUICK } else { FULL }, programs, embedded, root };
-    if is_repeat {
-        return measure_all(&sections, &setup, &origin.note_beside(&recorded));
+    let programs = Programs::find(arguments.programs.as_deref(), Vec::new())?.with_etcd()?;
+    let measured = origin::date_and_commit(&programs);
+    let setup = Setup { arguments, sizes: if arguments.quick { QUICK } else { FULL }, programs, origin, root };
+    let mut note = String::new();
+    if !is_repeat {
+        clear(&setup.root)?;
+        write_origin(&setup, &measured)?;
+    } else if !recorded.ends_with(&measured) {
+        note = format!("\nThis section was measured on {measured}.\n");
     }
-    clear(&setup.root)?;
-    write_region(&setup.root.join(PAGE), "origin", &origin.text())?;
-    measure_all(&sections, &setup, "")
+    measure_all(&sections, &setup, &note)
 }
 
-fn check_installed() -> io::Result<()> {
-    let missing = NEEDED.iter().filter(|(program, _)| installed(program).is_none());
-    let missing: Vec<String> = missing.map(|(program, package)| format!("{program} (package {package})")).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(io::Error::other(format!("the search path lacks {}; install what is missing", missing.join(", "))))
+fn write_origin(setup: &Setup<'_>, measured: &str) -> io::Result<()> {
+    let Sizes { rounds, headline_rounds, headline_seconds, .. } = setup.sizes;
+    let text = format!(
+        "{}- rounds: {headline_rounds} of {headline_seconds} s for plain writes and reads of 64 clients, and for gRPC; \
+         otherwise {rounds} of about 1 s, unless stated\n- measured: {measured}",
+        setup.origin.text()
+    );
+    write_region(&setup.root.join(PAGE), "origin", &text)
 }
 
 /// The folder whose pages are rewritten. --out gets copies of the repository's pages, but --only keeps earlier copies.
@@ -154,7 +188,7 @@ fn clear(root: &Path) -> io::Result<()> {
     for section in Section::value_variants() {
         write_region(&root.join(PAGE), &section.name(), NOT_MEASURED)?;
     }
-    for (file, _) in comparison::PLOT_FILES {
+    for file in comparison::PLOT_FILES.map(|(file, _)| file).into_iter().chain([sections::OVERLOAD_PLOT]) {
         let file = root.join(PLOTS).join(file);
         if file.exists() {
             fs::remove_file(file)?;
@@ -176,6 +210,7 @@ fn measure_all(sections: &[Section], setup: &Setup<'_>, note: &str) -> io::Resul
                 failures.push(format!("--only {name}"));
             }
         }
+        write_headline(setup)?;
     }
     if failures.is_empty() {
         return Ok(());
@@ -183,17 +218,32 @@ fn measure_all(sections: &[Section], setup: &Setup<'_>, note: &str) -> io::Resul
     Err(io::Error::other(format!("some sections have failed; repeat them with {}", failures.join(" "))))
 }
 
+/// Leaves README.md as it is until the page has all sections that the headline needs.
+fn write_headline(setup: &Setup<'_>) -> io::Result<()> {
+    let page = fs::read_to_string(setup.root.join(PAGE))?;
+    for section in headline::SOURCES {
+        if markdown::region(&page, &section.name())? == NOT_MEASURED {
+            return Ok(());
+        }
+    }
+    write_region(&setup.root.join(README), "headline", &headline::from_page(&page)?)
+}
+
 fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
     match section {
         Section::Comparison => comparison::measure(setup),
+        Section::Grpc => sections::grpc(setup),
+        Section::Memory => sections::memory(setup),
+        Section::Redis => sections::redis(setup),
         Section::Watch => sections::watch(setup),
-        Section::Foreign => sections::foreign(setup),
         Section::Tls => sections::tls(setup),
-        Section::Embedded => sections::embedded(setup),
         Section::Growth => sections::growth(setup),
-        Section::Restart => sections::restart(setup),
+        Section::Distance => sections::distance(setup),
         Section::Maintenance => maintenance::measure(setup),
-        Section::Leader => sections::leader(setup),
+        Section::Interference => sections::interference(setup),
+        Section::Disk => sections::disk(setup),
+        Section::Overload => sections::overload(setup),
+        Section::Failover => sections::failover(setup),
     }
 }
 
@@ -212,5 +262,14 @@ mod tests {
             markdown::region(&read(PAGE), &name).unwrap();
         }
         markdown::region(&read(README), "headline").unwrap();
+    }
+
+    #[test]
+    fn the_page_has_no_table_or_plot_outside_its_regions() {
+        let mut page = fs::read_to_string(programs::repository().join(PAGE)).unwrap();
+        for section in Section::value_variants() {
+            page = markdown::replace_region(&page, &section.name(), "").unwrap();
+        }
+        assert_eq!(page.lines().find(|line| line.starts_with(['|', '!'])), None);
     }
 }

@@ -4,51 +4,76 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use crate::programs::{self, Programs};
+use crate::machine::version;
+use crate::programs::{self, Programs, installed};
+
+/// The major and the minor version. It keeps Debian 12's outdated etcd off the page.
+const ETCD_VERSION_MIN: [u32; 2] = [3, 5];
 
 pub struct Origin {
     machine: String,
-    /// The date and the commit.
-    run: String,
-    versions: String,
+    /// The name with the version, such as `etcd 3.5.16`.
+    pub etcd: String,
+    pub redis: String,
 }
 
 impl Origin {
-    pub fn find(programs: &Programs, directory: &Path) -> Origin {
-        let date = output(Command::new("date").args(["-u", "+%Y-%m-%d"]));
-        let git = |arguments: &str| {
-            output(Command::new("git").args(arguments.split(' ')).current_dir(programs::repository()))
+    /// Fails unless the search path has Redis and a recent etcd.
+    pub fn find(directory: &Path) -> io::Result<Origin> {
+        let version_of = |program| installed(program).and_then(|path| version(&path)).unwrap_or_default();
+        let etcd = etcd_name(&version_of("etcd"))?;
+        let redis = version_of("redis-server");
+        let redis = redis.split(' ').find_map(|word| word.strip_prefix("v="));
+        let (Some(redis), Some(_)) = (redis, installed("redis-benchmark")) else {
+            return Err(io::Error::other("Redis is missing; install the packages redis-server and redis-tools"));
         };
-        let commit = git("rev-parse --short HEAD");
-        // The command's own results don't count as changes.
-        let changes = git("status --porcelain --untracked-files=no -- . :!*.md :!bench/plots");
-        let changes = if changes.is_empty() { "" } else { " with uncommitted changes" };
-        let peers = [&programs.etcd, &programs.redis].into_iter().flatten();
-        let versions = peers.filter_map(|program| crate::machine::version(program));
-        // Redis adds details of its build.
-        let versions: Vec<String> = versions.map(|text| text.split(" sha=").take(1).collect()).collect();
-        Origin {
-            machine: machine(directory),
-            run: format!("{date}, commit {commit}{changes}"),
-            versions: versions.join("; "),
-        }
+        Ok(Origin { machine: machine(directory), etcd, redis: format!("Redis {redis}") })
     }
 
+    /// The lines that hold for every section of a page.
     pub fn text(&self) -> String {
-        format!("{}\n- measured: {}\n- versions: {}", self.machine, self.run, self.versions)
+        format!("{}\n- compared with: {}, {}\n", self.machine, self.etcd, self.redis)
     }
 
-    /// A line for a repeated section. It is empty if the page's `recorded` origin also describes this run.
-    pub fn note_beside(&self, recorded: &str) -> String {
-        if recorded == self.text() {
-            return String::new();
+    /// Fails if the page's `recorded` origin names another machine, etcd or Redis.
+    pub fn check(&self, recorded: &str) -> io::Result<()> {
+        let text = self.text();
+        if recorded.starts_with(&text) {
+            return Ok(());
         }
-        format!("\nThis section was measured on {} ({}).\n", self.run, self.versions)
+        Err(io::Error::other(format!(
+            "--only: the page has {recorded:?}, but this is {text:?}; measure the whole page"
+        )))
     }
 }
 
+/// `version_line`: the first line of `etcd --version`.
+fn etcd_name(version_line: &str) -> io::Result<String> {
+    let version = version_line.strip_prefix("etcd Version: ").unwrap_or("none");
+    if version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(ETCD_VERSION_MIN) {
+        return Ok(format!("etcd {version}"));
+    }
+    let [major, minor] = ETCD_VERSION_MIN;
+    let problem = format!("the page needs etcd {major}.{minor} or later, but the search path has {version}");
+    Err(io::Error::other(format!("{problem}; run tools/figures, which fetches it")))
+}
+
+/// The date, and the commit of the measured raftkv.
+pub fn date_and_commit(programs: &Programs) -> String {
+    let date = output(Command::new("date").args(["-u", "+%Y-%m-%d"]));
+    if programs.is_prebuilt {
+        return format!("{date}, {}", version(&programs.raftkv).unwrap_or_default());
+    }
+    let git =
+        |arguments: &str| output(Command::new("git").args(arguments.split(' ')).current_dir(programs::repository()));
+    // The command's own results don't count as changes.
+    let changes = git("status --porcelain --untracked-files=no -- . :!*.md :!bench/plots");
+    let changes = if changes.is_empty() { "" } else { " with uncommitted changes" };
+    format!("{date}, commit {}{changes}", git("rev-parse --short HEAD"))
+}
+
 /// One line of a list.
-pub fn machine(directory: &Path) -> String {
+fn machine(directory: &Path) -> String {
     let fact = |line: &String| {
         let (name, value) = line.strip_prefix("- ")?.split_once(": ")?;
         let first_word = value.split(' ').next()?;
@@ -64,15 +89,6 @@ pub fn machine(directory: &Path) -> String {
     format!("- machine: {}", facts.join("; "))
 }
 
-pub fn check_machine(recorded: &str, machine: &str) -> io::Result<()> {
-    let recorded = recorded.lines().next().unwrap_or_default();
-    if recorded == machine {
-        return Ok(());
-    }
-    let message = format!("--only: the page has {recorded:?}, but this is {machine:?}; measure the whole page");
-    Err(io::Error::other(message))
-}
-
 /// Empty if the command can't run.
 fn output(command: &mut Command) -> String {
     command.output().map(|output| String::from_utf8_lossy(&output.stdout).trim().to_string()).unwrap_or_default()
@@ -83,9 +99,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_section_is_repeated_only_on_the_machine_of_the_page() {
-        let recorded = "- machine: 2 cores; ext4\n- measured: 2026-01-01, commit abc";
-        assert!(check_machine(recorded, "- machine: 2 cores; ext4").is_ok());
-        assert!(check_machine(recorded, "- machine: 2 cores; tmpfs").is_err());
+    fn a_section_is_repeated_only_with_the_machine_and_the_versions_of_the_page() {
+        let origin =
+            Origin { machine: "- machine: ext4".into(), etcd: "etcd 3.5.1".into(), redis: "Redis 7.0.1".into() };
+        let recorded = origin.text() + "- measured: 2026-01-01, commit abc";
+        assert!(origin.check(&recorded).is_ok());
+        for (ours, other) in [("ext4", "tmpfs"), ("3.5.1", "3.5.16"), ("7.0.1", "7.0.15")] {
+            assert!(origin.check(&recorded.replace(ours, other)).is_err(), "{other}");
+        }
+    }
+
+    #[test]
+    fn an_old_or_missing_etcd_is_refused() {
+        assert_eq!(etcd_name("etcd Version: 3.5.16").unwrap(), "etcd 3.5.16");
+        assert!(etcd_name("etcd Version: 3.10.0").is_ok());
+        assert!(etcd_name("etcd Version: 3.4.23").is_err());
+        assert!(etcd_name("").is_err());
     }
 }

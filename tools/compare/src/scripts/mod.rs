@@ -108,8 +108,12 @@ fn lock_p50_us(address: &str, duration: Duration) -> io::Result<f64> {
     Spread::of(latencies_us).map(|spread| spread.median).ok_or_else(|| io::Error::other("no lock was acquired"))
 }
 
+pub fn failover_name(times: u32) -> String {
+    format!("from a kill of the leader to the next write by Sentinel, {times} kills, ms")
+}
+
 fn failover_row(cluster: &mut Running, times: u32) -> io::Result<String> {
-    let name = format!("from a kill of the leader to the next write by Sentinel, {times} kills, ms");
+    let name = failover_name(times);
     eprintln!("{name}");
     let all_ms = (0..times).map(|_| failover_ms(cluster)).collect::<io::Result<_>>()?;
     let spread = Spread::of(all_ms).expect("the leader was killed at least once");

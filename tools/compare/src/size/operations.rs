@@ -58,8 +58,8 @@ pub fn measure(arguments: &Arguments, programs: &Programs, directory: &Path) -> 
     );
     for (name, Figures { times_ms, p99_ratios }) in run.figures {
         let time = Spread::of(times_ms).map_or_else(String::new, Spread::text);
-        let ratio = |Spread { low, median, high }| format!("{median:.2} x ({low:.2}-{high:.2})");
-        table += &format!("| {name} | {time} | {} |\n", Spread::of(p99_ratios).map_or_else(String::new, ratio));
+        table +=
+            &format!("| {name} | {time} | {} |\n", Spread::of(p99_ratios).map_or_else(String::new, Spread::ratio_text));
     }
     Ok(table)
 }
