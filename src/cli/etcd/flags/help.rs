@@ -50,15 +50,45 @@ pub fn text() -> String {
 mod tests {
     use super::*;
 
+    /// The heading of the table for an effect, and the title of its first column.
+    fn table_of(effect: Effect) -> (&'static str, &'static str) {
+        match effect {
+            Effect::Applied(_) => ("Supported flags", "subject"),
+            Effect::Ignored(_) => ("Ignored flags and feature gates", "reason"),
+            Effect::Refused(_) => ("Rejected flags", "reason"),
+            Effect::RefusedWithoutData(_) => ("Flags that only a member without data rejects", "reason"),
+        }
+    }
+
+    /// The groups keep the order in which their keys first appear.
+    fn group<K: PartialEq, V>(pairs: Vec<(K, V)>) -> Vec<(K, Vec<V>)> {
+        let mut groups: Vec<(K, Vec<V>)> = Vec::new();
+        for (key, value) in pairs {
+            match groups.iter().position(|(known, _)| *known == key) {
+                Some(index) => groups[index].1.push(value),
+                None => groups.push((key, vec![value])),
+            }
+        }
+        groups
+    }
+
+    /// One table for each effect. Flags with the same subject or reason share a row.
     fn tables() -> String {
-        let mut text = String::new();
+        let mut entries = Vec::new();
         for (title, dashes, flags) in sections() {
-            text += &format!("\n## {title}\n\n| name | etcd's default | here it | explanation |\n|---|---|---|---|\n");
             for flag in flags {
-                let (effect, explanation) = describe(flag.effect);
-                let default = if flag.default.is_empty() { String::new() } else { format!("`{}` ", flag.default) };
-                text +=
-                    &format!("| `{}` | {default}| {effect} | {explanation} |\n", spellings(dashes, flag).join("`, `"));
+                let label = match flag.effect {
+                    Effect::Applied(_) => title,
+                    Effect::Ignored(why) | Effect::Refused(why) | Effect::RefusedWithoutData(why) => why,
+                };
+                entries.push((table_of(flag.effect), (label, spellings(dashes, flag).join("`, `"))));
+            }
+        }
+        let mut text = String::new();
+        for ((heading, column), rows) in group(entries) {
+            text += &format!("\n## {heading}\n\n| {column} | names |\n|---|---|\n");
+            for (label, names) in group(rows) {
+                text += &format!("| {label} | `{}` |\n", names.join("`, `"));
             }
         }
         text
