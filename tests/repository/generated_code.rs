@@ -41,12 +41,12 @@ fn code_of(out: &Path, package: &str, source: &str) -> String {
     code.fold(head, |all, line| all + line + "\n")
 }
 
-fn assert_checked_in(path: &str, made: &[u8]) {
+pub fn assert_checked_in(path: &str, made: &[u8]) {
     if std::env::var_os("RAFTKV_REGENERATE").is_some_and(|value| value == "1") {
         std::fs::write(root().join(path), made).unwrap();
     }
     let is_current = std::fs::read(root().join(path)).unwrap() == made;
-    assert!(is_current, "{path} is out of date; run RAFTKV_REGENERATE=1 cargo test --test repository generated_code");
+    assert!(is_current, "{path} is out of date; run RAFTKV_REGENERATE=1 cargo test --test repository");
 }
 
 #[test]

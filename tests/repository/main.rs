@@ -6,6 +6,7 @@ mod common;
 mod features;
 mod generated_code;
 mod layers;
+mod limits;
 mod manual;
 mod mutants;
 mod source_map;

@@ -1,0 +1,147 @@
+//! Generates the figures in the tables of the manual's page `limits`.
+//!
+//! A row names constants in its last column, and gets their values in its second column. All other text of the page is free.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv::api::access::limits as access;
+use raftkv::base::limits;
+
+use crate::generated_code::assert_checked_in;
+
+const PAGE: &str = "src/manual/limits.md";
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// A constant whose name tells its unit.
+trait Limit {
+    fn text(self, name: &str) -> String;
+}
+
+impl Limit for u64 {
+    fn text(self, name: &str) -> String {
+        if name.contains("_BYTES") {
+            bytes(self)
+        } else if name.ends_with("_PERCENT") {
+            format!("{self} %")
+        } else {
+            count(self)
+        }
+    }
+}
+
+impl Limit for usize {
+    fn text(self, name: &str) -> String {
+        (self as u64).text(name)
+    }
+}
+
+impl Limit for Duration {
+    fn text(self, _: &str) -> String {
+        if self.subsec_millis() > 0 {
+            format!("{} ms", self.as_millis())
+        } else if self.as_secs().is_multiple_of(DAY_S) {
+            format!("{} days", count(self.as_secs() / DAY_S))
+        } else {
+            format!("{} s", count(self.as_secs()))
+        }
+    }
+}
+
+/// Rounds down, so that the stated size is always allowed.
+fn bytes(size: u64) -> String {
+    if size.is_multiple_of(MIB / 2) {
+        format!("{} MiB", size as f64 / MIB as f64)
+    } else if size >= KIB {
+        format!("{} KiB", count(size / KIB))
+    } else {
+        format!("{size} bytes")
+    }
+}
+
+fn count(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1000), number % 1000),
+    }
+}
+
+/// The constants that the page must name, with their figures.
+fn figures() -> BTreeMap<&'static str, String> {
+    use raftkv::api;
+
+    macro_rules! figures {
+        ($($module:ident { $($name:ident)* })*) => {
+            BTreeMap::from([$($((stringify!($name), $module::$name.text(stringify!($name))),)*)*])
+        };
+    }
+    figures! {
+        limits {
+            BUFFERED_BYTES_MAX CLUSTER_MEMBERS_MAX CLUSTER_NAME_BYTES_MAX CONNECTIONS_MAX
+            CONNECTION_BUFFERED_BYTES_MAX CONNECTION_REQUESTS_MAX DATA_WARNING_PERCENT DISK_LOW_WATER_BYTES
+            ENVELOPE_OPERATIONS_MAX EXPIRED_KEYS_MAX FRAME_BYTES_MAX FRAME_DEADLINE HELLO_BYTES_MAX HELLO_DEADLINE
+            HISTORY_AGE HISTORY_BYTES IMAGES_MAX KEY_BYTES_MAX LEADER_AWAITED_MAX LEASES_MAX LINE_BYTES_MAX
+            LINK_QUEUE_BYTES_MAX LOCK_NAME_BYTES_MAX LOG_MEMORY_BYTES_MAX MEMORY_FULL_PERCENT MEMORY_SHORT_PERCENT
+            MEMORY_TIGHT_PERCENT POLL_WAIT_MAX REQUESTS_MAX REQUEST_TIMEOUT RESULT_KEYS_MAX SEGMENT_BYTES
+            SESSIONS_BYTES_MAX SESSIONS_MAX SESSION_BYTES_MAX SESSION_RESULTS_MAX SHARED_PAGES_BYTES_MAX
+            TRANSACTION_ANSWER_BYTES_MAX TRANSACTION_BYTES_MAX TRANSACTION_KEYS_MAX TRANSACTION_REPLACED_BYTES_MAX
+            TTL_MAX TTL_MIN UNAPPLIED_COPIES_BYTES_MAX UNCOMMITTED_BYTES_MAX VALUE_BYTES_MAX WATCH_SETS_BYTES_MAX
+            WATCH_SET_WATCHES_MAX WRITES_BYTES_MAX WRITES_MAX WRITE_DEADLINE
+        }
+        access {
+            USERS_MAX ROLES_MAX QUOTAS_MAX ACCESS_BYTES_MAX NAME_BYTES_MAX PASSWORD_BYTES_MAX HOME_BYTES_MAX
+            USER_ROLES_MAX USER_TOKENS_MAX ROLE_RULES_MAX ROLE_BYTES_MAX
+        }
+        api { SLOW_REQUESTS_MAX SLOW_KEY_BYTES_MAX TRACE_TIMELINES_MAX }
+    }
+}
+
+/// Returns other lines unchanged.
+fn fill_row(line: &str, figures: &BTreeMap<&str, String>) -> String {
+    let mut cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
+    let Some(constants) = cells.last().filter(|last| line.starts_with('|') && last.starts_with('`')) else {
+        return line.to_string();
+    };
+    let figure_of = |name| figures.get(name).unwrap_or_else(|| panic!("add {name} to {}", file!())).as_str();
+    let values: Vec<&str> = constants.split('`').skip(1).step_by(2).map(figure_of).collect();
+    let limit = values.join("; ");
+    cells[1] = &limit;
+    format!("| {} |", cells.join(" | "))
+}
+
+#[test]
+fn the_tables_of_limits_have_the_values_of_the_constants() {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let figures = figures();
+    for name in figures.keys() {
+        assert!(page.contains(&format!("`{name}`")), "{PAGE} has no row for {name}");
+    }
+    let filled: String = page.lines().map(|line| fill_row(line, &figures) + "\n").collect();
+    assert_checked_in(PAGE, filled.as_bytes());
+}
+
+#[test]
+fn a_row_keeps_its_words_and_gets_its_figures() {
+    let filled = fill_row("| any words | 1 | others | `KEY_BYTES_MAX`, `TTL_MIN` |", &figures());
+    assert_eq!(filled, "| any words | 4 KiB; 100 ms | others | `KEY_BYTES_MAX`, `TTL_MIN` |");
+}
+
+#[test]
+fn the_limits_in_sentences_have_the_values_of_the_constants() {
+    // With 1 MiB for the small files.
+    let new_node = limits::DISK_LOW_WATER_BYTES + (1 + limits::SEGMENTS_READY as u64) * limits::SEGMENT_BYTES + MIB;
+    for (name, figure) in [
+        ("backups", count(limits::RESTORE_REVISION_GAP)),
+        ("data", bytes(limits::SEGMENT_BYTES)),
+        ("data", bytes(new_node)),
+        ("limits", format!("{} %", limits::DATA_MEMORY_PERCENT)),
+        ("limits", format!("{} ms", limits::RESERVE_HELLO_DEADLINE.as_millis())),
+        ("limits", format!("{} ms", limits::JAM_DEADLINE.as_millis())),
+        ("limits", bytes(limits::SMALL_CLIENT_BYTES as u64)),
+    ] {
+        let page = std::fs::read_to_string(format!("src/manual/{name}.md")).unwrap();
+        assert!(page.replace('\n', " ").contains(&figure), "{name}.md lacks {figure}");
+    }
+}
