@@ -1,7 +1,9 @@
 //! `raftkv manual`: prints a page of the manual, the sections with a word, or the list of pages.
 
+use std::cmp::Reverse;
+
 use clap::Args;
-use raftkv_manual::{PAGES, Page};
+use raftkv_manual::{GROUPS, PAGES, Page};
 
 use super::Exit;
 use super::output::{complain, emit};
@@ -12,15 +14,17 @@ use super::output::{complain, emit};
 Examples:
   raftkv manual
   raftkv manual troubleshooting | less
-  raftkv manual snapshots | less          the sections with this word, first those about it")]
+  raftkv manual slow log | less           the sections with these words, the best match first")]
 pub struct ManualArgs {
-    /// The page's name or its first letters, or a word to look for [default: lists the pages]
-    page: Option<String>,
+    /// The page's name or its first letters, or words to look for [default: lists the pages]
+    page: Vec<String>,
 }
 
 pub fn run(args: &ManualArgs) -> Exit {
-    let Some(wanted) = &args.page else { return emit(list().as_bytes()) };
-    let wanted = wanted.trim().to_lowercase();
+    if args.page.is_empty() {
+        return emit(list().as_bytes());
+    }
+    let wanted = args.page.join(" ").trim().to_lowercase();
     match find(wanted.strip_suffix(".md").unwrap_or(&wanted)) {
         Ok(text) => emit(text.as_bytes()),
         Err(why) => {
@@ -39,20 +43,33 @@ fn find(wanted: &str) -> Result<String, String> {
             Ok(page.text.to_string())
         }
         [] => sections(wanted).ok_or_else(|| {
-            let all = names(&PAGES.iter().collect::<Vec<_>>());
-            format!("the manual has no page {wanted:?}, and does not mention this word; its pages are {all}")
+            format!("the manual has no page {wanted:?}, and does not mention this word; raftkv manual lists the pages")
         }),
         several => Err(format!("several pages begin with {wanted:?}: {}", names(several))),
     }
 }
 
-/// The sections with a word that begins with `wanted`: first those that have it in their headings. `None`: there are none.
+/// The sections with the phrase `wanted`, or else those with all of its words. The best match comes first.
 fn sections(wanted: &str) -> Option<String> {
-    let mut found: Vec<(&Page, &str)> =
-        PAGES.iter().flat_map(sections_of).filter(|(_, text)| has(text, wanted)).collect();
-    found.sort_by_key(|(_, text)| !has(text.lines().next().unwrap_or_default(), wanted));
+    let phrase = normalize(wanted);
+    let mut found = sections_with(&[&phrase]);
+    if found.is_empty() && phrase.contains(' ') {
+        found = sections_with(&phrase.split(' ').collect::<Vec<_>>());
+    }
     let shown = |(page, text): &(&Page, &str)| format!("(from raftkv manual {})\n\n{}\n", page.name, text.trim());
     (!found.is_empty()).then(|| found.iter().map(shown).collect::<Vec<_>>().join("\n"))
+}
+
+/// The sections that mention all `terms`. They are ranked by their heading, then by their page's title, and then by their text.
+fn sections_with(terms: &[&str]) -> Vec<(&'static Page, &'static str)> {
+    let fewest_mentions = |text: &str| terms.iter().map(|term| count_mentions(text, term)).min().unwrap_or(0);
+    let mut found: Vec<_> = PAGES.iter().flat_map(sections_of).filter(|(_, text)| fewest_mentions(text) > 0).collect();
+    let terms_in = |line: &str| terms.iter().filter(|term| count_mentions(line, term) > 0).count();
+    found.sort_by_cached_key(|(page, text)| {
+        let heading = text.lines().next().unwrap_or_default();
+        Reverse((terms_in(heading), terms_in(page.title()), fewest_mentions(text)))
+    });
+    found
 }
 
 /// The beginning of the page, and each section from its heading on.
@@ -61,17 +78,31 @@ fn sections_of(page: &'static Page) -> impl Iterator<Item = (&'static Page, &'st
     ends.scan(0, move |begin, end| Some((page, &page.text[std::mem::replace(begin, end)..end])))
 }
 
-/// Whether a word of `text` begins with `wanted`, which may be several words.
-fn has(text: &str, wanted: &str) -> bool {
-    let text = text.to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ");
-    let begins_word = |at: usize| !text[..at].ends_with(char::is_alphanumeric);
-    !wanted.is_empty() && text.match_indices(wanted).any(|(at, _)| begins_word(at))
+/// Lower case, with one space between words. A hyphen separates words too, except at the start of an option.
+fn normalize(text: &str) -> String {
+    let words = text.split_whitespace().map(|word| word.replace('-', " ").replace("  ", "--"));
+    words.collect::<Vec<_>>().join(" ").trim().to_lowercase()
+}
+
+/// How many words of `text` begin with the normalized `term`, which may be a phrase.
+fn count_mentions(text: &str, term: &str) -> usize {
+    if term.is_empty() {
+        return 0;
+    }
+    let text = normalize(text);
+    text.match_indices(term).filter(|(at, _)| !text[..*at].ends_with(char::is_alphanumeric)).count()
 }
 
 fn list() -> String {
-    let lines = PAGES.iter().map(|page| format!("{:<16} {}\n", page.name, page.title()));
-    let end = "\nraftkv manual PAGE prints a page, and raftkv manual WORD the sections with a word.\n";
-    lines.chain([end.to_string()]).collect()
+    let mut list = String::new();
+    for group in GROUPS {
+        list += &format!("{}:\n", group.name);
+        for page in group.pages {
+            list += &format!("  {:<16} {}\n", page.name, page.title());
+        }
+        list += "\n";
+    }
+    list + "raftkv manual PAGE prints a page, and raftkv manual WORD the sections with a word.\n"
 }
 
 #[cfg(test)]
@@ -82,19 +113,45 @@ mod tests {
     fn a_page_is_found_by_its_first_letters_and_a_section_by_its_words() {
         assert!(find("trouble").unwrap().starts_with("# Troubleshooting"));
         assert_ne!(find("etcd").unwrap(), find("etcd-").unwrap());
-        for (word, heading) in
-            [("snapshot", "## Snapshots\n"), ("memory", "## Memory\n"), ("full disk", "## Full disk\n")]
-        {
-            assert!(find(word).unwrap().contains(heading), "{word}");
-        }
-        // The pages before this one mention the word, too.
-        assert!(find("restore").unwrap().starts_with("(from raftkv manual backups)\n\n## Restore a backup\n"));
-        for word in ["inspect", "verify", "passphrase", "json", "systemd", "exit status", "--every"] {
+        for word in ["inspect", "verify", "passphrase", "json", "systemd", "exit status", "--every", "--data-mib"] {
             assert!(find(word).unwrap().starts_with("(from raftkv manual "), "{word}");
         }
-        assert!(find("l").unwrap_err().contains("lines, locks, leader, limits"));
-        for none in ["", "xyz"] {
-            assert!(find(none).unwrap_err().contains("its pages are commands, lines"), "{none}");
+        assert!(find("con").unwrap_err().contains("configuration, containers"));
+        for none in ["", "-", "xyz", "backup xyz"] {
+            assert!(find(none).unwrap_err().contains("does not mention"), "{none}");
+        }
+    }
+
+    #[test]
+    fn the_usual_terms_lead_to_the_page_about_them_first() {
+        for (term, pages) in [
+            ("point-in-time recovery", &["backups", "undo"][..]),
+            ("point in time recovery", &["backups", "undo"]),
+            ("acl", &["users"]),
+            ("rbac", &["users"]),
+            ("retention", &["backups", "history"]),
+            ("rollback", &["upgrades"]),
+            ("slow log", &["slow"]),
+            ("ttl", &["expiry"]),
+            ("quorum", &["cluster", "recovery"]),
+            ("node dead replace", &["members"]),
+            ("full disk", &["data"]),
+        ] {
+            let found = find(term).unwrap();
+            let source = found.lines().next().unwrap();
+            assert!(pages.iter().any(|page| source == format!("(from raftkv manual {page})")), "{term}: {source}");
+        }
+    }
+
+    #[test]
+    fn the_released_names_of_pages_stay() {
+        let released = "audit backups channels cluster commands configuration containers data durability embedding \
+                        etcd expiry export glossary history http installing kubernetes leader limits lines locks \
+                        members monitoring programs recovery redis retries scripts service sizing slow tls \
+                        transactions troubleshooting tuning undo users watches";
+        for name in released.split(' ') {
+            assert!(find(name).unwrap().starts_with("# "), "{name}");
+            assert!(list().contains(&format!("\n  {name} ")), "{name}");
         }
     }
 }

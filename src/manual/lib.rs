@@ -18,6 +18,16 @@ impl Page {
     }
 }
 
+/// The pages for one kind of task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Group {
+    /// The heading in the list of pages.
+    pub name: &'static str,
+    /// The pages, in reading order.
+    pub pages: &'static [Page],
+}
+
 /// A page has the name of its module, unless a name with a hyphen follows.
 macro_rules! page_name {
     ($module:ident) => {
@@ -28,18 +38,34 @@ macro_rules! page_name {
     };
 }
 
-macro_rules! pages {
-    ($($module:ident $(= $name:literal)?)*) => {
-        /// All pages, in the order in which a new user needs them.
-        pub const PAGES: &[Page] =
-            &[$(Page { name: page_name!($module $($name)?), text: include_str!(concat!(page_name!($module $($name)?), ".md")) }),*];
-
-        $(
-            // The build script's copy, whose links lead to these modules.
-            #[doc = include_str!(concat!(env!("OUT_DIR"), "/", page_name!($module $($name)?), ".md"))]
-            pub mod $module {}
-        )*
+macro_rules! page {
+    ($($name:tt)*) => {
+        Page { name: page_name!($($name)*), text: include_str!(concat!(page_name!($($name)*), ".md")) }
     };
 }
 
-pages! { commands lines transactions history expiry watches locks retries programs redis scripts channels http etcd swap etcd_flags = "etcd-flags" takeover kubernetes embedding durability cluster configuration tls users audit monitoring slow overload service containers members leader troubleshooting limits sizing tuning data backups undo recovery export installing glossary }
+macro_rules! groups {
+    ($($group:literal: $($module:ident $(= $name:literal)?)*;)*) => {
+        /// All pages, in the order of their groups.
+        pub const PAGES: &[Page] = &[$($(page!($module $($name)?),)*)*];
+
+        /// All groups, in the order in which a new user needs them.
+        pub const GROUPS: &[Group] = &[$(Group { name: $group, pages: &[$(page!($module $($name)?)),*] }),*];
+
+        $($(
+            // The build script's copy, whose links lead to these modules.
+            #[doc = include_str!(concat!(env!("OUT_DIR"), "/", page_name!($module $($name)?), ".md"))]
+            pub mod $module {}
+        )*)*
+    };
+}
+
+groups! {
+    "Start": installing cluster production swap takeover kubernetes;
+    "Program": programs lines http redis etcd transactions expiry watches locks history retries scripts channels embedding;
+    "Secure": tls users audit;
+    "Operate": backups monitoring members upgrades configuration service containers leader slow
+        overload sizing tuning;
+    "Rescue": troubleshooting undo recovery export;
+    "Reference": commands limits durability data etcd_flags = "etcd-flags" glossary;
+}
