@@ -17,7 +17,7 @@
 //! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
 //! | `etcd_node` | the node, as these calls see it |
 //! | `probes` | health and readiness, also in etcd's forms |
-//! | `monitoring`, `metrics`, `page.html` | the status; the text for Prometheus; the page |
+//! | `monitoring`, `metrics`, `page` | the status; the text for Prometheus; the live page |
 //! | `limits` | the limits of this crate |
 //! | `json` | answers as JSON |
 //! | `history` | the versions of one key |
@@ -43,6 +43,7 @@ mod login;
 mod metrics;
 mod monitoring;
 mod origin;
+mod page;
 mod port;
 mod probes;
 mod query;

@@ -9,12 +9,8 @@ use super::port::Site;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::{
-    access, activity, events, folders, gateway, history, keys, monitoring, origin, probes, token, transaction,
+    access, activity, events, folders, gateway, history, keys, monitoring, origin, page, probes, token, transaction,
 };
-
-/// The last rule makes the browser refuse each text that a script would insert as markup.
-const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
-                           img-src data:; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'";
 
 const WATCH_PATH: &str = "/v1/watch";
 
@@ -89,7 +85,6 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         return respond(HttpResponse::new(200, "text/plain; charset=utf-8", ""));
     }
     let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
-        "/" => ("GET, HEAD", &|_| page()),
         // HAProxy probes with OPTIONS by default.
         "/health" => ("GET, HEAD, OPTIONS", &|request| probes::health(request, site)),
         "/ready" => ("GET, HEAD, OPTIONS", &|request| probes::ready(&request, caller, site)),
@@ -112,6 +107,7 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         "/v1/access" => ("GET, HEAD", &|request| access::describe(&request)),
         "/v1/login" => ("POST", &|request| token::issue(&request)),
         _ if probes::has_checks(&request) => ("GET, HEAD, OPTIONS", &|request| probes::run_checks(&request)),
+        _ if page::has_file(path) => ("GET, HEAD", &|request| respond(page::file(&request.path))),
         _ => {
             let known = "/, /health, /ready, /livez, /readyz, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
                          /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /v1/activity, /v1/folder, \
@@ -128,11 +124,4 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         return Err(HttpError::bad("send the body without Content-Encoding"));
     }
     handler(request)
-}
-
-fn page() -> Handled {
-    respond(
-        HttpResponse::new(200, "text/html; charset=utf-8", include_str!("page.html"))
-            .with("Content-Security-Policy", PAGE_POLICY),
-    )
 }

@@ -1,17 +1,12 @@
-//! Logins and homes over HTTP, and on the page.
+//! Logins and homes over HTTP.
 
 use std::io::{BufReader, read_to_string};
 
-use raftkv::api::KeyRange;
-use raftkv::base::access::{AccessChange, Permission};
-use serde_json::json;
+use raftkv::base::access::AccessChange;
 
-use super::audit::{audited, lines_like};
-use super::guarded::{Guarded, PASSWORD, put, tenant, user};
+use super::guarded::{Guarded, PASSWORD, put, tenant};
 use crate::common::site::{connect, eventually};
 use crate::common::talk::Talk;
-use crate::common::{has, skip};
-use crate::operation::browser::Browser;
 
 #[test]
 fn curl_logs_in_by_a_password_or_a_token_and_stays_in_its_home() {
@@ -61,48 +56,6 @@ fn a_watch_ends_with_its_right() {
     cluster.root.ask(&put("shop/after", "v")).unwrap();
     let rest = read_to_string(talk.0).unwrap();
     assert!(rest.contains("event: end\n") && rest.contains("permission_denied") && !rest.contains("after"), "{rest}");
-}
-
-#[test]
-fn the_page_asks_for_a_login_and_shows_what_its_user_may_see() {
-    if !has("chromedriver", "--version") {
-        return skip("the_page_asks_for_a_login_and_shows_what_its_user_may_see", "chromium-driver is not installed");
-    }
-    let mut cluster = audited(1, &[]);
-    cluster.root.add_user(tenant("jürgen"));
-    cluster.root.add_user(user("watchman", &["monitor"]));
-    let token = cluster.root.add_token("watchman", "page");
-    ["jürgen/first", "other"].into_iter().for_each(|key| assert!(cluster.root.ask(&put(key, "v")).is_ok()));
-    let browser = Browser::open(&format!("http://{}/", cluster.site.http(1)), &cluster.site.path("profile"));
-    let log_in = |name: &str, password: &str| {
-        browser.shows("#login", "Log in");
-        browser.evaluate("void document.querySelectorAll('#login input').forEach((input) => input.value = '')");
-        browser.type_in("#user", name);
-        browser.type_in("#password", password);
-        browser.click("#enter");
-    };
-    log_in("jürgen", "wrong");
-    browser.shows("#denial", "wrong");
-    log_in("jürgen", PASSWORD);
-    browser.shows("body", "first");
-    cluster.root.ask(&put("jürgen/second", "v")).unwrap();
-    browser.shows("body", "second");
-    assert_eq!(browser.evaluate("/other|jürgen\\//.test(document.querySelector('#keys').innerText)"), false);
-
-    cluster.root.change(AccessChange::RemoveUser { user: "jürgen".into() });
-    browser.shows("#denial", "Your login has ended");
-    log_in("", &token);
-    browser.shows("#state", "Healthy");
-    browser.shows("#note", "may not");
-    assert_eq!(browser.evaluate("document.body.innerText.includes('second')"), false);
-
-    cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("oth"))]);
-    cluster.root.add_user(user("ada", &["reader"]));
-    browser.click("#account");
-    log_in("ada", PASSWORD);
-    browser.shows("#rights", "read on the keys with the prefix");
-    browser.shows("#keys", "other");
-    assert_eq!(json!(lines_like(&cluster, 1, &json!({ "code": "permission_denied" }))), json!([]));
 }
 
 #[test]

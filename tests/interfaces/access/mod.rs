@@ -7,5 +7,6 @@ mod http;
 mod http_users;
 mod lagging;
 mod matrix;
+mod page;
 mod redis;
 mod turning_on;

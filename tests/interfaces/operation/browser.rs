@@ -10,6 +10,13 @@ use serde_json::{Value, json};
 use crate::common::free_ports;
 use crate::common::site::eventually;
 
+const DESKTOP: u32 = 1280;
+const PHONE: u32 = 360;
+
+/// WebDriver's keys Ctrl-A and Backspace.
+const CLEAR: &str = "\u{e009}a\u{e000}\u{e003}";
+const ENTER: &str = "\u{e007}";
+
 pub struct Browser {
     driver: Child,
     address: String,
@@ -53,27 +60,73 @@ impl Browser {
     }
 
     #[track_caller]
-    pub fn shows(&self, selector: &str, text: &str) {
-        let content = format!("document.querySelector({selector:?})?.innerText");
-        eventually(text, || self.evaluate(&content).as_str().is_some_and(|content| content.contains(text)));
+    pub fn awaits(&self, condition: &str) {
+        eventually(condition, || self.evaluate(condition) == true);
     }
 
+    /// Waits until the element is visible and has the text. The page must then fit the width of the screen.
+    #[track_caller]
+    pub fn shows(&self, selector: &str, text: &str) {
+        let element = format!("document.querySelector({})", json!(selector));
+        self.awaits(&format!("{element}?.checkVisibility() && {element}.innerText.includes({})", json!(text)));
+        let fits =
+            "[...document.querySelectorAll('html, dialog, .scrolled')].every((it) => it.scrollWidth <= it.clientWidth)";
+        assert_eq!(self.evaluate(fits), true, "the page is too wide while it shows {text:?}");
+    }
+
+    /// Also searches the hidden parts of the page.
+    pub fn contains(&self, text: &str) -> bool {
+        self.evaluate("document.body.outerHTML").as_str().unwrap().contains(text)
+    }
+
+    #[track_caller]
     fn element(&self, selector: &str) -> String {
+        self.awaits(&format!("document.querySelector({})?.checkVisibility()", json!(selector)));
         let found = self.post("element", json!({ "using": "css selector", "value": selector }));
         format!("element/{}", found.as_object().and_then(|found| found.values().next()?.as_str()).unwrap())
     }
 
+    #[track_caller]
     pub fn click(&self, selector: &str) {
         self.post(&format!("{}/click", self.element(selector)), json!({}));
     }
 
+    /// Uses a link or a button by keyboard. Unlike a click, this can't miss while live content moves the element.
+    #[track_caller]
+    pub fn press(&self, selector: &str) {
+        self.type_in(selector, ENTER);
+    }
+
+    #[track_caller]
+    pub fn click_and_confirm(&self, selector: &str) {
+        self.click(selector);
+        self.post("alert/accept", json!({}));
+    }
+
+    #[track_caller]
     pub fn type_in(&self, selector: &str, text: &str) {
         self.post(&format!("{}/value", self.element(selector)), json!({ "text": text }));
     }
 
-    pub fn become_phone(&self) {
-        let params = json!({ "width": 360, "height": 800, "deviceScaleFactor": 1, "mobile": true });
+    #[track_caller]
+    pub fn replace_text(&self, selector: &str, text: &str) {
+        self.type_in(selector, &format!("{CLEAR}{text}"));
+    }
+
+    pub fn reload(&self) {
+        self.post("refresh", json!({}));
+    }
+
+    pub fn set_width(&self, width: u32) {
+        let params = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width == PHONE });
         self.post("goog/cdp/execute", json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": params }));
+    }
+
+    pub fn at_both_widths(&self, mut check: impl FnMut()) {
+        for width in [DESKTOP, PHONE] {
+            self.set_width(width);
+            check();
+        }
     }
 }
 

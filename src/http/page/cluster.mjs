@@ -1,0 +1,108 @@
+// Polls the state of the cluster, for the headline of all views and for the overview.
+
+/** @import { Activity, Cluster } from "./types.mjs" */
+/** @import { Health } from "./health.mjs" */
+import { ApiError, authorization, describe, get } from "./api.mjs";
+import { element, fill, find } from "./dom.mjs";
+import { healthOf } from "./health.mjs";
+import { own, refreshRights } from "./login.mjs";
+import { showOverview } from "./overview.mjs";
+import { announce, on, poll } from "./poll.mjs";
+import { showStages } from "./stages.mjs";
+
+const HOUR_MS = 3_600_000;
+
+/** @type {Cluster | undefined} */
+let cluster;
+
+/** @param {Health} health */
+function showHealth({ headline, tone, problems }) {
+  document.title = `raftkv: ${headline}`;
+  fill("#state", headline);
+  find("#state").className = `badge ${tone}`;
+  find("#problems").hidden = !problems.length;
+  fill("#problems ul", ...problems.map((problem) => element("li", { class: tone }, problem)));
+}
+
+function show() {
+  document.body.classList.remove("stale");
+  find("#figures").hidden = !cluster;
+  find("#unmonitored").hidden = !own || own.may_monitor;
+  if (cluster) {
+    showHealth(healthOf(cluster));
+    showOverview(cluster);
+  } else {
+    const waiting = authorization ? "Connecting" : "Not logged in";
+    showHealth({ headline: own ? "Connected" : waiting, tone: "dim", problems: [] });
+  }
+}
+
+function forget() {
+  cluster = undefined;
+  show();
+}
+
+/** @param {unknown} error */
+function showError(error) {
+  document.body.classList.add("stale");
+  if (error instanceof ApiError && error.code === "rate_limited") return;
+  const advice = "Check this node, or open the page of another node. This page keeps trying.";
+  showHealth({ headline: "Not connected", tone: "bad", problems: [`${describe(error)} ${advice}`] });
+}
+
+/**
+ * Fetches only the samples that `known` lacks.
+ * @param {Activity | undefined} known
+ * @param {AbortSignal} signal
+ * @returns {Promise<Activity>}
+ */
+async function fetchActivity(known, signal) {
+  if (!known) return get("v1/activity", signal);
+  /** @type {Activity} */
+  const latest = await get(`v1/activity?after=${known.cursor}`, signal);
+  // A load balancer may have chosen another node.
+  if (latest.id !== known.id) return get("v1/activity", signal);
+  const samples = [...known.samples, ...latest.samples].filter(({ at_ms }) => at_ms > latest.now_ms - HOUR_MS);
+  return { ...latest, samples };
+}
+
+/** @param {AbortSignal} signal */
+async function refreshStatus(signal) {
+  await refreshRights(signal);
+  if (!own?.may_monitor) return forget();
+  const status = await get("v1/status", signal);
+  const activity = await fetchActivity(cluster?.activity, signal);
+  const isFirst = !cluster;
+  cluster = { status, activity, reports: cluster?.reports ?? new Map() };
+  show();
+  showStages(status);
+  if (isFirst) announce("members");
+}
+
+/**
+ * A member that hangs delays only this poll.
+ * @param {AbortSignal} signal
+ */
+async function refreshReports(signal) {
+  if (!cluster) return;
+  const { status, reports } = cluster;
+  // A request for a member that is down would appear as an error in the chart.
+  const ids = [status, ...status.peers.filter((peer) => !peer.down_because)].map(({ id }) => id);
+  for (const id of reports.keys()) {
+    if (!ids.includes(id)) reports.delete(id);
+  }
+  const requests = ids.map(async (id) => {
+    const report = await get(`v1/node?id=${id}`, signal).catch(() => null);
+    if (signal.aborted) return;
+    const isFirst = !reports.has(id);
+    reports.set(id, report);
+    if (report && isFirst) show();
+  });
+  await Promise.all(requests);
+}
+
+export function startCluster() {
+  on("login", forget);
+  poll(1000, [], refreshStatus, showError);
+  poll(2000, ["members"], refreshReports, showError);
+}

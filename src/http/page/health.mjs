@@ -1,0 +1,92 @@
+// Judges the health of the cluster from the reports of its members. It does not touch the document.
+
+/** @import { Cluster, Member } from "./types.mjs" */
+import { capitalized, duration } from "./format.mjs";
+
+/** @typedef {{headline: string, tone: "good" | "warning" | "bad" | "dim", problems: string[]}} Health */
+
+// The alerts in tools/monitoring/alerts.yml have the same thresholds.
+const BACKUP_LAG_MAX_MS = 60_000;
+const BACKUP_AGE_MAX_MS = 48 * 3_600_000;
+
+/**
+ * Without a leader, the members are the peers that this node knows.
+ * @param {Cluster} cluster
+ */
+export function membersOf({ status, activity, reports }) {
+  /** @type {Member[]} */
+  const members = status.members ?? [
+    { id: status.id, address: "", role: status.role },
+    ...status.peers.map(({ id, address }) => ({ id, address, role: "connected" })),
+  ];
+  const described = members.map((member) => ({
+    ...member,
+    report: reports.get(member.id),
+    ownProblems: (member.id === status.id ? status : reports.get(member.id)?.status)?.problems ?? [],
+    downBecause: status.peers.find(({ id }) => id === member.id)?.down_because,
+    downSinceMs: activity.down.find(({ id }) => id === member.id)?.since_ms,
+  }));
+  return described.sort((a, b) => a.id - b.id);
+}
+
+/**
+ * Only the member that served a backup knows about it, so the newest report of any member counts.
+ * @param {Cluster} cluster
+ */
+export function backupsOf({ status, reports }) {
+  const storages = [status, ...reports.values()].flatMap((report) => report?.storage ?? []);
+  const taken = storages.flatMap(({ backup }) => backup ?? []);
+  const followed = storages.flatMap(({ continuous_backup }) => continuous_backup ?? []);
+  return {
+    last: taken.sort((a, b) => b.ended_ms - a.ended_ms).at(0),
+    continuous: followed.sort((a, b) => a.since_poll_ms - b.since_poll_ms).at(0),
+    hasAllReports: status.peers.every(({ id }) => reports.get(id)?.storage),
+  };
+}
+
+/** @param {Cluster} cluster */
+function problemsOf(cluster) {
+  const { members, no_members_because } = cluster.status;
+  const problems = members ? [] : [capitalized(no_members_because ?? "the leader does not answer")];
+  const ifLost = members
+    ? "If it is lost for good, run raftkv member replace."
+    : "If most nodes are lost for good, see raftkv manual recovery.";
+  for (const { id, problem, ownProblems, downBecause } of membersOf(cluster)) {
+    problems.push(...ownProblems.map((text) => `Node ${id}: ${text}`));
+    const advice = downBecause ? `Start it, or check the network. ${ifLost}` : "raftkv status shows more.";
+    if (problem || downBecause) problems.push(`Node ${id}: ${problem || downBecause}. ${advice}`);
+  }
+  return problems;
+}
+
+/**
+ * @param {string} summary
+ * @param {string} problem
+ * @returns {Health}
+ */
+function backupWarning(summary, problem) {
+  return { headline: `Running, ${summary}`, tone: "warning", problems: [`${problem} See raftkv manual backups.`] };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Health}
+ */
+export function healthOf(cluster) {
+  const { status, activity, reports } = cluster;
+  const problems = problemsOf(cluster);
+  if (problems.length) return { headline: status.members ? "Needs attention" : "No leader", tone: "bad", problems };
+  if (!status.peers.every(({ id }) => reports.has(id))) return { headline: "Checking the nodes", tone: "dim", problems };
+
+  const { last, continuous, hasAllReports } = backupsOf(cluster);
+  if (!continuous) {
+    if (!last) return backupWarning("no backup", "No node reports a backup. Take one with raftkv backup FILE.");
+    const ageMs = activity.now_ms - last.ended_ms;
+    if (ageMs > BACKUP_AGE_MAX_MS) return backupWarning("old backup", `The last backup is ${duration(ageMs)} old.`);
+  } else if (!continuous.running) {
+    return backupWarning("backup stopped", "The continuous backup has stopped. Start raftkv backup --follow again.");
+  } else if (continuous.lag_ms > BACKUP_LAG_MAX_MS) {
+    return backupWarning("backup lags", `The continuous backup is ${duration(continuous.lag_ms)} behind.`);
+  }
+  return { headline: hasAllReports ? "Healthy" : `Healthy, as node ${status.id} sees it`, tone: "good", problems };
+}

@@ -1,0 +1,94 @@
+// The dialog that lists the versions of one key, and restores one of them.
+
+/** @import { Binary } from "./bytes.mjs" */
+/** @import { Version } from "./types.mjs" */
+import { describe, describeFailedWrite, get, write } from "./api.mjs";
+import { bytesOf, toUrl } from "./bytes.mjs";
+import { element, fill, fillTable, find, findAs, onButton, tableRow } from "./dom.mjs";
+import { keyName, moment, printable } from "./format.mjs";
+import { on } from "./poll.mjs";
+
+const PAGE_VERSIONS = 50;
+const TOOLTIP_LENGTH_MAX = 2000;
+const dialog = findAs(HTMLDialogElement, "#history");
+
+/**
+ * The newest version comes first. `next` is the address of the older versions.
+ * @type {{key: Binary, versions: Version[], next?: string, onRestored: () => void} | undefined}
+ */
+let shown;
+
+/**
+ * @param {Binary} key
+ * @param {() => void} onRestored
+ */
+export function openHistory(key, onRestored = () => {}) {
+  shown = { key, versions: [], next: `v1/history?key=${toUrl(key)}&limit=${PAGE_VERSIONS}`, onRestored };
+  fill("#history-title", `History of ${keyName(key)}`);
+  fillTable("#versions", []);
+  fill("#reach");
+  dialog.showModal();
+  loadOlder();
+}
+
+/**
+ * @param {Version} version
+ * @param {number} position
+ */
+function versionRow({ revision, date, author, user, change, value }, position) {
+  const details = [`${revision}`, date ? moment(Date.parse(date)) : "unknown", user === null ? `(${author})` : printable(user)];
+  if (value === null) return tableRow([element("span", { class: "dim" }, `(${change})`), ...details, ""]);
+  const action = position
+    ? element("button", { type: "button", value: `${position}`, "aria-label": `Restore revision ${revision}` }, "Restore")
+    : element("span", { class: "badge dim" }, "current");
+  return tableRow([element("code", { title: printable(value, TOOLTIP_LENGTH_MAX) }, printable(value)), ...details, action]);
+}
+
+async function loadOlder() {
+  const history = shown;
+  if (!history?.next) return;
+  find("#older").hidden = true;
+  fill("#history-error");
+  try {
+    /** @type {{versions: Version[], next: string | null, oldest_revision: number}} */
+    const { versions, next, oldest_revision } = await get(history.next);
+    if (history !== shown) return;
+    history.versions.push(...versions);
+    history.next = next?.slice(1);
+    fillTable("#versions", history.versions.map(versionRow));
+    const reach = oldest_revision ? `The history begins after revision ${oldest_revision}.` : "";
+    fill("#reach", history.versions.length ? reach : `This key has no versions. ${reach}`);
+  } catch (error) {
+    if (history !== shown) return;
+    fill("#history-error", describe(error));
+  }
+  find("#older").hidden = !history.next || !history.versions.length;
+}
+
+/** @param {number} position */
+async function restore(position) {
+  const history = shown;
+  if (!history) return;
+  const { revision, value } = history.versions[position];
+  const [newest] = history.versions;
+  const expected = newest.value === null ? 0 : newest.revision;
+  const lifetime = expected ? "The key keeps its current lifetime." : "The key will be permanent.";
+  if (value === null || !confirm(`Restore ${keyName(history.key)} to its value at revision ${revision}? ${lifetime}`)) return;
+  try {
+    await write(history.key, expected, bytesOf(value));
+    if (history !== shown || !dialog.open) return;
+    dialog.close();
+    history.onRestored();
+  } catch (error) {
+    if (history === shown) fill("#history-error", describeFailedWrite(error, expected));
+  }
+}
+
+export function startHistory() {
+  on("login", () => {
+    shown = undefined;
+    dialog.close();
+  });
+  find("#older").addEventListener("click", loadOlder);
+  onButton("#versions", (position) => restore(Number(position)));
+}

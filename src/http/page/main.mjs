@@ -1,0 +1,25 @@
+// Starts the page. mod.rs describes the modules.
+
+import { startAccess } from "./access.mjs";
+import { startCluster } from "./cluster.mjs";
+import { startEditor } from "./editor.mjs";
+import { startHistory } from "./history.mjs";
+import { startKeys } from "./keys.mjs";
+import { own, startLogin } from "./login.mjs";
+import { on } from "./poll.mjs";
+import { startPrefixes } from "./prefixes.mjs";
+import { folderLink, replaceRoute, showRoute } from "./route.mjs";
+
+startLogin();
+startCluster();
+startKeys();
+startPrefixes();
+startEditor();
+startHistory();
+startAccess();
+
+on("rights", () => {
+  if (!location.hash && !own?.may_monitor) replaceRoute(folderLink(""));
+});
+window.addEventListener("hashchange", showRoute);
+showRoute();

@@ -1,0 +1,174 @@
+// The fields of the node's responses that the page uses. Only the type checker reads this file.
+
+import type { JsonBytes } from "./bytes.mjs";
+
+/** `/v1/user` */
+export interface OwnUser {
+  user: string | null;
+  home: JsonBytes | null;
+  rights: { role: string; grants: string; readable_prefix: JsonBytes | null }[];
+  authentication: "off" | "trial" | "on";
+  takes_logins: boolean;
+  may_monitor: boolean;
+  may_read: boolean;
+}
+
+export interface NodeStatus {
+  id: number;
+  cluster: string;
+  version: string;
+  role: string;
+  term: number;
+  leader: { id: number } | null;
+  revision: number;
+  keys: number;
+  uptime_ms: number;
+  peers: { id: number; address: string; down_because: string }[];
+  problems: string[];
+}
+
+export interface Member {
+  id: number;
+  address: string;
+  role: string;
+  lag?: number | null;
+  problem?: string | null;
+}
+
+export interface Storage {
+  data_bytes: number;
+  data_bytes_max: number | null;
+  history_bytes: number | null;
+  history_bytes_max: number | null;
+  disk_free: number | null;
+  certificate_expires_ms: number | null;
+  snapshot: { taken_ms: number | null } | null;
+  backup: { revision: number; ended_ms: number } | null;
+  continuous_backup: { running: boolean; lag_ms: number; since_poll_ms: number } | null;
+  progress: Record<string, number | null>;
+}
+
+/** `/v1/status` */
+export interface Status extends NodeStatus {
+  storage: Storage | null;
+  counts: { bounds_us: number[]; stages: { stage: string; peer: number | null; cumulative: number[] }[] };
+  members?: Member[];
+  no_members_because?: string | null;
+}
+
+export interface SlowRequest {
+  arrived_ms: number;
+  took_ns: number;
+  command: string;
+  key: JsonBytes | null;
+  key_is_cut: boolean;
+  client: string | null;
+  user: string | null;
+  stages: { node: number; stage: string; peer: number | null; took_ns: number }[];
+  sentence: string;
+}
+
+export interface SlowList {
+  id: number;
+  requests: SlowRequest[];
+  shares: { user: string | null; address: string | null; ratio: number; cost_bytes_per_second: number }[];
+}
+
+/** `/v1/node` */
+export interface Report {
+  status: NodeStatus;
+  storage: Storage | null;
+  slow: SlowList | null;
+}
+
+export interface Sample {
+  at_ms: number;
+  reads_per_second: number;
+  writes_per_second: number;
+  errors_per_second: number;
+  revisions_per_second: number | null;
+  read_p50_us: number | null;
+  read_p99_us: number | null;
+  write_p50_us: number | null;
+  write_p99_us: number | null;
+}
+
+/** `/v1/activity` */
+export interface Activity {
+  id: number;
+  now_ms: number;
+  interval_ms: number;
+  cursor: number;
+  samples: Sample[];
+  events: { at_ms: number; text: string }[];
+  down: { id: number; since_ms: number }[];
+}
+
+/** The page's knowledge of the cluster. `reports` has null for a member that failed to answer. */
+export interface Cluster {
+  status: Status;
+  activity: Activity;
+  reports: Map<number, Report | null>;
+}
+
+export interface KeyEntry {
+  key: JsonBytes;
+  value_bytes: number;
+  mod_revision: number;
+  ttl_ms: number | null;
+  lease: string | null;
+}
+
+export interface FolderEntry {
+  folder: JsonBytes;
+  keys: number;
+}
+
+/** `/v1/folder` */
+export interface Listing {
+  entries: (KeyEntry | FolderEntry)[];
+  next: string | null;
+  revision: number;
+}
+
+/** An item of `/v1/databases` */
+export interface Database {
+  database: number;
+  prefix: JsonBytes;
+  keys: number;
+}
+
+/** An item of `/v1/prefixes` */
+export interface Group {
+  prefix: JsonBytes;
+  keys: number;
+  bytes: number;
+  writes: number;
+  reads: number;
+}
+
+/** An item of `/v1/history` */
+export interface Version {
+  revision: number;
+  date: string | null;
+  author: string;
+  user: string | null;
+  change: string;
+  value: JsonBytes | null;
+}
+
+/** `/v1/access` */
+export interface Access {
+  authentication: OwnUser["authentication"];
+  complete: boolean;
+  users: {
+    name: string;
+    has_password: boolean;
+    home: JsonBytes | null;
+    requests_per_second: number | null;
+    roles: string[];
+    tokens: string[];
+  }[];
+  roles: { name: string; built_in: boolean; grants: string[] }[];
+  quotas: { prefix: JsonBytes; bytes: number; bytes_max: number | null; keys: number; keys_max: number | null }[] | null;
+}
