@@ -29,8 +29,15 @@ const LOADS: [Workload; 4] = [
 const NEW_CONNECTIONS: u32 = 1000;
 const PAGES: usize = 10;
 /// The requests of a page in each second, while its keys change. A real page asks for the nodes and the prefixes less often.
-const PAGE: [&str; 5] =
-    ["/v1/status", "/v1/node?id=2", "/v1/prefixes", "/v1/keys?values&limit=20", "/v1/watch?before=load/00000000020"];
+const PAGE: [&str; 7] = [
+    "/v1/user",
+    "/v1/status",
+    "/v1/activity",
+    "/v1/node?id=2",
+    "/v1/prefixes",
+    "/v1/folder?prefix=load/&limit=20",
+    "/v1/watch?before=load/00000000020",
+];
 
 #[derive(Args, Debug)]
 #[command(
