@@ -64,7 +64,7 @@ groups! {
     "Start": installing cluster production swap takeover kubernetes;
     "Program": programs lines http redis etcd transactions expiry watches locks history retries scripts channels embedding;
     "Secure": tls users audit;
-    "Operate": backups monitoring members upgrades configuration service containers leader slow
+    "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers leader slow
         overload sizing tuning;
     "Rescue": troubleshooting undo recovery export;
     "Reference": commands limits durability data etcd_flags = "etcd-flags" glossary;
