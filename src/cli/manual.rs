@@ -8,6 +8,9 @@ use raftkv_manual::{GROUPS, PAGES, Page};
 use super::Exit;
 use super::output::{complain, emit};
 
+/// A common word is in dozens of sections. A search prints only the headings of the further ones.
+const WHOLE_SECTIONS_MAX: usize = 5;
+
 /// Prints a page of the manual, the sections with a word, or the list of pages
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -17,6 +20,7 @@ Examples:
   raftkv manual slow log | less           the sections with these words, the best match first")]
 pub struct ManualArgs {
     /// The page's name or its first letters, or words to look for [default: lists the pages]
+    #[arg(allow_hyphen_values = true)]
     page: Vec<String>,
 }
 
@@ -57,7 +61,19 @@ fn sections(wanted: &str) -> Option<String> {
         found = sections_with(&phrase.split(' ').collect::<Vec<_>>());
     }
     let shown = |(page, text): &(&Page, &str)| format!("(from raftkv manual {})\n\n{}\n", page.name, text.trim());
-    (!found.is_empty()).then(|| found.iter().map(shown).collect::<Vec<_>>().join("\n"))
+    let (best, further) = found.split_at(found.len().min(WHOLE_SECTIONS_MAX));
+    let mut output = best.iter().map(shown).collect::<Vec<_>>().join("\n");
+    if !further.is_empty() {
+        output += "\nFurther sections, by page:\n";
+    }
+    for (page, text) in further {
+        output += &format!("  {:<16} {}\n", page.name, heading_of(text));
+    }
+    (!found.is_empty()).then_some(output)
+}
+
+fn heading_of(section: &str) -> &str {
+    section.lines().next().unwrap_or_default().trim_start_matches(['#', ' '])
 }
 
 /// The sections that mention all `terms`. They are ranked by their heading, then by their page's title, and then by their text.
@@ -66,8 +82,7 @@ fn sections_with(terms: &[&str]) -> Vec<(&'static Page, &'static str)> {
     let mut found: Vec<_> = PAGES.iter().flat_map(sections_of).filter(|(_, text)| fewest_mentions(text) > 0).collect();
     let terms_in = |line: &str| terms.iter().filter(|term| count_mentions(line, term) > 0).count();
     found.sort_by_cached_key(|(page, text)| {
-        let heading = text.lines().next().unwrap_or_default();
-        Reverse((terms_in(heading), terms_in(page.title()), fewest_mentions(text)))
+        Reverse((terms_in(heading_of(text)), terms_in(page.title()), fewest_mentions(text)))
     });
     found
 }
@@ -141,6 +156,13 @@ mod tests {
             let source = found.lines().next().unwrap();
             assert!(pages.iter().any(|page| source == format!("(from raftkv manual {page})")), "{term}: {source}");
         }
+    }
+
+    #[test]
+    fn a_search_for_a_common_word_lists_the_further_sections() {
+        let found = find("restore").unwrap();
+        assert_eq!(found.matches("(from raftkv manual ").count(), WHOLE_SECTIONS_MAX);
+        assert!(found.contains("\nFurther sections, by page:\n  "), "{found}");
     }
 
     #[test]
