@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_api::access::{AccessQuery, AccessReport, Caller, Privilege, QuotaInfo, Right, RoleInfo, UserInfo};
+use raftkv_api::access::{AccessQuery, AccessReport, Caller, Privilege, Right, RoleInfo};
 use raftkv_api::{Error, ErrorCode, InstructionResult};
 use raftkv_auth::{Access, BUILT_IN_ROLES, ROOT, rule_text};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use super::request::HttpRequest;
 use super::response::HttpResponse;
 use super::routes::{Handled, respond, run_routine, unexpected};
 use super::user::{has_right, with_identity};
-use crate::json::bytes_json;
+use crate::json::{quota_json, user_json};
 
 pub fn describe(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;
@@ -92,29 +92,4 @@ fn roles_json(stored: &[RoleInfo]) -> BTreeMap<&str, Value> {
         roles.insert(name.as_str(), json!({ "name": name, "built_in": false, "grants": grants }));
     }
     roles
-}
-
-fn limit_json(limit: u64) -> Value {
-    json!((limit > 0).then_some(limit))
-}
-
-fn user_json(user: &UserInfo) -> Value {
-    json!({
-        "name": user.name,
-        "has_password": user.has_password,
-        "home": (!user.home.is_empty()).then(|| bytes_json(&user.home)),
-        "requests_per_second": limit_json(user.requests_per_second),
-        "roles": user.roles,
-        "tokens": user.tokens,
-    })
-}
-
-fn quota_json(QuotaInfo { prefix, quota, used }: &QuotaInfo) -> Value {
-    json!({
-        "prefix": bytes_json(prefix),
-        "bytes": used.bytes,
-        "bytes_max": limit_json(quota.bytes),
-        "keys": used.keys,
-        "keys_max": limit_json(quota.keys),
-    })
 }

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use clap::{ArgGroup, Args, Subcommand};
 use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Quota, QuotaInfo};
-use raftkv_http::json::bytes_json;
-use serde_json::{Value, json};
+use raftkv_http::json::quota_json;
+use serde_json::json;
 
 use super::key_args::bytes_of;
 use super::{another_answer, change, fail, query, show, word_text};
@@ -76,16 +76,6 @@ pub fn run(args: QuotaArgs) -> Exit {
 
 fn bound(limit: u64) -> Option<u64> {
     (limit > 0).then_some(limit)
-}
-
-fn quota_json(QuotaInfo { prefix, quota, used }: &QuotaInfo) -> Value {
-    json!({
-        "prefix": bytes_json(prefix),
-        "bytes": used.bytes,
-        "bytes_max": bound(quota.bytes),
-        "keys": used.keys,
-        "keys_max": bound(quota.keys),
-    })
 }
 
 fn table(quotas: &[QuotaInfo]) -> String {

@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use raftkv_api::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
 use raftkv_auth::secrets::{new_token, token_digest};
 use raftkv_client::{Client, Error};
-use raftkv_http::json::bytes_json;
-use serde_json::{Value, json};
+use raftkv_http::json::user_json;
+use serde_json::json;
 
 use super::key_args::bytes_of;
 use super::new_password::NewPasswordArgs;
@@ -304,17 +304,6 @@ pub(super) fn find(client: &mut Client, name: &str) -> Result<Option<UserInfo>, 
         AccessReport::Refused(AccessRefusal::UnknownUser) => Ok(None),
         _ => Err(another_answer()),
     }
-}
-
-fn user_json(user: &UserInfo) -> Value {
-    json!({
-        "name": user.name,
-        "has_password": user.has_password,
-        "roles": user.roles,
-        "home": (!user.home.is_empty()).then(|| bytes_json(&user.home)),
-        "rate": (user.requests_per_second > 0).then_some(user.requests_per_second),
-        "tokens": user.tokens,
-    })
 }
 
 fn table(users: &[UserInfo]) -> String {

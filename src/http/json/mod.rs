@@ -1,9 +1,11 @@
 //! Answers as JSON, for the command line and for HTTP. The names of the fields are a promise to programs. Pure.
 
+mod access;
 pub mod hex;
 mod reports;
 mod slow;
 
+pub use access::{quota_json, user_json};
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
 use raftkv_api::{

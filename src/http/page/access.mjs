@@ -33,12 +33,12 @@ function showRights({ user, home, rights }) {
 
 /** @param {Access} access */
 function showUsers({ users, complete }) {
-  const rows = users.map(({ name, roles, home, requests_per_second, has_password, tokens }) =>
+  const rows = users.map(({ name, roles, home, rate, has_password, tokens }) =>
     tableRow([
       printable(name),
       list(roles),
       home === null ? "" : element("code", {}, printable(home)),
-      requests_per_second === null ? "" : `${count(requests_per_second)}/s`,
+      rate === null ? "" : `${count(rate)}/s`,
       has_password ? "yes" : "no",
       list(tokens),
     ]),

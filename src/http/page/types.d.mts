@@ -165,7 +165,7 @@ export interface Access {
     name: string;
     has_password: boolean;
     home: JsonBytes | null;
-    requests_per_second: number | null;
+    rate: number | null;
     roles: string[];
     tokens: string[];
   }[];
