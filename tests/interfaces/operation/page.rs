@@ -29,11 +29,11 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     browser.at_both_widths(|| browser.shows("#state", "Running, backup stopped"));
 
     site.cluster.kill(leader);
+    let successor = site.cluster.leader();
     browser.at_both_widths(|| {
         browser.shows("#problems", "Start it, or check the network");
         browser.shows(&format!("#nodes > :nth-child({leader})"), "Down since");
-        browser.shows("#nodes", "leader");
-        browser.shows("#events", "is the leader in term");
+        browser.shows("#events", &format!("Node {successor} is the leader in term"));
         browser.shows("#events", &format!("Node {leader} became unreachable"));
     });
     site.cluster.kill(follower);

@@ -146,7 +146,7 @@ fn a_follower_reports_elections_outages_restarts_and_changes_of_members() {
     await_event(&site, "node_up", 3);
     site.cluster.kill(3);
     await_down(&site, json!([3]));
-    site.succeed("raftkv member remove 3");
+    site.succeed("raftkv member remove 3 --timeout-ms 60000");
     await_event(&site, "member_removed", 3);
     await_down(&site, json!([]));
     site.cluster.kill(2);

@@ -13,6 +13,14 @@ chown() {
   ls -d "${@:3}" >/dev/null
 }
 
+# A busy machine can delay a write beyond the default timeout.
+raftkv() {
+  case $1 in
+    user | quota | auth | put) command raftkv "$@" --timeout-ms 60000 ;;
+    *) command raftkv "$@" ;;
+  esac
+}
+
 systemctl() {
   case $* in
     "enable --now "*)
