@@ -1,4 +1,6 @@
 //! The recent events of the cluster as this node has seen them, in bounded memory. They only inform operators.
+//!
+//! Consensus takes the lock only when something changes. A reader holds it only to copy the bounded list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
