@@ -153,6 +153,8 @@ fn drive(workload: &Workload, on: &Running, protocol: Protocol, duration: Durati
 fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {
     let mut command = Command::new(&programs.compare_etcd);
     command.args(["--endpoints", &on.addresses.join(","), "--clients", &workload.clients.to_string(), "--json", "-"]);
+    // etcd's clients multiplex. etcd is much slower with a connection for each client, and no faster with four connections.
+    command.args(["--connections", "1"]);
     command.args(["--keys", &KEYS.to_string(), "--value-bytes", &VALUE_BYTES.to_string()]);
     command.args(["--read-share", &workload.read_share.to_string()]);
     command.args(["--write", &workload.shape.name(), "--operations", &workload.shape.operations.to_string()]);
