@@ -23,7 +23,6 @@ mod stages;
 pub use idle::hold;
 use restart::Restart;
 pub use restart::first_answer;
-pub use restart::{FIRST_ANSWER, RESIDENT};
 use results::Results;
 use stages::Stage;
 pub use stages::fill;

@@ -28,9 +28,9 @@ const TRY_AGAIN: Duration = Duration::from_millis(2);
 /// Longest time for a start.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-pub const RESIDENT: &str = "resident memory (of raftkv, the largest node), MB";
+const RESIDENT: &str = "resident memory (of raftkv, the largest node), MB";
 const RESIDENT_AGAIN: &str = "the same after a restart, MB";
-pub const FIRST_ANSWER: &str = "kill -9 of all, start: first answer to a read, ms";
+const FIRST_ANSWER: &str = "kill -9 of all, start: first answer to a read, ms";
 const ONE_SPEAKS: &str = "kill -9 of one node, start: it says its status, ms";
 const ONE_CAUGHT_UP: &str = "kill -9 of one node, start: it has applied all, ms";
 

@@ -2,6 +2,7 @@
 //! the headline figures of README.md. The prose between the marked regions stays untouched.
 //!
 //! `comparison` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
+//! `recovery` measures memory, restarts and failovers beside etcd.
 //! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs. `headline` copies
 //! the figures for README.md from the page.
 
@@ -18,6 +19,7 @@ mod headline;
 mod maintenance;
 pub mod markdown;
 mod origin;
+mod recovery;
 mod sections;
 
 use origin::Origin;
@@ -30,7 +32,7 @@ const NOT_MEASURED: &str = "Not measured.";
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: about 20 minutes on two cores, after the builds
+  compare page                        all sections: about 22 minutes on two cores, after the builds
   compare page --only failover        one section again, on the page's machine
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
@@ -107,7 +109,7 @@ const FULL: Sizes = Sizes {
     watchers: 1000,
     overwritten_mib: 64,
     copied_mib: 256,
-    leader_changes: 7,
+    leader_changes: 5,
 };
 const QUICK: Sizes = Sizes {
     rounds: 1,
@@ -233,7 +235,7 @@ fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
     match section {
         Section::Comparison => comparison::measure(setup),
         Section::Grpc => sections::grpc(setup),
-        Section::Memory => sections::memory(setup),
+        Section::Memory => recovery::memory(setup),
         Section::Redis => sections::redis(setup),
         Section::Watch => sections::watch(setup),
         Section::Tls => sections::tls(setup),
@@ -243,7 +245,7 @@ fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
         Section::Interference => sections::interference(setup),
         Section::Disk => sections::disk(setup),
         Section::Overload => sections::overload(setup),
-        Section::Failover => sections::failover(setup),
+        Section::Failover => Ok(recovery::failover(setup)? + "\n" + &sections::failover(setup)?),
     }
 }
 

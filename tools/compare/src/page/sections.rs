@@ -19,7 +19,6 @@ pub const OVERLOAD_PLOT: &str = "overload.svg";
 pub const GRPC_PUTS: &str = "puts of 2 KiB per second";
 pub const GRPC_GETS: &str = "linearizable gets per second";
 pub const GRPC_LIST: &str = "list of";
-pub const MEMORY: &str = "memory of a node with";
 
 /// Runs `compare COMMAND`, and returns the directory with its results.
 fn run(setup: &Setup<'_>, command: &str) -> io::Result<TempDir> {
@@ -164,18 +163,6 @@ pub fn distance(setup: &Setup<'_>) -> io::Result<String> {
     Ok(table("round trip of 30 ms, one round | raftkv | etcd", &grpc_rows(setup, &options, &names)?))
 }
 
-pub fn memory(setup: &Setup<'_>) -> io::Result<String> {
-    let keys = setup.sizes.keys;
-    let report = report_in_rounds(setup, &format!("grow --only restart --stored-keys {keys}"), "growth.md")?;
-    let keys = number(keys as f64);
-    let row = |name: &str, label: &str| relabel(&report, &format!("{keys} keys: {name}"), label, &[1, 2]);
-    let rows = [
-        row(crate::grow::RESIDENT, &format!("{MEMORY} {keys} keys, MB"))?,
-        row(crate::grow::FIRST_ANSWER, "restart with these keys, ms")?,
-    ];
-    Ok(table("figure | raftkv | Redis", &rows))
-}
-
 pub fn disk(setup: &Setup<'_>) -> io::Result<String> {
     let Sizes { overwritten_mib, long_seconds, .. } = setup.sizes;
     let command = format!(
@@ -208,5 +195,8 @@ pub fn failover(setup: &Setup<'_>) -> io::Result<String> {
     let mut rows = rows(&report(setup, &format!("leader --times {times}"), "leader.md")?, &[1, 3], &names)?;
     let label = "leader killed, one Redis client with Sentinel";
     rows.push(relabel(&sentinel, &crate::scripts::failover_name(times), label, &[2])? + " | ");
-    Ok(table(&format!("event, {times} times | until the next acknowledged write, ms | failed writes"), &rows))
+    Ok(table(
+        &format!("raftkv under load, {times} times | until the next acknowledged write, ms | failed writes"),
+        &rows,
+    ))
 }
