@@ -150,6 +150,10 @@ mod tests {
             ("ttl", &["expiry"]),
             ("quorum", &["cluster", "recovery"]),
             ("node dead replace", &["members"]),
+            ("node down", &["troubleshooting"]),
+            ("permission_denied", &["troubleshooting"]),
+            ("quota", &["users"]),
+            ("undelete", &["undo"]),
             ("full disk", &["data"]),
         ] {
             let found = find(term).unwrap();
