@@ -95,33 +95,36 @@ impl FolderQuery {
             }
             let entry = FolderEntry::of(&key, self.prefix.len());
             let covered = match &entry {
-                Some(FolderEntry::Folder { prefix, .. }) => KeyRange::prefix(prefix),
-                _ => KeyRange::key(&key),
+                FolderEntry::Folder { prefix, .. } => KeyRange::prefix(prefix),
+                FolderEntry::Key(key) => KeyRange::key(key),
             };
             range.start = covered.end.expect("a key has a successor, and a folder ends with a slash");
             home.enter_key(&mut range.start);
-            page.entries.extend(entry);
+            // The empty key is the home itself, which its user can't name.
+            let is_mark_of_redis = database_of(whole_key).is_none();
+            if !key.is_empty() && !is_mark_of_redis {
+                page.entries.push(entry);
+            }
         }
         page
     }
 }
 
 impl FolderEntry {
-    /// The entry that shows `key` in the listing of its first `prefix_bytes`. `None`: the key is the mark of Redis's databases, or
-    /// the home itself, which its user can't name.
-    fn of(key: &Bytes, prefix_bytes: usize) -> Option<FolderEntry> {
+    /// The entry that shows `key` in the listing of its first `prefix_bytes`. The slash before the number of a Redis database ends
+    /// no folder. This holds whatever follows that slash, or else two folders would overlap.
+    fn of(key: &Bytes, prefix_bytes: usize) -> FolderEntry {
         let rest = &key[prefix_bytes..];
-        let slash = rest.iter().position(|byte| *byte == b'/');
-        let segment = &rest[..slash.unwrap_or(rest.len())];
-        if let Some(reserved) = segment.windows(RESERVED.len()).rposition(|window| window == RESERVED)
-            && let (database @ 1.., name) = database_of(&rest[reserved..])?
-        {
-            return Some(FolderEntry::Folder { prefix: key.slice(..key.len() - name.len()), database: Some(database) });
-        }
-        match slash {
-            Some(slash) => Some(FolderEntry::Folder { prefix: key.slice(..=prefix_bytes + slash), database: None }),
-            None => (!key.is_empty()).then(|| FolderEntry::Key(key.clone())),
-        }
+        let precedes_database =
+            |at: usize| rest[..at].strip_suffix(b"redis").is_some_and(|start| start.ends_with(&RESERVED));
+        let Some(slash) = (0..rest.len()).find(|&at| rest[at] == b'/' && !precedes_database(at)) else {
+            return FolderEntry::Key(key.clone());
+        };
+        let name = &rest[..=slash];
+        let reserved = name.windows(RESERVED.len()).rposition(|window| window == RESERVED);
+        let database =
+            reserved.and_then(|at| database_of(&name[at..])).map(|(number, _)| number).filter(|number| *number > 0);
+        FolderEntry::Folder { prefix: key.slice(..=prefix_bytes + slash), database }
     }
 
     fn instruction(&self) -> Instruction {

@@ -8,10 +8,18 @@ use serde_json::{Value, json};
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
 
+/// Repeats a request that an election has failed, unless it may have written.
 #[track_caller]
 pub fn fetch(site: &Site, node: usize, target: &str, options: &str) -> Value {
-    let answer = site.succeed(&format!("curl -H X-Raftkv:1 {options} '{}{target}'", site.http(node)));
-    serde_json::from_str(&answer).unwrap()
+    let curl = format!("curl -H X-Raftkv:1 -w '%{{http_code}}' {options} '{}{target}'", site.http(node));
+    let mut answer = Value::Null;
+    eventually(&curl, || {
+        let output = site.succeed(&curl);
+        let (body, status) = output.split_at(output.len() - 3);
+        answer = serde_json::from_str(body).unwrap();
+        !(matches!(status, "503" | "504") && answer["error"]["applied"] == "no")
+    });
+    answer
 }
 
 /// One field of each object in a list.
@@ -44,9 +52,10 @@ fn a_follower_lists_folders_keys_and_databases_in_pages() {
     put_all(&site, ["a", "a/", "a//x", "a/c", "a0"].map(String::from));
     put_all(&site, (0..50).map(|number| format!("a/b/{number:04000}")));
     let select = "*2\r\n$6\r\nSELECT\r\n$2\r\n12\r\n*3\r\n$3\r\nSET\r\n$3\r\nk/1\r\n$1\r\nv\r";
-    let mut redis = netcat(&site.cluster, leader);
-    redis.say(select);
-    redis.hear("+OK\n+OK");
+    eventually("a key in database 12", || {
+        let mut redis = netcat(&site.cluster, leader);
+        redis.say(select).line().starts_with("+OK") && redis.line().starts_with("+OK")
+    });
 
     let root = get("/v1/folder");
     assert_eq!(column(&root, "entries", "key"), json!(["a", null, "a0", null]));
@@ -79,6 +88,18 @@ fn a_follower_lists_folders_keys_and_databases_in_pages() {
     ] {
         assert_eq!(get(&format!("/v1/{target}"))["error"]["code"], "bad_arguments", "{target}");
     }
+}
+
+#[test]
+fn keys_that_resemble_those_of_redis_are_listed_once() {
+    let site = start(1);
+    let mut client = site.cluster.client();
+    for end in ["\0redis", "redis/", "redis/1/k", "redis/1x/k", "redis/2/k", "redis/a"] {
+        client.put([b"f/", &[0xff; 12][..], end.as_bytes()].concat(), "v").unwrap();
+    }
+    let listing = fetch(&site, 1, "/v1/folder?prefix=f/", "");
+    assert_eq!(column(&listing, "entries", "keys"), json!([null, null, 1, 1, 1, null]));
+    assert_eq!(column(&listing, "entries", "database"), json!([null, null, 1, null, 2, null]));
 }
 
 #[test]
