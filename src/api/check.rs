@@ -244,7 +244,7 @@ fn check_once(WriteId { session, number, confirmed }: WriteId, write: &Request) 
     write.check()
 }
 
-fn check_credentials(Credentials { user, secret }: &Credentials) -> Result<(), Error> {
+fn check_credentials(Credentials { user, secret, .. }: &Credentials) -> Result<(), Error> {
     if user.len() > NAME_BYTES_MAX || secret.expose().len() > SECRET_BYTES_MAX {
         let message = format!("a name has at most {NAME_BYTES_MAX} bytes, and a password or token {SECRET_BYTES_MAX}");
         return Err(Error::new(ErrorCode::LoginFailed, message));

@@ -109,10 +109,15 @@ pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
     hexadecimal(SIGNED_PREFIX, &[&claim[..], &keyed_hash(key, &[&claim])].concat())
 }
 
-pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<(Caller, u64)> {
+/// The caller and the expiry that a signed token claims. This does not check the signature.
+pub fn unverified_claim(token: &[u8]) -> Option<(Caller, u64)> {
     let digits = str::from_utf8(token).ok()?.strip_prefix(SIGNED_PREFIX)?;
     let number = |at: usize| u64::from_str_radix(digits.get(at..at + 16)?, 16).ok();
-    let (caller, until_s) = (Caller(number(0)?), number(16)?);
+    Some((Caller(number(0)?), number(16)?))
+}
+
+pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<(Caller, u64)> {
+    let (caller, until_s) = unverified_claim(token)?;
     orion::util::secure_cmp(sign_login(key, caller, until_s).as_bytes(), token).ok()?;
     Some((caller, until_s))
 }

@@ -29,6 +29,8 @@ pub struct HttpUser {
     unmatched: Option<UnmatchedCertificate>,
     /// The expiry in Unix seconds, if `identity` comes from a signed token.
     until_s: Option<u64>,
+    /// The same for the login in progress.
+    awaited_until_s: Option<u64>,
 }
 
 /// The header of a request that needs a login first.
@@ -110,47 +112,46 @@ impl HttpUser {
         // A proxy may add a header of its own, which does no harm while logins have no effect.
         let sent = request.header("authorization");
         let header = sent.filter(|_| !context.shared().served.access().ignores_logins());
-        if !self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
+        let is_known = self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes);
+        if !is_known || self.check_expiry().is_err() {
             let key = Some((header.map(str::to_string), changes));
             self.identity = context.certified_user().map(Arc::new);
             self.unmatched = context.unmatched_certificate();
             self.until_s = None;
             (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
             if let Some(header) = header {
-                return match credentials_of(header) {
-                    Ok(signed) if token::is_signed(&signed) => self.take_signed(signed, context),
-                    credentials => Some(HeaderLogin::Needed(credentials)),
-                };
+                return Some(HeaderLogin::Needed(self.prepare_login(header)));
             }
         }
         let ignored = sent.filter(|_| header.is_none() && !has_lease)?;
-        credentials_of(ignored).ok().map(HeaderLogin::IfInEffect)
+        self.prepare_login(ignored).ok().map(HeaderLogin::IfInEffect)
     }
 
-    /// Only this port knows signed tokens, so they need no login at the node.
-    fn take_signed(&mut self, signed: Credentials, context: &mut RequestContext<'_>) -> Option<HeaderLogin> {
-        context.has_seen_secret = true;
-        let Some((identity, until_s)) = token::identify(&signed, context.shared()) else {
-            *self = HttpUser::default();
-            return Some(HeaderLogin::Needed(Ok(signed)));
-        };
-        self.identity = Some(Arc::new(identity));
-        self.until_s = Some(until_s);
-        self.holds_for = self.awaited.take();
-        None
+    fn prepare_login(&mut self, header: &str) -> Result<Credentials, Error> {
+        let mut credentials = credentials_of(header)?;
+        self.awaited_until_s = token::mark_if_signed(&mut credentials);
+        Ok(credentials)
+    }
+
+    fn check_expiry(&self) -> Result<(), Error> {
+        self.until_s.map_or(Ok(()), token::check_expiry)
     }
 
     /// Moves a request into the user's home. Each poll of a watch passes here too, so a watch ends with its token.
     pub fn enter(&self, request: Request) -> Result<Request, Error> {
         let Some(identity) = &self.identity else { return Ok(request) };
-        if let Some(until_s) = self.until_s {
-            token::check_expiry(until_s)?;
-        }
+        self.check_expiry()?;
         if identity.home.is_none() { Ok(request) } else { identity.home.enter(request) }
     }
 
     /// Each answer of the node passes here, also that to a login. A login without effect gets the user that the request has anyway.
     pub fn on_answer(&mut self, answer: &mut Answer) {
+        // A poll can wait beyond the expiry. Other answers pass, because an error would misreport an applied write.
+        if matches!(answer, Ok(Outcome::Changes { .. }))
+            && let Err(expired) = self.check_expiry()
+        {
+            *answer = Err(expired);
+        }
         match (answer, &self.identity) {
             (Ok(Outcome::LoggedIn(identity)), own) if identity.caller.is_anonymous() => {
                 *identity = own.clone().unwrap_or_default();
@@ -159,6 +160,7 @@ impl HttpUser {
             (Ok(Outcome::LoggedIn(identity)), _) => {
                 self.holds_for = self.awaited.take();
                 self.identity = Some(Arc::clone(identity));
+                self.until_s = self.awaited_until_s;
             }
             (Err(error), None) => self.unmatched.iter().for_each(|certificate| certificate.revise(error)),
             (Ok(outcome), Some(identity)) if !identity.home.is_none() => identity.home.leave(outcome),
@@ -190,9 +192,6 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
 }
 
 fn log_in(credentials: Credentials, then: Handled) -> Handled {
-    if token::is_signed(&credentials) {
-        return token::refuse_unknown(credentials);
-    }
     ask(Request::Login(Box::new(credentials)), |answer, _| answer.map_err(Into::into).and(then))
 }
 
@@ -205,6 +204,18 @@ mod tests {
         let user = |until_s| HttpUser { identity: Some(Arc::default()), until_s: Some(until_s), ..HttpUser::default() };
         assert_eq!(user(u64::MAX).enter(Request::Status), Ok(Request::Status));
         assert_eq!(user(1).enter(Request::Status).unwrap_err().code, ErrorCode::LoginFailed);
+    }
+
+    #[test]
+    fn a_watch_gets_no_changes_after_its_token_has_expired() {
+        for (until_s, code) in [(u64::MAX, None), (1, Some(ErrorCode::LoginFailed))] {
+            let mut user = HttpUser { identity: Some(Arc::default()), ..HttpUser::default() };
+            user.prepare_login(&format!("Bearer rkvs_{:016x}{until_s:016x}", 7)).unwrap();
+            user.on_answer(&mut Ok(Outcome::LoggedIn(Arc::new(Identity { caller: Caller(7), ..Identity::default() }))));
+            let mut answer = Ok(Outcome::Changes { revision: Default::default(), page: Default::default() });
+            user.on_answer(&mut answer);
+            assert_eq!(answer.err().map(|error| error.code), code);
+        }
     }
 
     #[test]

@@ -4,19 +4,17 @@
 
 use std::time::{Duration, SystemTime};
 
-use raftkv_api::access::{Caller, Identity};
-use raftkv_api::{Credentials, Error, ErrorCode, Request};
-use raftkv_auth::secrets::{SIGNED_PREFIX, TokenRules};
+use raftkv_api::access::Caller;
+use raftkv_api::{Credentials, Error, ErrorCode};
+use raftkv_auth::secrets::{SIGNED_PREFIX, TokenRules, unverified_claim};
 use raftkv_base::whole_ms;
-use raftkv_shared::SharedState;
-use raftkv_shared::users::{check_users_confirmed, may_lack_users};
 use serde_json::json;
 
 use super::login::credentials_of;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, ask, respond};
+use super::routes::{Handled, respond};
 use super::user::with_identity;
 
 const LIFETIME_MAX: Duration = Duration::from_secs(3600);
@@ -30,7 +28,10 @@ pub fn issue(request: &HttpRequest) -> Handled {
     }
     with_identity(|identity, site| {
         let served = &site.shared.served;
-        if identity.caller.is_anonymous() || served.access().ignores_logins() {
+        // While authentication is off, the node ignores an unknown name, and the request keeps the user of its certificate.
+        let certified = served.access().identify_certificate(&identity.user);
+        let is_by_certificate = certified.is_some_and(|certified| certified.caller == identity.caller);
+        if identity.caller.is_anonymous() || is_by_certificate || served.access().ignores_logins() {
             return Err(HttpError::bad("authentication is off, so this login has no effect").with_status(409));
         }
         // A token would stay valid on all nodes after the rescue has ended.
@@ -58,29 +59,23 @@ fn now_unix_ms() -> u64 {
     raftkv_clock::unix_ms(SystemTime::now())
 }
 
-fn ended() -> Error {
-    Error::new(ErrorCode::LoginFailed, "the token is wrong, or has ended; log in again")
-}
-
-pub fn is_signed(credentials: &Credentials) -> bool {
+fn is_signed(credentials: &Credentials) -> bool {
     credentials.user.is_empty() && credentials.secret.expose().starts_with(SIGNED_PREFIX.as_bytes())
 }
 
-/// The user of a signed token, and the expiry for [`check_expiry`].
-pub fn identify(token: &Credentials, shared: &SharedState) -> Option<(Identity, u64)> {
-    shared.served.access().identify_signed(token.secret.expose(), shared.served.token_rules())
+/// Lets the node accept a signed token, and returns the expiry for [`check_expiry`]. The login verifies that expiry.
+pub fn mark_if_signed(credentials: &mut Credentials) -> Option<u64> {
+    if !is_signed(credentials) {
+        return None;
+    }
+    credentials.signed_received_s = Some(now_unix_ms() / 1000);
+    unverified_claim(credentials.secret.expose()).map(|(_, until_s)| until_s)
 }
 
 #[cold]
 pub fn check_expiry(until_s: u64) -> Result<(), Error> {
-    if now_unix_ms() / 1000 < until_s { Ok(()) } else { Err(ended()) }
-}
-
-/// Another node may have signed the token for a user that this node had not applied yet. The client must then try again.
-pub fn refuse_unknown(token: Credentials) -> Handled {
-    ask(Request::for_revision(), move |answer, site| {
-        check_users_confirmed(&site.shared, answer)?;
-        let error = if identify(&token, &site.shared).is_some() { may_lack_users() } else { ended() };
-        Err(error.into())
-    })
+    if now_unix_ms() / 1000 >= until_s {
+        return Err(Error::new(ErrorCode::LoginFailed, "the token has expired; log in again"));
+    }
+    Ok(())
 }

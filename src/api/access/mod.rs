@@ -91,12 +91,16 @@ pub struct Credentials {
     pub user: String,
     #[doc(hidden)]
     pub secret: Secret,
+    /// Marks a signed token, and gives the Unix time for the check of its expiry. No protocol carries this field. Only the HTTP port
+    /// sets it, because a login at another port would outlast the token.
+    #[doc(hidden)]
+    pub signed_received_s: Option<u64>,
 }
 
 impl Credentials {
     /// A user's name and password. One of the user's tokens may stand for the password.
     pub fn password(user: impl Into<String>, password: impl AsRef<[u8]>) -> Credentials {
-        Credentials { user: user.into(), secret: Secret::new(password) }
+        Credentials { user: user.into(), secret: Secret::new(password), signed_received_s: None }
     }
 
     /// A token from `raftkv user token add`.

@@ -132,6 +132,9 @@ impl Authenticator {
         credentials: &Credentials,
     ) -> Option<Reply> {
         let Credentials { user, secret, .. } = credentials;
+        if let Some(now_s) = credentials.signed_received_s {
+            return Some(finish_login(cluster, state, auditor, login, identify_signed(state, secret, now_s)));
+        }
         if is_logout(credentials) || (self.mode == AccessMode::Off && !knows_user_of(state, credentials)) {
             let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(state, login.recipient.caller()))));
             return Some(cluster.reply(result));
@@ -229,7 +232,18 @@ fn identity_without_login(state: &StateMachine, caller: Caller) -> Identity {
     Identity { user: user.unwrap_or_default(), ..Identity::default() }
 }
 
-fn knows_user_of(state: &StateMachine, Credentials { user, secret, .. }: &Credentials) -> bool {
+fn identify_signed(state: &StateMachine, token: &Secret, now_s: u64) -> Result<Identity, Error> {
+    let served = &state.shared().served;
+    match served.access().identify_signed(token.expose(), served.token_rules()) {
+        Some((identity, until_s)) if now_s < until_s => Ok(identity),
+        _ => Err(Error::new(ErrorCode::LoginFailed, "the token is wrong, or has ended; log in again")),
+    }
+}
+
+fn knows_user_of(state: &StateMachine, Credentials { user, secret, signed_received_s, .. }: &Credentials) -> bool {
+    if let Some(now_s) = signed_received_s {
+        return identify_signed(state, secret, *now_s).is_ok();
+    }
     let access = state.shared().served.access();
     access.has_user(user) || access.identify_token(secret.expose()).is_some()
 }

@@ -8,6 +8,7 @@ use super::guarded::{Guarded, PASSWORD, get, put, tenant, user};
 use crate::common::id;
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
+use crate::operation::page_routes::fetch;
 
 pub fn audited(nodes: usize, options: &[&str]) -> Guarded {
     let mut site = Site::prepare(nodes);
@@ -189,4 +190,25 @@ fn a_user_cannot_pose_as_the_rescue_login() {
     cluster.link(1, Some("(rescue)")).ask(&put("k", "v")).unwrap();
     await_line(&cluster, 1, json!({ "event": "write", "user": "\"(rescue)\"" }));
     assert!(lines_like(&cluster, 1, &json!({ "user": "(rescue)" })).is_empty());
+}
+
+#[test]
+fn a_signed_token_is_logged_as_a_login_and_fails_at_the_native_port() {
+    let mut cluster = audited(1, &[]);
+    cluster.root.add_user(tenant("shop"));
+    let token = fetch(&cluster.site, 1, "/v1/login", &format!("-X POST -ushop:{PASSWORD}"))["token"].take();
+    let await_failures = |count| {
+        let failure = json!({ "event": "login", "result": "login_failed" });
+        fetch(&cluster.site, 1, "/v1/user", &format!("--oauth2-bearer {token}0"));
+        eventually("the failure is logged", || lines_like(&cluster, 1, &failure).len() == count);
+    };
+    let logins = || lines_like(&cluster, 1, &json!({ "event": "login", "user": "shop", "result": "ok" })).len();
+    await_failures(1);
+    let before = logins();
+    assert_eq!(fetch(&cluster.site, 1, "/v1/user", &format!("--oauth2-bearer {token}"))["user"], "shop");
+    await_failures(2);
+    assert!(logins() > before);
+    let refusals = json!(lines_like(&cluster, 1, &json!({ "event": "refusal" }))).to_string();
+    assert!(!refusals.contains("revision"), "{refusals}");
+    cluster.link(1, None).log_in(Credentials::token(token.as_str().unwrap())).unwrap_err();
 }

@@ -5,7 +5,7 @@ use raftkv::base::access::{AccessChange, Permission, Quota};
 use serde_json::{Value, json};
 
 use super::guarded::{Guarded, PASSWORD, hash_of, put, tenant, user};
-use crate::common::site::eventually;
+use crate::common::site::{Site, eventually};
 use crate::operation::page_routes::{column, fetch};
 
 #[test]
@@ -36,7 +36,9 @@ fn a_short_lived_token_works_on_each_node_cannot_renew_itself_and_ends_with_its_
             assert_eq!(fetch(site, node, target, &options)["error"]["code"], code, "{target} {options}");
         }
     }
-    site.expect(&format!("curl $HTTP/v1/kv/b {bearer} --next $HTTP/v1/kv/b"), 0, r#"v{"error""#);
+    eventually("the next request of the connection is anonymous", || {
+        site.succeed(&format!("curl $HTTP/v1/kv/b {bearer} --next $HTTP/v1/kv/b")).contains(r#"v{"error""#)
+    });
     cluster.root.change(AccessChange::SetPassword { user: "shop".into(), hash: Some(hash_of("another")) });
     assert_eq!(fetch(site, cluster.leader, "/v1/user", &bearer)["error"]["code"], "login_failed");
 }
@@ -62,4 +64,19 @@ fn only_root_sees_other_users_and_nobody_sees_a_secret() {
         json!([{ "prefix": "a/", "bytes": 4, "bytes_max": null, "keys": 1, "keys_max": 5 }])
     );
     assert_eq!(get("ada", "/v1/databases")["databases"], json!([]));
+}
+
+#[test]
+fn a_certificate_gets_no_token_while_authentication_is_off() {
+    let site = Site::prepare(1).secured().start(&[]);
+    let token = site.succeed(
+        "export RAFTKV_CERTS=certs/client
+         raftkv user add client --home shop/ --no-password --timeout-ms 60000 >/dev/null
+         raftkv user token add client page --timeout-ms 60000 | grep -o 'rkv_[0-9a-zA-Z_-]*' | head -1",
+    );
+    let log_in =
+        |pair: &str| site.succeed(&format!("curl $AS_CLIENT -H X-Raftkv:1 -X POST -u {pair} https://$HTTP/v1/login"));
+    eventually("a secret gets a token", || log_in(&format!("client:{}", token.trim())).contains("rkvs_"));
+    let refusal = log_in("nobody:x");
+    assert!(refusal.contains("this login has no effect"), "{refusal}");
 }
