@@ -48,11 +48,20 @@ impl Browser {
 
     #[track_caller]
     pub fn post(&self, path: &str, body: Value) -> Value {
+        self.post_unless(path, &body, &[]).unwrap()
+    }
+
+    /// `None`: the driver has answered with one of the `transient` errors.
+    #[track_caller]
+    fn post_unless(&self, path: &str, body: &Value, transient: &[&str]) -> Option<Value> {
         let mut curl = Command::new("curl");
         curl.args(["-qsm", "120", "--noproxy", "*", "-d", &body.to_string(), &format!("{}/{path}", self.address)]);
         let mut answer: Value = serde_json::from_slice(&curl.output().unwrap().stdout).unwrap();
+        if transient.iter().any(|error| answer["value"]["error"] == *error) {
+            return None;
+        }
         assert!(answer["value"]["error"].is_null(), "{path} {body}: {}", answer["value"]["message"]);
-        answer["value"].take()
+        Some(answer["value"].take())
     }
 
     pub fn evaluate(&self, expression: &str) -> Value {
@@ -71,7 +80,7 @@ impl Browser {
         self.awaits(&format!("{element}?.checkVisibility() && {element}.innerText.includes({})", json!(text)));
         let fits =
             "[...document.querySelectorAll('html, dialog, .scrolled')].every((it) => it.scrollWidth <= it.clientWidth)";
-        assert_eq!(self.evaluate(fits), true, "the page is too wide while it shows {text:?}");
+        eventually(&format!("the page fits the screen while it shows {text:?}"), || self.evaluate(fits) == true);
     }
 
     /// Also searches the hidden parts of the page.
@@ -79,16 +88,31 @@ impl Browser {
         self.evaluate("document.body.outerHTML").as_str().unwrap().contains(text)
     }
 
+    /// Live content may replace or cover the element after the search. The action then has no effect, and is repeated.
     #[track_caller]
-    fn element(&self, selector: &str) -> String {
+    fn act_on(&self, selector: &str, action: &str, body: Value) {
+        let transient =
+            ["no such element", "stale element reference", "element not interactable", "element click intercepted"];
+        let search = json!({ "using": "css selector", "value": selector });
         self.awaits(&format!("document.querySelector({})?.checkVisibility()", json!(selector)));
-        let found = self.post("element", json!({ "using": "css selector", "value": selector }));
-        format!("element/{}", found.as_object().and_then(|found| found.values().next()?.as_str()).unwrap())
+        eventually(&format!("{action} on {selector}"), || {
+            let Some(found) = self.post_unless("element", &search, &transient) else { return false };
+            let id = found.as_object().and_then(|found| found.values().next()?.as_str()).unwrap();
+            self.post_unless(&format!("element/{id}/{action}"), &body, &transient).is_some()
+        });
+    }
+
+    /// `answer` is `accept` or `dismiss`.
+    #[track_caller]
+    pub fn answer_alert(&self, answer: &str) {
+        eventually("an alert opens", || {
+            self.post_unless(&format!("alert/{answer}"), &json!({}), &["no such alert"]).is_some()
+        });
     }
 
     #[track_caller]
     pub fn click(&self, selector: &str) {
-        self.post(&format!("{}/click", self.element(selector)), json!({}));
+        self.act_on(selector, "click", json!({}));
     }
 
     /// Uses a link or a button by keyboard. Unlike a click, this can't miss while live content moves the element.
@@ -100,12 +124,12 @@ impl Browser {
     #[track_caller]
     pub fn click_and_confirm(&self, selector: &str) {
         self.click(selector);
-        self.post("alert/accept", json!({}));
+        self.answer_alert("accept");
     }
 
     #[track_caller]
     pub fn type_in(&self, selector: &str, text: &str) {
-        self.post(&format!("{}/value", self.element(selector)), json!({ "text": text }));
+        self.act_on(selector, "value", json!({ "text": text }));
     }
 
     #[track_caller]
