@@ -74,6 +74,11 @@ export const get = async (address, signal) => (await send(address, { signal })).
  * @param {Binary | null} value null deletes the key
  */
 export async function write(key, revision, value) {
+  // A rounded revision could match that of a concurrent write.
+  if (!Number.isSafeInteger(revision)) {
+    const message = "this key's revision is too large for the page to compare; use the command line";
+    throw new ApiError(400, { code: "bad_arguments", message, applied: "no" });
+  }
   const address = `v1/kv/?key=${toUrl(key)}`;
   const headers = new Headers(revision ? { "If-Match": `"${revision}"` } : { "If-None-Match": "*" });
   if (value === null) {

@@ -2,18 +2,23 @@
 
 /** @import { Activity, Cluster } from "./types.mjs" */
 /** @import { Health } from "./health.mjs" */
-import { ApiError, authorization, describe, get } from "./api.mjs";
+import { authorization, describe, get } from "./api.mjs";
 import { element, fill, find } from "./dom.mjs";
 import { healthOf } from "./health.mjs";
 import { own, refreshRights } from "./login.mjs";
 import { showOverview } from "./overview.mjs";
-import { announce, on, poll } from "./poll.mjs";
+import { announce, isRateLimited, on, poll } from "./poll.mjs";
 import { showStages } from "./stages.mjs";
 
 const HOUR_MS = 3_600_000;
+const STATUS_AGE_MAX_MS = 4000;
 
 /** @type {Cluster | undefined} */
 let cluster;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let staleTimer;
+
+const isStale = () => document.body.classList.contains("stale");
 
 /** @param {Health} health */
 function showHealth({ headline, tone, problems }) {
@@ -24,8 +29,21 @@ function showHealth({ headline, tone, problems }) {
   fill("#problems ul", ...problems.map((problem) => element("li", { class: tone }, problem)));
 }
 
-function show() {
+/** @param {string[]} problems */
+function showStale(...problems) {
+  clearTimeout(staleTimer);
+  document.body.classList.add("stale");
+  showHealth({ headline: "Not current", tone: "warning", problems });
+}
+
+function showCurrent() {
+  clearTimeout(staleTimer);
+  staleTimer = setTimeout(() => showStale("This node is slow to answer. The figures are out of date."), STATUS_AGE_MAX_MS);
   document.body.classList.remove("stale");
+  show();
+}
+
+function show() {
   find("#figures").hidden = !cluster;
   find("#unmonitored").hidden = !own || own.may_monitor;
   if (cluster) {
@@ -39,13 +57,13 @@ function show() {
 
 function forget() {
   cluster = undefined;
-  show();
+  showCurrent();
 }
 
 /** @param {unknown} error */
 function showError(error) {
-  document.body.classList.add("stale");
-  if (error instanceof ApiError && error.code === "rate_limited") return;
+  if (isRateLimited(error)) return showStale(`${describe(error)} This page now polls more slowly.`);
+  showStale();
   const advice = "Check this node, or open the page of another node. This page keeps trying.";
   showHealth({ headline: "Not connected", tone: "bad", problems: [`${describe(error)} ${advice}`] });
 }
@@ -74,7 +92,7 @@ async function refreshStatus(signal) {
   const activity = await fetchActivity(cluster?.activity, signal);
   const isFirst = !cluster;
   cluster = { status, activity, reports: cluster?.reports ?? new Map() };
-  show();
+  showCurrent();
   showStages(status);
   if (isFirst) announce("members");
 }
@@ -96,13 +114,15 @@ async function refreshReports(signal) {
     if (signal.aborted) return;
     const isFirst = !reports.has(id);
     reports.set(id, report);
-    if (report && isFirst) show();
+    if (report && isFirst && !isStale()) show();
   });
   await Promise.all(requests);
 }
 
 export function startCluster() {
   on("login", forget);
+  // A hidden tab does not poll, but its title stays visible.
+  on("visibilitychange", () => document.hidden && showStale());
   poll(1000, [], refreshStatus, showError);
   poll(2000, ["members"], refreshReports, showError);
 }

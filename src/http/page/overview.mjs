@@ -39,7 +39,7 @@ function backupFacts(cluster) {
     ? fact("Last backup", `${duration(cluster.activity.now_ms - last.ended_ms)} ago`, `revision ${count(last.revision)}`)
     : fact("Last backup", absent, "", continuous?.running ? "dim" : "warning");
   const name = "Continuous backup";
-  if (!continuous) return [taken, fact(name, absent, "", "dim")];
+  if (!continuous) return [taken, fact(name, hasAllReports ? "none seen" : absent, "since the nodes started", "dim")];
   if (continuous.running) return [taken, fact(name, `lag ${duration(continuous.lag_ms)}`, "running")];
   return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, "warning")];
 }

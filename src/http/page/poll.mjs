@@ -10,6 +10,22 @@
  * @typedef {"login" | "rejected" | "rights" | "members" | "route" | "keys" | "visibilitychange"} Change
  */
 
+const RATE_LIMITED_PAUSE_MS = 5000;
+
+/** @param {unknown} error */
+export const isRateLimited = (error) => error instanceof Error && "code" in error && error.code === "rate_limited";
+
+/**
+ * @param {number} durationMs
+ * @param {AbortSignal} signal ends the pause early
+ */
+function pause(durationMs, signal) {
+  return new Promise((resolve) => {
+    setTimeout(resolve, durationMs);
+    signal.addEventListener("abort", resolve);
+  });
+}
+
 /** @param {Change} change */
 export const announce = (change) => document.dispatchEvent(new Event(change));
 
@@ -36,14 +52,13 @@ export async function poll(intervalMs, changes, work, showError) {
   for (;;) {
     round = new AbortController();
     const { signal } = round;
-    const interval = new Promise((resolve) => {
-      setTimeout(resolve, intervalMs);
-      signal.addEventListener("abort", resolve);
-    });
+    const interval = pause(intervalMs, signal);
     try {
       if (!document.hidden) await work(signal);
     } catch (error) {
-      if (!signal.aborted) showError(error);
+      if (signal.aborted) continue;
+      showError(error);
+      if (isRateLimited(error)) await pause(RATE_LIMITED_PAUSE_MS, signal);
     }
     await interval;
   }

@@ -56,6 +56,7 @@ fn see_the_backups(browser: &Browser, site: &Site) {
     browser.at_both_widths(|| {
         browser.shows("#state", "Healthy");
         browser.shows("#facts > :first-child", " ago");
+        browser.shows("#facts > :nth-child(2)", "since the nodes started");
     });
     let mut follow = Command::new(RAFTKV);
     follow
@@ -76,7 +77,7 @@ fn see_earlier_load_in_the_charts(browser: &Browser, site: &Site, node: usize) {
     browser.at_both_widths(|| {
         browser.reload();
         browser.shows("#latency", "write p99");
-        assert_eq!(browser.evaluate(has_write_latency), true);
+        browser.awaits(has_write_latency);
     });
 }
 
@@ -117,6 +118,36 @@ fn the_page_browses_edits_and_restores_keys() {
         open_a_database_of_redis(&browser, &site);
     });
     look_into_prefixes(&browser, &mut client);
+    refuse_a_rounded_revision(&browser);
+    see_that_the_status_is_not_current(&browser);
+}
+
+fn refuse_a_rounded_revision(browser: &Browser) {
+    let refusal = browser.evaluate(
+        "import('./page/api.mjs').then((api) => api.write('k', 2 ** 53, 'v').catch(api.describeFailedWrite))",
+    );
+    assert!(
+        refusal.as_str().unwrap().starts_with("Nothing was written. This key's revision is too large"),
+        "{refusal}"
+    );
+}
+
+fn see_that_the_status_is_not_current(browser: &Browser) {
+    let limited =
+        "fetch = async () => Response.json({ error: { code: 'rate_limited', message: 'wait' } }, { status: 429 })";
+    let hung = "fetch = () => new Promise(() => {})";
+    let hidden =
+        "Object.defineProperty(document, 'hidden', { value: true }).dispatchEvent(new Event('visibilitychange'))";
+    browser.press("#to-overview");
+    for (fault, problem) in [(limited, Some("polls more slowly")), (hung, Some("slow to answer")), (hidden, None)] {
+        browser.reload();
+        browser.shows("#state", "Running");
+        browser.evaluate(&format!("void ({fault})"));
+        browser.awaits("document.title === 'raftkv: Not current'");
+        if let Some(problem) = problem {
+            browser.shows("#problems", problem);
+        }
+    }
 }
 
 fn write_by(browser: &Browser, button: &str) {
@@ -134,7 +165,7 @@ fn edit_a_key(browser: &Browser, client: &mut Client) {
 
     browser.press("#entries button");
     browser.click("#delete");
-    browser.post("alert/dismiss", json!({}));
+    browser.answer_alert("dismiss");
     assert_eq!(client.get(MARKUP).unwrap().unwrap().value, "<i>é");
     client.put(MARKUP, vec![0xff]).unwrap();
     browser.shows("#entries", "hex ff");
@@ -208,6 +239,7 @@ fn open_a_database_of_redis(browser: &Browser, site: &Site) {
     browser.shows("#entries", "Redis database 3");
     browser.press("#entries a[href$='redis/3/']");
     browser.shows("#path", "Redis database 3");
+    browser.shows("#entries button", "cart");
     browser.press("#entries button");
     browser.shows("#editor-title", "Redis database 3: cart");
     browser.click("#cancel");
