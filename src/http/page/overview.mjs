@@ -8,6 +8,8 @@ import { capitalized, count, day, duration, keyName, latency, moment, printable,
 import { backupsOf, membersOf } from "./health.mjs";
 
 const SLOW_ROWS = 10;
+// An outage that a node notices this soon after its own start may be older.
+const FIRST_CONTACT_MS = 5000;
 
 /** @param {Cluster} cluster */
 export function showOverview(cluster) {
@@ -37,7 +39,7 @@ function backupFacts(cluster) {
   const absent = hasAllReports ? "none" : "unknown";
   const taken = last
     ? fact("Last backup", `${duration(cluster.activity.now_ms - last.ended_ms)} ago`, `revision ${count(last.revision)}`)
-    : fact("Last backup", absent, "", continuous?.running ? "dim" : "warning");
+    : fact("Last backup", continuous?.running ? "continuous" : absent, "", continuous?.running ? "" : "warning");
   const name = "Continuous backup";
   if (!continuous) return [taken, fact(name, hasAllReports ? "none seen" : absent, "since the nodes started", "dim")];
   if (continuous.running) return [taken, fact(name, `lag ${duration(continuous.lag_ms)}`, "running")];
@@ -45,14 +47,16 @@ function backupFacts(cluster) {
 }
 
 /** @param {Cluster} cluster */
-function storageFacts({ status: { keys, revision, storage }, activity }) {
-  const stored = fact("Keys", count(keys), `revision ${count(revision)}`);
+function storageFacts({ status: { keys, revision, storage, leader, applied, last }, activity }) {
+  // After a restart, a node applies its log only once a leader names the commit. Its few keys would look like a loss.
+  const isBehind = !leader && applied < last;
+  const stored = fact("Keys", count(keys), isBehind ? "log not fully applied" : `revision ${count(revision)}`);
   if (!storage) return [stored];
-  const { data_bytes, data_bytes_max, history_bytes, history_bytes_max, snapshot, certificate_expires_ms } = storage;
+  const { data_bytes, data_bytes_max, history_bytes, snapshot, certificate_expires_ms } = storage;
   return [
     stored,
     fact("Data", size(data_bytes), data_bytes_max ? `of ${size(data_bytes_max)}` : ""),
-    fact("History", size(history_bytes), history_bytes_max ? `of ${size(history_bytes_max)}` : ""),
+    fact("History", size(history_bytes), "in memory"),
     fact("Snapshot", snapshot?.taken_ms ? `${duration(activity.now_ms - snapshot.taken_ms)} ago` : "none"),
     certificate_expires_ms ? fact("TLS", "on", `certificate until ${day(certificate_expires_ms)}`) : fact("TLS", "off"),
   ];
@@ -90,8 +94,9 @@ function nodeCard(member, cluster) {
   if (ownProblems.length) lines.push(ownProblems.length === 1 ? "reports a problem" : "reports problems");
   card.append(...lines.map((line) => element("p", { class: "note" }, line)));
   if (downSinceMs) {
-    const since = `Down since ${moment(downSinceMs)} (${duration(cluster.activity.now_ms - downSinceMs)})`;
-    card.append(element("p", { class: "bad" }, since));
+    const { now_ms, started_ms } = cluster.activity;
+    const since = downSinceMs - started_ms < FIRST_CONTACT_MS ? "Down since at least" : "Down since";
+    card.append(element("p", { class: "bad" }, `${since} ${moment(downSinceMs)} (${duration(now_ms - downSinceMs)})`));
   }
   return card;
 }
@@ -114,7 +119,7 @@ function showCharts({ samples, interval_ms }) {
   drawChart("#rates", timeline, rateScale, [
     { name: "reads", style: "teal", values: valuesOf("reads_per_second") },
     { name: "writes", style: "blue", values: valuesOf("writes_per_second") },
-    { name: "cluster's writes", style: "dim faint", values: valuesOf("revisions_per_second") },
+    { name: "new revisions", style: "dim faint", values: valuesOf("revisions_per_second") },
     { name: "errors", style: "bad faint", values: valuesOf("errors_per_second") },
   ]);
   drawChart("#latency", timeline, latencyScale, [
@@ -142,7 +147,7 @@ function showClients(lists) {
     return tableRow([client, `${id}`, `${(100 * ratio).toFixed(1)} %`, `${size(cost_bytes_per_second)}/s`]);
   });
   fillTable("#clients", rows);
-  const method = "Estimated shares of each node's work. Keys, scans and scripts count as bytes too.";
+  const method = "Estimated shares of each node's work. Scans, scripts and TLS handshakes count as bytes too.";
   fill("#clients p", rows.length ? method : "No client causes measurable load.");
 }
 

@@ -22,6 +22,8 @@ export interface NodeStatus {
   leader: { id: number } | null;
   revision: number;
   keys: number;
+  applied: number;
+  last: number;
   uptime_ms: number;
   peers: { id: number; address: string; down_because: string }[];
   problems: string[];
@@ -39,7 +41,6 @@ export interface Storage {
   data_bytes: number;
   data_bytes_max: number | null;
   history_bytes: number | null;
-  history_bytes_max: number | null;
   disk_free: number | null;
   certificate_expires_ms: number | null;
   snapshot: { taken_ms: number | null } | null;
@@ -97,6 +98,7 @@ export interface Sample {
 export interface Activity {
   id: number;
   now_ms: number;
+  started_ms: number;
   interval_ms: number;
   cursor: number;
   samples: Sample[];
