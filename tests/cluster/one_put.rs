@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -42,8 +42,8 @@ fn collector() -> &'static Collector {
 }
 
 /// The position in `seen` of the first report of each step. Any node may persist the entry of the PUT. The leader does
-/// all other steps. Reports about earlier entries don't count.
-fn first_passed(seen: &[(String, String)], leader: NodeId) -> BTreeMap<Step, usize> {
+/// all other steps. Reports about earlier entries, and late reports about answers to other clients, don't count.
+fn first_passed(seen: &[(String, String)], leader: NodeId, client: SocketAddr) -> BTreeMap<Step, usize> {
     let own = format!("-{leader}");
     let entry_of = |text: &str| text.rsplit_once("entry ").and_then(|(_, index)| index.parse::<u64>().ok());
     let says = |text: &str, step: Step| text.starts_with(&format!("{} {}", step as u8, step.name()));
@@ -52,7 +52,8 @@ fn first_passed(seen: &[(String, String)], leader: NodeId) -> BTreeMap<Step, usi
     let place = |step: Step| {
         seen.iter().position(|(thread, text)| {
             let by_whom = thread.ends_with(&own) || step == Step::Persisted;
-            by_whom && says(text, step) && entry_of(text).is_none_or(|reached| reached >= entry)
+            let to_whom = step != Step::BytesOut || text.ends_with(&format!(" to {client}"));
+            by_whom && to_whom && says(text, step) && entry_of(text).is_none_or(|reached| reached >= entry)
         })
     };
     Step::ALL.into_iter().filter_map(|step| Some((step, place(step)?))).collect()
@@ -93,7 +94,7 @@ fn one_put_passes_all_nine_steps_in_order() {
     let deadline = Instant::now() + common::PATIENCE;
     let first = loop {
         let seen = collector.0.lock().unwrap().clone();
-        let first = first_passed(&seen, leader_id);
+        let first = first_passed(&seen, leader_id, stream.local_addr().unwrap());
         if first.len() == Step::ALL.len() || Instant::now() > deadline {
             for (thread, text) in &seen {
                 println!("{thread:15} {text}");
