@@ -72,7 +72,8 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
             let bounds = [(quota.bytes, "bytes"), (quota.keys, "keys")].into_iter().filter(|(most, _)| *most > 0);
             let bounds: Vec<String> = bounds.map(|(most, unit)| format!("{most} {unit}")).collect();
             let prefix = key_text(prefix, Quotes::Always);
-            let what = format!("the keys with the prefix {prefix} would exceed their quota of {}", bounds.join(" and "));
+            let what =
+                format!("the keys with the prefix {prefix} would exceed their quota of {}", bounds.join(" and "));
             (ErrorCode::QuotaExceeded, what, "delete keys there, or raise the quota")
         }
         TransactionError::TooManyLeases => {
