@@ -40,6 +40,8 @@ pub fn run(args: &ManualArgs) -> Exit {
 
 /// The page whose name begins with `wanted`, or else the sections that mention it.
 fn find(wanted: &str) -> Result<String, String> {
+    // Released versions take these abbreviations, which the page `production` would make ambiguous.
+    let wanted = if matches!(wanted, "p" | "pr" | "pro") { "programs" } else { wanted };
     let names = |pages: &[&Page]| pages.iter().map(|page| page.name).collect::<Vec<_>>().join(", ");
     let pages: Vec<&Page> = PAGES.iter().filter(|page| !wanted.is_empty() && page.name.starts_with(wanted)).collect();
     match &pages[..] {
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_released_names_of_pages_stay() {
+    fn the_released_names_of_pages_and_their_abbreviations_stay() {
         let released = "audit backups channels cluster commands configuration containers data durability embedding \
                         etcd expiry export glossary history http installing kubernetes leader limits lines locks \
                         members monitoring programs recovery redis retries scripts service sizing slow tls \
@@ -178,6 +180,10 @@ mod tests {
         for name in released.split(' ') {
             assert!(find(name).unwrap().starts_with("# "), "{name}");
             assert!(list().contains(&format!("\n  {name} ")), "{name}");
+            let is_unique = |start: &&str| released.split(' ').filter(|other| other.starts_with(start)).count() == 1;
+            for start in (1..name.len()).map(|length| &name[..length]).filter(is_unique) {
+                assert_eq!(find(start), find(name), "{start}");
+            }
         }
     }
 }
