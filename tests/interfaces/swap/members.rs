@@ -109,7 +109,7 @@ fn a_learner_waits_for_its_promotion_and_other_added_members_vote_by_themselves(
     assert_eq!(entry(&voter, &learner)["isLearner"], true);
     assert!(learner.etcdctl(&["endpoint", "status", "-w", "json"]).contains("\"isLearner\":true"));
     eventually("the learner is in sync", || voter.try_etcdctl(&["member", "promote", &learner_id]).status.success());
-    assert_eq!(raftkv(&one, "member list --json").matches("\"role\":\"voter\"").count(), 3);
+    eventually("all members vote", || raftkv(&one, "member list --json").matches("\"role\":\"voter\"").count() == 3);
     assert_eq!(learner.etcdctl(&["get", "k"]), "k\nv\n");
 }
 
