@@ -6,10 +6,13 @@ use std::path::Path;
 use plotters::prelude::*;
 
 use crate::systems::System;
-use crate::table::{Rounds, part, spread};
+use crate::table::{Rounds, number, part, spread};
 use crate::workload::WORKLOADS;
 
 pub const SIZE: (u32, u32) = (760, 420);
+pub const LABEL_FONT: (&str, u32) = ("sans-serif", 15);
+/// With ten labels or more, plotters may draw a hundred grid lines for each power of ten.
+const Y_LABELS_MAX: usize = 6;
 const PERCENTILES: [(f64, &str, &str); 5] = [
     (0.0, "p50_us", "p50"),
     (1.0, "p90_us", "p90"),
@@ -78,17 +81,30 @@ fn draw(
     root.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&root)
         .caption(title, ("sans-serif", 18))
-        .margin(12)
+        .margin(16)
         .x_label_area_size(30)
         .y_label_area_size(70)
         .build_cartesian_2d(left..right, (low..high).log_scale())?;
-    chart.configure_mesh().disable_x_mesh().x_labels(labels).x_label_formatter(label).draw()?;
+    chart
+        .configure_mesh()
+        .disable_x_mesh()
+        .label_style(LABEL_FONT)
+        .x_labels(labels)
+        .x_label_formatter(label)
+        .y_labels(Y_LABELS_MAX)
+        .y_label_formatter(&|y| number(*y))
+        .draw()?;
     for (system, points) in lines {
         let style = color(*system).stroke_width(2);
         let series = chart.draw_series(LineSeries::new(points.iter().copied(), style))?;
         series.label(system.name()).legend(move |(x, y)| PathElement::new(vec![(x, y), (x + 18, y)], style));
     }
-    chart.configure_series_labels().background_style(WHITE.mix(0.8)).position(SeriesLabelPosition::UpperLeft).draw()?;
+    chart
+        .configure_series_labels()
+        .label_font(LABEL_FONT)
+        .background_style(WHITE.mix(0.8))
+        .position(SeriesLabelPosition::UpperLeft)
+        .draw()?;
     root.present()?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::cases::Target;
 use super::results::{Figures, rounded, spread};
-use crate::plot::{SIZE, color};
+use crate::plot::{LABEL_FONT, SIZE, color};
 
 /// The name of a case without its target, and its label.
 const GROUPS: [(&str, &str); 4] = [
@@ -52,7 +52,7 @@ pub fn draw(figures: &Figures, file: &Path) -> Result<(), Box<dyn Error>> {
     chart
         .configure_mesh()
         .disable_mesh()
-        .label_style(("sans-serif", 15))
+        .label_style(LABEL_FONT)
         .x_labels(GROUPS.len())
         .x_label_formatter(&|x| GROUPS.get(x.round() as usize).map_or("", |(_, label)| label).to_string())
         .y_label_formatter(&|ms| rounded(*ms))
@@ -79,7 +79,7 @@ pub fn draw(figures: &Figures, file: &Path) -> Result<(), Box<dyn Error>> {
             chart.draw_series((0..).zip(lines.into_iter().flatten()).map(text))?;
         }
     }
-    chart.configure_series_labels().label_font(("sans-serif", 15)).position(SeriesLabelPosition::UpperLeft).draw()?;
+    chart.configure_series_labels().label_font(LABEL_FONT).position(SeriesLabelPosition::UpperLeft).draw()?;
     root.present()?;
     Ok(())
 }
