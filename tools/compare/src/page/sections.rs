@@ -106,7 +106,8 @@ pub fn watch(setup: &Setup<'_>) -> io::Result<String> {
 
 pub fn overload(setup: &Setup<'_>) -> io::Result<String> {
     let cases = "--only nothing/leader --only 1KiB/leader --only 1MB/leader --only slow-leader";
-    let out = run(setup, &format!("overload {cases} --rounds 1 --seconds {}", setup.sizes.long_seconds))?;
+    let (rounds, seconds) = (setup.sizes.rounds, setup.sizes.long_seconds);
+    let out = run(setup, &format!("overload {cases} --rounds {rounds} --seconds {seconds}"))?;
     let report = fs::read_to_string(out.path().join("overload.md"))?;
     let mut rows = Vec::new();
     for (flood, size) in [("1KiB", "1 KiB"), ("1MB", "1 MB")] {
