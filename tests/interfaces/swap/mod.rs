@@ -1,6 +1,10 @@
 //! The program under the name `etcd`.
 
+mod access;
+mod calls;
 pub mod flags;
+mod grammar;
+mod leases;
 mod members;
 mod metrics;
 mod ports;

@@ -1,0 +1,1 @@
+//! Who may use the peer URLs, with authentication and without.

@@ -1,0 +1,1 @@
+//! Calls without a quorum, during an election and after a pause.

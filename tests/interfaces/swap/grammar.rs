@@ -1,0 +1,1 @@
+//! The forms of flags and of the YAML file that etcd accepts.

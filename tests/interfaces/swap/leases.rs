@@ -1,0 +1,1 @@
+//! Many leases, large leases, and comparisons over large ranges.
