@@ -55,6 +55,8 @@ pub const REDIS_PREFIX_ENVELOPE_VERSION: u32 = 10;
 pub const LABELS_ENVELOPE_VERSION: u32 = 11;
 /// Version of an envelope with a part of a list of keys to delete.
 pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
+/// Version of an envelope with a routine that compares large ranges.
+pub const COMPARISONS_ENVELOPE_VERSION: u32 = 13;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
 pub const ENVELOPE_VERSION_MAX: u32 = KEY_LISTS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
@@ -103,6 +105,10 @@ pub const LEAN_STORAGE_LEVEL: u32 = 15;
 pub const PROFILES_LEVEL: u32 = 16;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
+/// The first level at which the memory limits the leases, in place of [`LEASES_MAX`].
+pub const MANY_LEASES_LEVEL: u32 = 17;
+/// The first level that compares more keys than [`TRANSACTION_KEYS_MAX`] in one routine.
+pub const COMPARISONS_LEVEL: u32 = 17;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;
@@ -143,6 +149,10 @@ pub const ROUTINE_DEPTH_MAX: usize = 16;
 pub const ROUTINE_ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most bytes of new values that a routine stores. A short instruction can copy a large value. Reached: `transaction_too_large`.
 pub const ROUTINE_STORED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Most keys that the comparisons of a routine visit in slices. All other requests wait meanwhile. Reached: `too_many_keys`.
+pub const COMPARED_KEYS_MAX: usize = 4 * 1024 * 1024;
+/// Comparing this many bytes of a value counts as one further key of [`COMPARED_KEYS_MAX`].
+pub const COMPARED_BYTES_PER_KEY: usize = 512;
 /// Most past versions that one instruction drops, apart from the rest of their last revision.
 pub const ROUTINE_TRIMMED_MAX: usize = 4096;
 /// The most that a key which was read takes in an answer in addition to the key and the value, in bytes.
@@ -169,7 +179,8 @@ pub const SESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const TTL_MIN: Duration = Duration::from_millis(100);
 /// Longest time to live. Reached: `bad_arguments`.
 pub const TTL_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
-/// Most leases of clients. Reached: `too_many_leases`.
+/// Most leases of clients below [`MANY_LEASES_LEVEL`]. Reached there: `upgrade_needed`, or `too_many_leases` for a grant
+/// that is in the log already.
 pub const LEASES_MAX: usize = 100_000;
 /// Most keys that one command deletes because their time or lease has ended. Reached: the leader proposes another one.
 pub const EXPIRED_KEYS_MAX: usize = TRANSACTION_KEYS_MAX;
