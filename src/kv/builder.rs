@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::{Record, RecordMaker, RecordParts};
 use raftkv_base::Revision;
-use raftkv_base::limits::{KEY_BYTES_MAX, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
+use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
 
 use super::auxiliary::{AuxiliaryItem, Counters};
 use super::digest::{self, Digest};
@@ -115,7 +115,11 @@ impl StoreBuilder {
 
     /// Sets the feature level and the cluster time of the state. Call it after [`StoreBuilder::readable_from`].
     pub fn level_and_time(mut self, level: u32, cluster_time_ms: u64) -> StoreBuilder {
-        self.store.history = (level >= TRANSACTIONS_LEVEL).then(|| History::from_start(self.store.readable_from));
+        let first = self.store.readable_from;
+        // At higher levels, an item names the keys of the first revision if they are known. Revision 1 can have deleted no key.
+        let is_assumed_empty = level < ETCD_LEVEL || first <= Revision(1);
+        let history = if is_assumed_empty { History::from_start(first) } else { History::new(first) };
+        self.store.history = (level >= TRANSACTIONS_LEVEL).then_some(history);
         self.store.on_level(level);
         self.store.on_time(cluster_time_ms);
         self
@@ -209,6 +213,7 @@ impl StoreBuilder {
                 loader.finish(history);
             }
             history.find_creations(self.store.records.iter_from(Bound::Unbounded), self.store.time_ms);
+            history.check_first_revision(self.store.readable_from, self.store.records.iter_from(Bound::Unbounded));
         }
         for prefix in Vec::from_iter(self.store.access.quotas().prefixes().cloned()) {
             self.store.measure(prefix);
@@ -221,6 +226,37 @@ impl StoreBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Whether a watch can begin at `first`, the first revision of a state whose only record has this mod revision.
+    fn is_watchable(first: u64, mod_revision: u64, level: u32, keys: Option<&[&[u8]]>) -> bool {
+        let mut builder = StoreBuilder::new(Revision(first)).readable_from(Revision(first)).level_and_time(level, 0);
+        let (create_revision, mod_revision) = (Revision(1), Revision(mod_revision));
+        builder.push(RecordParts { key: b"a", value: b"", create_revision, mod_revision, version: 1 }).unwrap();
+        if let Some(keys) = keys {
+            let keys = keys.iter().copied().map(Box::from).collect();
+            builder.push_item(&History::oldest_keys_item(&keys).unwrap()).unwrap();
+        }
+        builder.finish().view().first_watchable() == Revision(first)
+    }
+
+    #[test]
+    fn a_watch_begins_at_the_first_revision_only_if_its_changes_are_known() {
+        let restored = raftkv_base::limits::RESTORE_REVISION_GAP;
+        assert!(is_watchable(9, 9, ETCD_LEVEL, Some(&[b"a", b"deleted"])));
+        assert!(is_watchable(restored, 5, ETCD_LEVEL, Some(&[])));
+        assert!(is_watchable(restored, 5, ETCD_LEVEL - 1, None));
+        for first in [9, restored] {
+            assert!(!is_watchable(first, 5, ETCD_LEVEL, None), "the revision may have deleted a key");
+        }
+        assert!(!is_watchable(1, 1, ETCD_LEVEL, None));
+    }
+
+    #[test]
+    fn an_empty_list_of_changes_is_not_believed_after_a_takeover() {
+        let restored = raftkv_base::limits::RESTORE_REVISION_GAP;
+        assert!(!is_watchable(9, 5, ETCD_LEVEL, Some(&[])));
+        assert!(!is_watchable(restored, restored, ETCD_LEVEL, Some(&[])));
+    }
 
     #[test]
     fn a_record_that_no_state_can_have_is_refused_and_changes_nothing() {

@@ -36,7 +36,7 @@ mod moving;
 pub(super) mod refill;
 mod versions;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use raftkv_api::{KeyRange, Record, RecordMaker, RecordParts};
@@ -141,6 +141,11 @@ pub struct KeyChange<'a> {
     pub(super) is_put: bool,
 }
 
+/// The room for the oldest keys that `key` leaves.
+fn take_room(room: usize, key: &[u8]) -> Option<usize> {
+    room.checked_sub(key.len() + size_of::<Box<[u8]>>())
+}
+
 fn whole_seconds(time_ms: u64) -> u32 {
     u32::try_from(time_ms / 1000).unwrap_or(u32::MAX)
 }
@@ -160,7 +165,7 @@ impl History {
         }
     }
 
-    /// The history of a new or restored store. Its first revision has changed no key.
+    /// The history of a store whose first revision has changed no key.
     pub(super) fn from_start(oldest: Revision) -> History {
         History { oldest_keys: Some(Vec::new()), ..History::new(oldest) }
     }
@@ -325,7 +330,6 @@ impl History {
     fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
         let keys = || self.changes_from(revision, &[]).map(|change| change.key);
         let is_last = self.changes_from(revision.next(), &[]).next().is_none();
-        let take_room = |room: usize, key: &[u8]| room.checked_sub(key.len() + size_of::<Box<[u8]>>());
         let fits = || keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_room).is_some();
         (is_last && fits()).then(|| keys().map(Box::from).collect())
     }
@@ -399,6 +403,26 @@ impl History {
 
     pub(super) fn restore_oldest_keys(&mut self, keys: Vec<Box<[u8]>>) {
         self.oldest_keys = Some(keys);
+    }
+
+    /// The item of a snapshot which says that its first revision has changed exactly these `keys`. `None`: they exceed their bound.
+    pub fn oldest_keys_item(keys: &BTreeSet<Box<[u8]>>) -> Option<Vec<u8>> {
+        keys.iter().map(|key| &**key).try_fold(OLDEST_KEYS_BYTES_MAX, take_room)?;
+        Some(super::auxiliary::oldest_keys_item(&Vec::from_iter(keys.iter().cloned())))
+    }
+
+    /// Drops the claim of a loaded state that its `first` revision has changed no key, unless that claim is credible. It holds
+    /// after a restore, which skips revisions. A takeover begins with etcd's last revision, but version 0.3.1 made the same claim.
+    pub(super) fn check_first_revision<'a>(&mut self, first: Revision, mut records: impl Iterator<Item = &'a Record>) {
+        if first == Revision::ZERO || self.oldest != first || self.oldest_keys().is_none_or(|keys| !keys.is_empty()) {
+            return;
+        }
+        let may_have_deleted = first > Revision(1) && !first.follows_restore();
+        let has_put = records.any(|record| record.mod_revision() == first)
+            || self.versions.iter_from(0).any(|version| version.record().mod_revision() == first);
+        if may_have_deleted || has_put {
+            self.oldest_keys = None;
+        }
     }
 
     /// Sets the first readable revision of a loaded state, before its versions.
