@@ -283,6 +283,14 @@ guards! {
     InstallDurable,
     /// The end of a damaged log stays uncertain when a snapshot replaces the beginning.
     UncertainEndKept,
+    /// A member of which a runbook has wiped only a part does not start.
+    WipeNoticed,
+    /// A node's files move into the folder `member` only after its cluster has left version 0.3.1 for good.
+    FlatLayoutKept,
+    /// A takeover fences etcd's log in its own folder.
+    EtcdLogFenced,
+    /// A log that was written after the takeover belongs to a restored member, and gets no fence.
+    RestoredLogUnfenced,
 
     // ---- damage ------------------------------------------------------------------------------------------------
     /// A suspect node's vote does not count like others.

@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        PROFILES_LEVEL.. => 14,
+        MEMBER_FOLDER_LEVEL.. => 15,
+        PROFILES_LEVEL => 14,
         LEAN_STORAGE_LEVEL => 13,
         KEY_LISTS_LEVEL => 12,
         LABELS_LEVEL => 11,
@@ -103,6 +104,9 @@ pub const SUBSCRIBER_COUNTS_LEVEL: u32 = 14;
 pub const LEAN_STORAGE_LEVEL: u32 = 15;
 /// The first level whose members have names and URLs. A cluster that forms with them needs this level from its first entry on.
 pub const PROFILES_LEVEL: u32 = 16;
+/// The first level at which every node that runs as etcd keeps its files in the folder `member`. Older programs can't find
+/// them there.
+pub const MEMBER_FOLDER_LEVEL: u32 = 17;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// The first level at which the memory limits the leases, in place of [`LEASES_MAX`].

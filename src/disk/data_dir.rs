@@ -10,8 +10,9 @@
 //!   backup        the last backup of the data (see `last_backup`)
 //!   suspect       exists while the node can't vouch for its whole log (see `mark`)
 //!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)
-//!   member, member.before-raftkv/   the fence against etcd, and etcd's files (see `takeover_directory`)
 //! ```
+//!
+//! A node that runs as etcd has these files in `DIR/member/raftkv` (see `etcd_directory`).
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read};
@@ -23,6 +24,7 @@ use raftkv_base::{ClusterId, InstanceId, NodeId};
 
 use super::disk::{Disk, file_error};
 use super::error::OpenError;
+use super::etcd_directory::{checked_node_folder, has_flat_fence, node_folder};
 pub use super::identity::Wanted;
 use super::identity::{IDENTITY_FILE, Identity, IdentityFile};
 use super::lock::{LOCK_FILE, LockState, lock};
@@ -30,7 +32,6 @@ use super::real::{RealDisk, sync_directory};
 use super::recovery::ReadSoFar;
 use super::segment::{WAL_DIR, sequence_of};
 use super::slots::TERM_FILE;
-use super::takeover_directory::{check_no_etcd_data, is_fenced};
 use super::wal::{OpenedLog, Wal, WalSettings};
 
 /// `raftkv restore` makes the files in this folder. It is gone when the directory is complete.
@@ -70,21 +71,27 @@ impl DataDir {
 
     /// Whether a node runs on the directory at `path`.
     pub fn is_in_use(path: &Path) -> bool {
-        LockState::read(path).is_ok_and(|lock| lock.is_held)
+        LockState::read(&node_folder(path)).is_ok_and(|lock| lock.is_held)
     }
 
     /// Whether the directory at `path` holds a log. A failed first start leaves none.
     pub fn has_log(path: &Path) -> bool {
-        let names = std::fs::read_dir(path.join(WAL_DIR)).into_iter().flatten().flatten();
-        names.filter_map(|entry| entry.file_name().into_string().ok()).any(|name| sequence_of(&name).is_some())
+        has_segments(&node_folder(path))
     }
 
-    fn open_path(path: &Path, wanted: &Wanted) -> Result<DataDir, OpenError> {
-        create_directory(path)?;
+    fn open_path(named: &Path, wanted: &Wanted) -> Result<DataDir, OpenError> {
+        create_directory(named)?;
+        let path = &checked_node_folder(named)?;
         check_is_ours(path)?;
         let mut warnings = Vec::from_iter(close_to_others(path)?);
         let lock = lock(path)?;
-        // A recovery may have changed the files before this process had the lock.
+        // A recovery, or a move into the folder `member`, may have changed the files before this process had the lock.
+        if checked_node_folder(named)? != *path {
+            return Err(OpenError::Configuration(format!(
+                "the files in {} have just moved; try again",
+                named.display()
+            )));
+        }
         check_is_ours(path)?;
         remove_unfinished_recovery(path);
         let disk = RealDisk::open(path)?;
@@ -200,6 +207,11 @@ pub(super) fn has_node_files(names: &[String]) -> bool {
     names.iter().any(|name| [IDENTITY_FILE, TERM_FILE, WAL_DIR].contains(&name.as_str()))
 }
 
+pub(super) fn has_segments(path: &Path) -> bool {
+    let names = std::fs::read_dir(path.join(WAL_DIR)).into_iter().flatten().flatten();
+    names.filter_map(|entry| entry.file_name().into_string().ok()).any(|name| sequence_of(&name).is_some())
+}
+
 /// Whether a file may be in a new data directory.
 pub(super) fn is_harmless(name: &str) -> bool {
     name == LOCK_FILE || name == "lost+found" || name.ends_with(".new")
@@ -239,10 +251,9 @@ fn check_is_ours(path: &Path) -> Result<(), OpenError> {
             path.display()
         )));
     }
-    check_no_etcd_data(path)?;
     // etcd allows other files in its directory, and installers rely on that.
     if !has_node_files(&names)
-        && !is_fenced(path)
+        && !has_flat_fence(path)
         && let Some(other) = names.iter().find(|name| !is_harmless(name))
     {
         return Err(OpenError::Configuration(format!(
@@ -260,7 +271,7 @@ fn close_to_others(path: &Path) -> Result<Option<String>, OpenError> {
     let is_closed = |mode| mode & 0o777 == MODE;
     let before = mode()?;
     // A fenced directory may hold the files of other users. The node's own files have closed modes.
-    if is_closed(before) || is_fenced(path) {
+    if is_closed(before) || has_flat_fence(path) {
         return Ok(None);
     }
     let refused = std::fs::set_permissions(path, Permissions::from_mode(MODE)).err();

@@ -37,7 +37,7 @@
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | the format of a backup |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
-//! | `takeover_directory` | the same for a takeover of etcd's directory; the fence against etcd |
+//! | `etcd_directory/` | the files of a node that runs as etcd: their place in `member`, a takeover, and the fence against etcd |
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
@@ -64,6 +64,7 @@ mod data_dir;
 #[allow(clippy::module_inception)]
 mod disk;
 mod error;
+mod etcd_directory;
 mod identity;
 mod image;
 mod inspect;
@@ -96,7 +97,6 @@ mod sector;
 mod segment;
 mod slots;
 mod snapshot;
-mod takeover_directory;
 mod usage;
 mod wal;
 mod walk;
@@ -105,6 +105,7 @@ mod window;
 pub use data_dir::{DataDir, Wanted, random_u128};
 pub use disk::{Disk, DiskFile, is_full, may_lose_names, may_write_again};
 pub use error::{Damage, OpenError, WalError};
+pub use etcd_directory::{LOG_FENCE, Layout, TakeoverDirectory, fence_log, node_folder, relocate};
 pub use identity::Identity;
 pub use image::{ImageChunks, ImageError, ImageHead, ImageKind, packed_with, records_of_chunk};
 pub use inspect::{
@@ -130,6 +131,5 @@ pub use snapshot::{
     LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
     SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
 };
-pub use takeover_directory::TakeoverDirectory;
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

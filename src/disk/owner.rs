@@ -11,6 +11,7 @@ use raftkv_base::LogIndex;
 use crate::data_dir::is_half_recovered;
 use crate::disk::Disk;
 use crate::error::OpenError;
+use crate::etcd_directory::node_folder;
 use crate::identity::{IDENTITY_FILE, Identity, IdentityFile, Wanted};
 use crate::inspect::{Scope, inspect};
 use crate::lock::lock;
@@ -29,6 +30,7 @@ pub enum DirectoryOwner {
 impl DirectoryOwner {
     /// Changes nothing.
     pub fn read(path: &Path) -> Result<DirectoryOwner, OpenError> {
+        let path = &node_folder(path);
         if !path.is_dir() {
             return Ok(DirectoryOwner::Nobody);
         }
@@ -46,12 +48,13 @@ impl DirectoryOwner {
 
     /// Whether a recovery was interrupted while it replaced the files. The identity may then be missing.
     pub fn is_being_replaced(path: &Path) -> bool {
-        is_half_recovered(path)
+        is_half_recovered(&node_folder(path))
     }
 
     /// Replaces a provisional owner, and leaves each other directory alone. The instance and the vote stay, because a cluster
     /// may have formed with them, and the node may return to its former id.
     pub fn reassign(path: &Path, wanted: &Wanted) -> Result<(), OpenError> {
+        let path = &node_folder(path);
         if !path.join(IDENTITY_FILE).exists() {
             return Ok(());
         }

@@ -24,6 +24,7 @@ use super::new_directory::remove;
 use crate::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
+use crate::etcd_directory::checked_node_folder;
 use crate::identity::{IDENTITY_FILE, Identity};
 use crate::inspect::StoppedDir;
 use crate::last_backup::BACKUP_FILE;
@@ -38,7 +39,7 @@ use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 /// The parts of a data directory, in the order in which they are moved.
 pub(super) const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
 /// The cluster id follows.
-const OLD_FILES: &str = "before-recovery-";
+pub(super) const OLD_FILES: &str = "before-recovery-";
 
 /// The data directory of a stopped node. No node can start on it before this value is dropped.
 pub struct ReplacedDirectory {
@@ -48,6 +49,7 @@ pub struct ReplacedDirectory {
 
 impl ReplacedDirectory {
     pub fn open(path: &Path) -> Result<ReplacedDirectory, OpenError> {
+        let path = &checked_node_folder(path)?;
         if !is_half_recovered(path) {
             StoppedDir::open(path)?;
         }
@@ -63,6 +65,11 @@ impl ReplacedDirectory {
     /// Whether [`ReplacedDirectory::publish`] was interrupted. Then only [`ReplacedDirectory::finish`] helps.
     pub fn is_half_done(&self) -> bool {
         is_half_recovered(&self.path)
+    }
+
+    /// The folder with the node's files.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The files in the directory, for reading.

@@ -24,8 +24,8 @@
 //! | `steps` | the steps above |
 //! | `error` | why a takeover ends |
 //!
-//! [`TakeoverDirectory`] makes each step safe across a crash. This crate never applies an entry of etcd's log, never writes to
-//! etcd's files, and never speaks etcd's peer protocol.
+//! [`TakeoverDirectory`] makes each step safe across a crash. This crate never applies an entry of etcd's log, never changes a
+//! file of etcd, and never speaks etcd's peer protocol.
 
 mod decision;
 mod error;
@@ -41,9 +41,9 @@ use std::net::TcpListener;
 use std::path::Path;
 
 pub use error::TakeoverError;
-use etcd::EtcdFiles;
+use etcd::{EtcdFiles, fence_left_log};
 use raftkv_base::url::Url;
-use raftkv_disk::{DataDir, TakeoverDirectory};
+use raftkv_disk::TakeoverDirectory;
 use raftkv_tls::Certificates;
 
 /// The settings of the node that will run on the directory.
@@ -72,37 +72,24 @@ pub struct Requirements {
     pub peer_urls: Vec<Url>,
 }
 
-/// Keeps etcd from starting on a directory that [`take_over`] has left as it was. Call it before the node starts.
-pub fn fence(data_dir: &Path) -> Result<(), TakeoverError> {
-    let directory = TakeoverDirectory::open(data_dir)?;
-    if directory.etcd_folder().is_some() {
-        return Err(TakeoverError::Refused(format!("etcd has just started on {}; stop it", data_dir.display())));
-    }
-    if !directory.is_fenced() && DataDir::has_log(data_dir) {
-        log::warn!(
-            "{} has raftkv's data, and gets the file member; to wipe a member, empty its whole directory",
-            data_dir.display()
-        );
-    }
-    Ok(directory.fence_without_takeover()?)
-}
-
 /// Takes over etcd's data if the directory has any, and fences it then. Waits for the other members without a time limit.
-pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<(), TakeoverError> {
-    let directory = TakeoverDirectory::open(settings.data_dir)?;
-    let files = match directory.etcd_folder() {
-        None if DataDir::has_log(settings.data_dir) => None,
-        folder => EtcdFiles::lock(settings, folder)?,
-    };
+pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<TakeoverDirectory, TakeoverError> {
+    let directory = TakeoverDirectory::open(settings.data_dir, settings.wal_dir)?;
+    if directory.has_node() {
+        if settings.wal_dir.is_some() {
+            fence_left_log(&directory);
+        }
+        return Ok(directory);
+    }
+    let files = EtcdFiles::lock(&directory)?;
     directory.check_movable()?;
     let Some(files) = files else {
-        if directory.etcd_folder().is_some() {
-            directory.fence_without_takeover()?;
-        }
-        return Ok(());
+        directory.fence_unused_files()?;
+        return Ok(directory);
     };
     let result = steps::run(settings, &directory, &files);
     // An etcd that already waits for these locks has passed the fence. So they stay until the process ends.
     std::mem::forget(files);
-    result.map_err(|error| error.with_consequence(&directory))
+    result.map_err(|error| error.with_consequence(&directory))?;
+    Ok(directory)
 }

@@ -34,7 +34,7 @@ pub(crate) fn run(
     log::info!("takeover: reading etcd's data in {}", directory.path().display());
     let staged = directory.staged()?;
     let instance = staged.as_ref().map_or_else(random_u128, |identity| Ok(identity.instance.0))?;
-    let (report, image) = files.report(WideId::new(instance), directory.path(), |report| {
+    let (report, image) = files.report(WideId::new(instance), directory.member(), |report| {
         check_members(report).map_err(TakeoverError::Refused)?;
         check_requirements(settings, report, &report.database)
     })?;
@@ -47,11 +47,11 @@ pub(crate) fn run(
         staged: staged.and_then(|identity| identity.cluster).map(|cluster| WideId::new(cluster.0)),
         is_fenced: directory.is_fenced(),
     };
-    let port = TakeoverPort::serve(listeners, settings.port_certificates.clone(), status, directory.path().into())?;
+    let port = TakeoverPort::serve(listeners, settings.port_certificates.clone(), status, directory.member().into())?;
     let takeover = Takeover { settings, directory, report, image, port };
     takeover.wait_for_all_fences()?;
     directory.publish()?;
-    log::info!("takeover: finished; etcd's files stay in member.before-raftkv");
+    log::info!("takeover: finished; etcd's files stay in member/before-raftkv");
     Ok(())
 }
 

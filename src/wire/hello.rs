@@ -100,6 +100,8 @@ pub struct ClusterReport {
     pub reaches_majority: bool,
     /// The cluster comes from a restore or a recovery.
     pub follows_restore: bool,
+    /// The feature level that the node has applied. 0 from version 0.3.1.
+    pub level: u32,
 }
 
 /// The first frame of a connection.
@@ -163,17 +165,17 @@ pub fn decode_hello_reply(frame: Bytes) -> Result<HelloReply, BadFrame> {
 }
 
 pub fn encode_cluster_report(report: &ClusterReport, out: &mut BytesMut) {
-    let ClusterReport { index, reaches_majority, follows_restore, .. } = *report;
+    let ClusterReport { index, reaches_majority, follows_restore, level, .. } = *report;
     let members = report.members.as_deref().map(Members::encode);
-    put_frame(&proto::ClusterReport { members, index: Some(index.0), reaches_majority, follows_restore }, out);
+    put_frame(&proto::ClusterReport { members, index: Some(index.0), reaches_majority, follows_restore, level }, out);
 }
 
 pub fn decode_cluster_report(frame: Bytes) -> Result<ClusterReport, BadFrame> {
-    let proto::ClusterReport { members, index, reaches_majority, follows_restore } =
+    let proto::ClusterReport { members, index, reaches_majority, follows_restore, level } =
         proto::ClusterReport::decode(frame)?;
     let members = members.as_deref().map(Members::decode).transpose().map_err(BadFrame::new)?.map(Arc::new);
     let index = LogIndex(counter("an index", index.unwrap_or(0))?);
-    Ok(ClusterReport { members, index, reaches_majority, follows_restore })
+    Ok(ClusterReport { members, index, reaches_majority, follows_restore, level })
 }
 
 fn check_hello(frame: &[u8]) -> Result<(), BadFrame> {

@@ -1526,6 +1526,9 @@ pub struct ClusterReport {
     /// The cluster comes from a restore or a recovery.
     #[prost(bool, tag = "4")]
     pub follows_restore: bool,
+    /// The feature level that the node has applied. 0 from version 0.3.1.
+    #[prost(uint32, tag = "5")]
+    pub level: u32,
 }
 /// The answer to PeerHello. A node may also send it later with a refusal, as the reason for which it ends the link. A
 /// refusal is the last frame.

@@ -261,7 +261,10 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
         format!(
             "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
         ),
-        format!("the old files are in {}/before-recovery-*; delete them after checking the data", data_dir.display()),
+        format!(
+            "the old files are in {}/before-recovery-*; delete them after checking the data",
+            directory.path().display()
+        ),
     ];
     Ok(emit(lines.map(|line| line + "\n").concat().as_bytes()))
 }

@@ -33,6 +33,7 @@ use std::process::ExitCode;
 use clap::Args;
 use flags::Flags;
 use flags::command_line::{self, NoStart};
+use raftkv_disk::Wanted;
 use raftkv_etcd::ETCD_VERSION;
 use raftkv_server::node::settings::checks::{self, Audience};
 use raftkv_server::node::settings::{MoreSettings, Settings};
@@ -119,11 +120,12 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     ports::apply(&flags, &tls, &mut setup)?;
     let ports = ports::bind(&flags, &tls, &mut setup)?;
     args.access.check_audit_log()?;
-    takeover::run(&flags, &tls, &mut setup)?;
-    cluster::apply(&flags, &tls, &mut setup)?;
+    let directory = takeover::run(&flags, &tls, &setup)?;
+    let layout = cluster::apply(&flags, &tls, &mut setup)?;
     checks::members(&setup.settings, Audience::Operator)?;
     // A member that could not join has ended by now, and etcd can still start on its empty directory.
-    raftkv_takeover::fence(&setup.settings.data_dir).map_err(|error| error.to_string())?;
+    let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
+    directory.prepare_for_node(layout, &wanted).map_err(|error| error.to_string())?;
     let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
     let mut node = node::start_node(&setup.settings, &setup.more).map_err(|error| error.to_string())?;
     node.access.shared.served.set_token_rules(token_rules);
@@ -131,5 +133,10 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     stop.started(node.stopper());
     cluster::stop_when_removed(&node)?;
     readiness::announce_later(flags, node.access.clone())?;
-    Ok(node::wait(node, audit_log))
+    let exit = node::wait(node, audit_log);
+    // The cluster may have reached the level for this move meanwhile, and a runbook's next step is a wipe or a copy.
+    if exit == Exit::Done {
+        raftkv_disk::relocate(directory.path()).map_err(|error| error.to_string())?;
+    }
+    Ok(exit)
 }

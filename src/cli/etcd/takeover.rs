@@ -1,9 +1,8 @@
 //! Gives the takeover of etcd's data its settings, and says whether this node could run on these data.
 
-use std::path::Path;
-
 use raftkv_base::address::is_loopback;
 use raftkv_base::mebibytes;
+use raftkv_disk::TakeoverDirectory;
 use raftkv_net::SplitTls;
 use raftkv_server::node::settings::{checks, memory};
 use raftkv_server::node::start::listen;
@@ -14,10 +13,9 @@ use super::flags::Flags;
 use super::tls::EtcdTls;
 
 /// Afterwards, the data directory holds a node's files or none.
-pub fn run(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
-    let Setup { settings, more, .. } = &*setup;
-    if let Some(folder) = flags.path("wal-dir") {
-        check_wal_dir(folder, &settings.data_dir)?;
+pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirectory, String> {
+    let Setup { settings, more, .. } = setup;
+    if flags.path("wal-dir").is_some() {
         log::warn!("--wal-dir is ignored, except for a takeover of etcd's log: raftkv's log is in --data-dir");
     }
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
@@ -37,17 +35,6 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String
         },
     };
     take_over(&takeover).map_err(|error| error.to_string())
-}
-
-fn check_wal_dir(folder: &Path, data_dir: &Path) -> Result<(), String> {
-    let own_log = data_dir.join("wal").canonicalize().ok();
-    if data_dir.join("member").is_dir() && own_log.is_some() && own_log == folder.canonicalize().ok() {
-        return Err(format!(
-            "raftkv needs the name {} for its own log; rename that folder with etcd's log, and correct --wal-dir",
-            folder.display()
-        ));
-    }
-    Ok(())
 }
 
 fn check_size(setup: &Setup, data_bytes: u64) -> Result<(), String> {

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use raftkv_disk::SNAPSHOT_DIR;
+use raftkv_disk::{SNAPSHOT_DIR, node_folder};
 use raftkv_server::node::settings::MoreSettings;
 use raftkv_server::node::settings::memory::with_limits;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
@@ -24,7 +24,7 @@ pub struct HugePages(());
 impl HugePages {
     /// `None`: the setting stays as it is.
     pub fn allow_for(data_dir: &Path, settings: &MoreSettings) -> Option<HugePages> {
-        let files = data_dir.join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
+        let files = node_folder(data_dir).join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
         let largest = files.filter_map(|file| Some(file.metadata().ok()?.len())).max()?;
         let memory_bytes = with_limits(settings).memory_bytes_max?;
         if !are_huge_pages_worthwhile(largest, memory_bytes) || !transparent_huge_pages_are_disabled().ok()? {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use crate::data_dir::{has_node_files, is_harmless};
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
+use crate::etcd_directory::checked_node_folder;
 use crate::identity::IDENTITY_FILE;
 use crate::lock::LockState;
 use crate::read_only::ReadOnlyDisk;
-use crate::takeover_directory::check_no_etcd_data;
 
 /// The first bytes of a backup, and of an encrypted one.
 const BACKUPS: [&[u8]; 2] = [b"raftkvBK", b"raftkvEN"];
@@ -26,6 +26,7 @@ pub struct StoppedDir {
 
 impl StoppedDir {
     pub fn open(path: &Path) -> Result<StoppedDir, OpenError> {
+        let path = &checked_node_folder(path)?;
         check_place(path)?;
         let lock = LockState::read(path)?;
         if lock.is_held {
@@ -70,7 +71,6 @@ fn why_no_data_dir(path: &Path) -> Result<Option<String>, OpenError> {
     if has_node_files(&names) {
         return Ok(None);
     }
-    check_no_etcd_data(path)?;
     if let Some(part) = part_of(path) {
         return Ok(Some(part));
     }

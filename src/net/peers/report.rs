@@ -22,6 +22,7 @@ impl Peers {
             index: *index,
             reaches_majority: 2 * members.voters.iter().filter(is_connected).count() > members.voters.len(),
             follows_restore: self.shared.served.sound_revision().is_some_and(Revision::follows_restore),
+            level: self.shared.served.level(),
         };
         let mut output = BytesMut::new();
         raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);

@@ -13,9 +13,11 @@
 //! | `database` | the applied index, and other facts of the database |
 //! | `v2_store` | the members |
 //! | `unapplied` | the first entry that the database lacks |
+//! | `left_log` | fences a log that a takeover of version 0.3.1 has left in `--wal-dir` |
 
 mod checksum;
 mod database;
+mod left_log;
 mod records;
 mod requests;
 mod unapplied;
@@ -24,9 +26,11 @@ mod wal;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read};
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use database::DatabaseFacts;
+pub(crate) use left_log::fence_left_log;
+use raftkv_disk::{LOG_FENCE, TakeoverDirectory};
 use raftkv_kv::Store;
 use records::{FileEnd, read_records};
 use requests::RequestEffect;
@@ -36,7 +40,6 @@ use unapplied::{EtcdState, first_unapplied};
 use v2_store::V2Store;
 use wal::EtcdLog;
 
-use crate::TakeoverSettings;
 use crate::error::{BY_SNAPSHOT, TakeoverError};
 use crate::image::ImageFile;
 use crate::report::{LogSummary, MemberReport, WideId};
@@ -55,37 +58,34 @@ pub(crate) struct EtcdFiles {
 }
 
 impl EtcdFiles {
-    /// `folder` is etcd's folder `member` under its present name. `None`: etcd has never stored anything.
-    pub fn lock(settings: &TakeoverSettings<'_>, folder: Option<PathBuf>) -> Result<Option<EtcdFiles>, TakeoverError> {
-        let original = path::absolute(settings.data_dir.join("member"))?;
-        let folder = folder.unwrap_or_else(|| original.clone());
-        let mut wal_dir = settings.wal_dir.map_or_else(|| Ok(original.join("wal")), path::absolute)?;
-        if let Ok(inside) = wal_dir.strip_prefix(&original) {
-            wal_dir = folder.join(inside);
-        }
-        let snap_dir = folder.join("snap");
+    /// `None`: etcd has never stored anything.
+    pub fn lock(directory: &TakeoverDirectory) -> Result<Option<EtcdFiles>, TakeoverError> {
+        let wal_dir = directory.log_folder();
+        let Some(snap_dir) = directory.database_folder() else {
+            return check_no_log(directory).map(|()| None);
+        };
         let path = snap_dir.join("db");
-        let database = if_present(&path, File::open(&path))?;
-        if let Some(file) = &database {
-            check_lock(&path, flock(file, FlockOperation::NonBlockingLockExclusive))?;
+        let database = File::open(&path).map_err(|error| TakeoverError::file(&path, error))?;
+        check_lock(&path, flock(&database, FlockOperation::NonBlockingLockExclusive))?;
+        let wal_files = lock_current_log(directory)?;
+        if !wal_files.is_empty() {
+            return Ok(Some(EtcdFiles { snap_dir, wal_dir, database, wal_files }));
         }
-        let wal_files = lock_log(&wal_dir)?;
-        match database {
-            None if wal_files.is_empty() => Ok(None),
-            Some(database) if !wal_files.is_empty() => Ok(Some(EtcdFiles { snap_dir, wal_dir, database, wal_files })),
-            Some(database) if database::is_unused(&database)? => Ok(None),
-            Some(_) => Err(TakeoverError::Refused(format!(
-                "{} is a database of etcd, but {} holds no log; name the log with --wal-dir, or make a new directory from the \
-                 database with etcdutl snapshot restore --skip-hash-check",
-                path.display(),
-                wal_dir.display()
-            ))),
-            None => Err(TakeoverError::Refused(format!(
-                "{} holds a log of etcd, but {} is missing; correct --data-dir, or move the log away if it is outdated",
-                wal_dir.display(),
-                path.display()
-            ))),
+        if database::is_unused(&database)? {
+            return Ok(None);
         }
+        let (path, shown) = (path.display(), wal_dir.display());
+        Err(TakeoverError::Refused(if directory.is_log_outdated() {
+            format!(
+                "{path} is a database of etcd, but the log in {shown} is from before an earlier takeover; empty that folder, and \
+                 move the log of the restored member into it"
+            )
+        } else {
+            format!(
+                "{path} is a database of etcd, but {shown} holds no log; name the log with --wal-dir, or make a new directory \
+                 from the database with etcdutl snapshot restore --skip-hash-check"
+            )
+        }))
     }
 
     /// Describes the files, and converts the database. `check` sees the report before any keys are loaded into memory.
@@ -96,7 +96,7 @@ impl EtcdFiles {
         check: impl FnOnce(&MemberReport) -> Result<(), TakeoverError>,
     ) -> Result<(MemberReport, ImageFile), TakeoverError> {
         let mut facts = DatabaseFacts::read(&self.database)?;
-        let mut log = self.read_log(facts.applied)?;
+        let mut log = read_log(&self.wal_files, facts.applied)?;
         let owner = log.owner.ok_or_else(|| TakeoverError::damaged(&self.wal_dir, "the log names no member"))?;
         let received = self.received_database(&log, &mut facts)?;
         let committed = log.commit.max(facts.applied);
@@ -122,23 +122,6 @@ impl EtcdFiles {
         let state = EtcdState { keys: keys.view(), leases: facts.leases, has_authentication };
         report.log.first_unapplied = first_unapplied(&log.effects, committed, &state);
         Ok((report, image))
-    }
-
-    fn read_log(&self, applied: u64) -> Result<EtcdLog, TakeoverError> {
-        let mut log = EtcdLog::new(applied);
-        let mut crc = None;
-        for (path, file) in &self.wal_files {
-            if log.is_torn {
-                return Err(TakeoverError::damaged(path, "the file before it ends with a broken record"));
-            }
-            let end =
-                read_records(BufReader::with_capacity(READ_BUFFER_BYTES, file), &mut crc, |record| log.add(record));
-            log.is_torn = end.map_err(|error| unreadable(path, error))? == FileEnd::Torn;
-        }
-        if log.is_torn {
-            log::warn!("takeover: etcd's log ends with a torn write");
-        }
-        Ok(log)
     }
 
     /// etcd records the leader's snapshot in its log before it replaces the database. Updates `facts` if it stopped in between.
@@ -206,6 +189,22 @@ impl EtcdFiles {
     }
 }
 
+fn read_log(wal_files: &[(PathBuf, File)], applied: u64) -> Result<EtcdLog, TakeoverError> {
+    let mut log = EtcdLog::new(applied);
+    let mut crc = None;
+    for (path, file) in wal_files {
+        if log.is_torn {
+            return Err(TakeoverError::damaged(path, "the file before it ends with a broken record"));
+        }
+        let end = read_records(BufReader::with_capacity(READ_BUFFER_BYTES, file), &mut crc, |record| log.add(record));
+        log.is_torn = end.map_err(|error| unreadable(path, error))? == FileEnd::Torn;
+    }
+    if log.is_torn {
+        log::warn!("takeover: etcd's log ends with a torn write");
+    }
+    Ok(log)
+}
+
 fn check_content(facts: &DatabaseFacts, store: &V2Store) -> Result<(), TakeoverError> {
     if facts.has_corrupt_alarm {
         return Err(TakeoverError::Refused(format!(
@@ -232,12 +231,29 @@ fn read_snap_file(file: File) -> io::Result<V2Store> {
     V2Store::of_snapshot(content.into())
 }
 
+/// Refuses a log without a database.
+fn check_no_log(directory: &TakeoverDirectory) -> Result<(), TakeoverError> {
+    if lock_current_log(directory)?.is_empty() {
+        return Ok(());
+    }
+    Err(TakeoverError::Refused(format!(
+        "{} holds a log of etcd, but {}/snap/db is missing; correct --data-dir, or move the log away if it is outdated",
+        directory.log_folder().display(),
+        directory.member().display()
+    )))
+}
+
+/// A log that an earlier takeover has replaced counts as empty.
+fn lock_current_log(directory: &TakeoverDirectory) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
+    if directory.is_log_outdated() { Ok(Vec::new()) } else { lock_log(&directory.log_folder()) }
+}
+
 /// etcd unlocks its database during a defragmentation, but never the end of its log.
 fn lock_log(wal_dir: &Path) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
     let mut files = Vec::new();
     for entry in if_present(wal_dir, fs::read_dir(wal_dir))?.into_iter().flatten() {
         let path = entry.map_err(|error| TakeoverError::file(wal_dir, error))?.path();
-        if path.extension().is_some_and(|ending| ending == "wal") {
+        if path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE) {
             let file = File::open(&path).map_err(|error| TakeoverError::file(&path, error))?;
             check_lock(&path, fcntl_lock(&file, FlockOperation::NonBlockingLockShared))?;
             files.push((path, file));

@@ -4,10 +4,13 @@ mod access;
 mod calls;
 pub mod flags;
 mod grammar;
+mod layout;
 mod leases;
+mod log_folder;
 mod members;
 mod metrics;
 mod ports;
+mod programs;
 mod quota;
 mod takeover;
 mod tls;
@@ -99,13 +102,17 @@ impl Member {
         command
     }
 
-    pub fn spawn(&mut self) {
+    pub fn command_with_flags(&self) -> Command {
         let mut command = self.command();
         command.args(["--name", &self.name, "--data-dir"]).arg(self.data_dir());
         command.args(["--listen-peer-urls", &self.peer_url, "--initial-advertise-peer-urls", &self.peer_url]);
         command.args(["--listen-client-urls", &self.client_url, "--advertise-client-urls", &self.client_url]);
         command.args(&self.flags);
-        self.spawn_command(command);
+        command
+    }
+
+    pub fn spawn(&mut self) {
+        self.spawn_command(self.command_with_flags());
     }
 
     pub fn spawn_command(&mut self, mut command: Command) {

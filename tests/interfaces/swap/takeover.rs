@@ -5,62 +5,16 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
-
+use super::programs::{
+    as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, run, shell,
+    spawn_until_call, start_etcd, start_raftkv, stop_all,
+};
 use super::{Member, initial_cluster, members, start_all, tls};
+use crate::common::RAFTKV;
 use crate::common::site::eventually;
-use crate::common::{RAFTKV, has, skip};
 
 const FINISHED: &str = "takeover: finished";
 const FENCED: &str = "etcd can no longer start";
-
-fn lacks_etcd() -> bool {
-    let is_missing = !has("etcd", "--version") || !has("etcdctl", "version");
-    if is_missing {
-        skip(std::thread::current().name().unwrap(), "etcd is not installed");
-    }
-    is_missing
-}
-
-fn as_etcd(member: &mut Member) -> &mut Member {
-    member.program = "etcd".into();
-    member
-}
-
-fn as_raftkv(member: &mut Member) -> &mut Member {
-    member.program = member.dir().join("etcd");
-    member
-}
-
-fn start_etcd(members: &mut [Member]) {
-    members.iter_mut().for_each(|member| _ = as_etcd(member));
-    start_all(members);
-}
-
-fn start_raftkv(members: &mut [Member]) {
-    members.iter_mut().for_each(|member| _ = as_raftkv(member));
-    start_all(members);
-}
-
-fn stop_all(members: &mut [Member]) {
-    members.iter_mut().for_each(|member| _ = member.stop());
-}
-
-fn run(command: &mut Command) {
-    assert!(command.status().unwrap().success(), "{command:?}");
-}
-
-/// A write can fail while etcd elects a leader.
-fn put(member: &Member, key: &str) {
-    eventually("etcd takes a write", || member.try_etcdctl(&["put", key, "value"]).status.success());
-}
-
-/// The revision, and all keys with their revisions and leases.
-fn content(member: &Member, options: &[&str]) -> (u64, Value) {
-    let answer = member.etcdctl(&[&["get", "", "--prefix", "--write-out=json"], options].concat());
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    (answer["header"]["revision"].as_u64().unwrap(), answer["kvs"].clone())
-}
 
 fn grant(member: &Member) -> String {
     member.etcdctl(&["lease", "grant", "900"]).split(' ').nth(1).unwrap().to_string()
@@ -78,14 +32,19 @@ fn listed(member: &Member) -> Vec<String> {
     rows
 }
 
-fn assert_etcd_fails(member: &mut Member) {
-    let log = as_etcd(member).refusal();
-    assert!(log.contains("not a directory") || log.contains("proxy"), "{log}");
+fn assert_unchanged(member: &Member) {
+    assert_eq!(names(&member.data_dir()), ["member"]);
+    assert!(names(&member.data_dir().join("member")).iter().all(|name| name == "snap" || name == "wal"));
+    assert!(member.data_dir().join("member/snap/db").is_file());
+}
+
+fn has_published(member: &Member) -> bool {
+    member.data_dir().join("member/raftkv").exists()
 }
 
 fn assert_refused(member: &mut Member, reason: &str) {
     assert!(as_raftkv(member).refusal().contains(reason), "{reason}");
-    assert_eq!(names(&member.data_dir()), ["member"]);
+    assert_unchanged(member);
 }
 
 #[test]
@@ -100,7 +59,7 @@ fn three_members_keep_their_revisions_leases_and_users() {
     all[0].stop();
     as_raftkv(&mut all[0]).spawn();
     all[0].wait_for_log("etcd still runs there");
-    assert_eq!(names(&all[0].data_dir()), ["member"]);
+    assert_unchanged(&all[0]);
 
     put(&all[2], "missed by the first member");
     all[2].etcdctl(&["put", "leased", "1", "--lease", &grant(&all[2])]);
@@ -123,9 +82,9 @@ fn three_members_keep_their_revisions_leases_and_users() {
     assert!(!all[0].try_etcdctl(&["get", "leased"]).status.success());
     all[0].etcdctl(&["auth", "disable", root]);
     assert_eq!(listed(&all[0]).len(), 3);
-    assert_eq!(fs::read(all[2].data_dir().join("member.before-raftkv/snap/db")).unwrap(), database);
+    assert_eq!(fs::read(all[2].data_dir().join("member/before-raftkv/snap/db")).unwrap(), database);
     stop_all(&mut all);
-    all.iter_mut().for_each(assert_etcd_fails);
+    all.iter_mut().for_each(assert_earlier_programs_fail);
     start_raftkv(&mut all);
     assert_eq!(content(&all[1], &[]).1, before.1);
 }
@@ -251,6 +210,10 @@ fn learners_and_unstarted_members_stay_and_removed_members_are_gone() {
     all.push(late);
     join(&mut all);
     assert_eq!(content(&all[2], &[]), content(&all[0], &[]));
+    assert!(
+        all[2].data_dir().join("member").is_file(),
+        "the awaited member has held the cluster at the level of 0.3.1"
+    );
 }
 
 #[test]
@@ -305,7 +268,7 @@ fn writes_of_an_etcd_that_ran_again_reach_a_member_that_was_already_fenced() {
     }
     all.iter_mut().for_each(|member| as_raftkv(member).spawn());
     all[0].wait_for_log("to fence its directory");
-    assert!(all[0].log().contains(FENCED) && !all[0].data_dir().join("identity").exists());
+    assert!(all[0].log().contains(FENCED) && !has_published(&all[0]));
     all.iter_mut().for_each(Member::kill);
     for member in &all[1..] {
         fs::remove_file(member.data_dir().join("proxy")).unwrap();
@@ -318,25 +281,10 @@ fn writes_of_an_etcd_that_ran_again_reach_a_member_that_was_already_fenced() {
     assert_eq!(content(&all[0], &["--consistency=s"]), before);
 }
 
-/// strace kills the member just before a rename. Each step of the takeover ends with one.
-fn spawn_until_rename(member: &mut Member, number: usize) {
-    let mut command = Command::new("strace");
-    command.args(["-D", "-qq", "-o", "/dev/null", "-e", "trace=/^rename", "-e"]);
-    command.arg(format!("inject=/^rename:signal=KILL:when={number}"));
-    command.args([RAFTKV, "etcd", "--name", &member.name, "--data-dir"]).arg(member.data_dir());
-    command.args(["--listen-peer-urls", &member.peer_url, "--initial-advertise-peer-urls", &member.peer_url]);
-    command.args(["--listen-client-urls", &member.client_url, "--advertise-client-urls", &member.client_url]);
-    command.env_remove("RUST_LOG");
-    member.spawn_command(command);
-}
-
 #[test]
 fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
-    if lacks_etcd() {
+    if lacks_etcd() || lacks_strace() {
         return;
-    }
-    if !Command::new("strace").args(["-D", "-o", "/dev/null", "true"]).status().is_ok_and(|status| status.success()) {
-        return skip(std::thread::current().name().unwrap(), "there is no strace that may trace here");
     }
     let mut all = members(3);
     start_etcd(&mut all);
@@ -347,26 +295,28 @@ fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
     for number in 1.. {
         all.rotate_left(1);
         all[1..].iter_mut().for_each(|member| as_raftkv(member).spawn());
-        spawn_until_rename(&mut all[0], number);
+        spawn_until_call(&mut all[0], "/^rename", number);
         eventually("the member ends or finishes", || !all[0].is_running() || all[0].log().contains(FINISHED));
         all[0].kill();
         let is_last = all[0].log().contains(FINISHED);
         let data_dir = all[0].data_dir();
-        if data_dir.join("member").is_dir() && !data_dir.join("proxy").exists() {
-            assert!(all.iter().all(|member| !member.data_dir().join("identity").exists()), "rename {number}");
+        if data_dir.join("member/snap").is_dir() && !data_dir.join("proxy").exists() {
+            assert!(all.iter().all(|member| !has_published(member)), "rename {number}");
         } else {
-            assert_etcd_fails(&mut all[0]);
+            assert_earlier_programs_fail(&mut all[0]);
         }
         as_raftkv(&mut all[0]).spawn();
         all.iter_mut().for_each(Member::wait_until_ready);
         assert_eq!(content(&all[0], &["--consistency=s"]), before, "rename {number}");
         if is_last {
-            return assert!(number > 6, "the fence and the publication alone have six renames");
+            return assert!(number > 3, "the staging, the fence and the publication each have a rename");
         }
         for member in &mut all {
             member.kill();
-            let undo = "mv data old && mkdir data && mv old/member.before-raftkv data/member && rm -r old";
-            run(Command::new("sh").args(["-c", undo]).current_dir(member.dir()));
+            shell(
+                member,
+                &format!("cd data; mv member/raftkv member/takeover.unfinished; {}", commands_in("takeover", "proxy")),
+            );
         }
     }
 }
@@ -379,7 +329,7 @@ fn etcd_does_not_start_on_a_directory_that_raftkv_has_begun() {
     let mut member = Member::new("one");
     member.start();
     member.stop();
-    assert_etcd_fails(&mut member);
+    assert_earlier_programs_fail(&mut member);
 }
 
 #[test]
@@ -403,7 +353,7 @@ fn nothing_changes_until_all_members_accept_each_others_certificates() {
     all[2].wait_for_log("takeover: a connection from");
     all[2].kill();
     for member in &all[..2] {
-        assert_eq!(names(&member.data_dir()), ["member"]);
+        assert_unchanged(member);
     }
     all[2].flags.pop();
     all[2].start();
@@ -453,7 +403,4 @@ fn a_start_that_fails_by_its_settings_leaves_the_directory_to_etcd() {
     let member = &mut all[0];
     member.stop();
     assert_refused(member.variable("RAFTKV_NODE_AUDIT_LOG", "absent/audit"), "can't be opened");
-    fs::rename(member.data_dir().join("member/wal"), member.data_dir().join("wal")).unwrap();
-    member.variable("RAFTKV_NODE_AUDIT_LOG", "audit").flag("--wal-dir=data/wal");
-    assert!(member.refusal().contains("correct --wal-dir"));
 }

@@ -19,10 +19,10 @@ mod running;
 use std::time::Duration;
 
 use initial::InitialCluster;
-use raftkv_base::limits::PROFILES_LEVEL;
+use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, PROFILES_LEVEL};
 use raftkv_base::url::Scheme;
 use raftkv_base::{InstanceId, LogIndex, MemberProfile};
-use raftkv_disk::{DirectoryOwner, Wanted};
+use raftkv_disk::{DirectoryOwner, Layout, Wanted};
 use raftkv_net::{LocalAccess, MemberQuery};
 use raftkv_server::node::start::named_member::{MemberSettings, MemberStart, NamedMember};
 use raftkv_server::node::{Node, Settings};
@@ -66,7 +66,8 @@ fn member_settings(flags: &Flags) -> MemberSettings {
     }
 }
 
-pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
+/// Returns the layout for a directory that has none yet.
+pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, String> {
     let Setup { settings, more, .. } = setup;
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
     let member = member_settings(flags);
@@ -75,11 +76,11 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), Stri
             .map_err(|why| format!("--force-new-cluster: {why}; see also raftkv recover --help"))?;
     }
     settings.advertise = own_profile(flags).address().to_string();
-    let start = match DirectoryOwner::read(&settings.data_dir).map_err(|error| error.to_string())? {
+    let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(|error| error.to_string())? {
         DirectoryOwner::Member(identity) => {
             settings.id = identity.node;
             settings.cluster_name = identity.cluster_name;
-            MemberStart::Resume
+            (MemberStart::Resume, Layout::InMember)
         }
         DirectoryOwner::Provisional(identity) => {
             first_start(flags, Some(identity.instance), certificates.clone(), settings)?
@@ -89,7 +90,7 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), Stri
     // With data, even a faulty value stops no start.
     let other_urls = InitialCluster::parse(flags).map(|initial| initial.other_urls()).unwrap_or_default();
     more.named_member = Some(NamedMember { settings: member, start, other_urls, certificates });
-    Ok(())
+    Ok(layout)
 }
 
 /// Chooses the id of a member without data. `instance` is that of an earlier attempt on this directory.
@@ -98,7 +99,7 @@ fn first_start(
     instance: Option<InstanceId>,
     certificates: Option<Certificates>,
     settings: &mut Settings,
-) -> Result<MemberStart, String> {
+) -> Result<(MemberStart, Layout), String> {
     let initial = InitialCluster::parse(flags)?;
     let query =
         MemberQuery { id: initial.own_id(), address: initial.own_urls()[0].address.as_str().into(), certificates };
@@ -106,14 +107,16 @@ fn first_start(
         let (id, running) = running::find_added_member(&query, &initial, instance)?;
         settings.id = id;
         settings.cluster_name = running.name;
-        MemberStart::Join(running.members.profiles.clone())
+        // Below this level, the operator may still return to a program that knows only the flat layout.
+        let layout = if running.level < MEMBER_FOLDER_LEVEL { Layout::Flat } else { Layout::InMember };
+        (MemberStart::Join(running.members.profiles.clone()), layout)
     } else {
         let founders = initial.founders(&own_profile(flags))?;
         if let Ok(running) = RunningCluster::ask(&query, &initial.other_urls()) {
             running.check_founder(initial.own_id(), initial.own_urls(), instance)?;
         }
         settings.id = initial.own_id();
-        MemberStart::Form(founders)
+        (MemberStart::Form(founders), Layout::InMember)
     };
     let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
     DirectoryOwner::reassign(&settings.data_dir, &wanted).map_err(|error| error.to_string())?;

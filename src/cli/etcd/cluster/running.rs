@@ -18,6 +18,8 @@ const JOIN_PAUSE: Duration = Duration::from_millis(250);
 pub struct RunningCluster {
     pub name: String,
     pub members: Arc<Members>,
+    /// The feature level, or a lower one.
+    pub level: u32,
     /// The log entry that names the members.
     index: LogIndex,
 }
@@ -30,9 +32,11 @@ impl RunningCluster {
         for (url, answer) in urls.iter().zip(query.ask_all(urls)) {
             match answer {
                 Ok(QueryAnswer {
-                    cluster_name, report: ClusterReport { members: Some(members), index, .. }, ..
+                    cluster_name,
+                    report: ClusterReport { members: Some(members), index, level, .. },
+                    ..
                 }) => {
-                    answers.push(RunningCluster { name: cluster_name, members, index });
+                    answers.push(RunningCluster { name: cluster_name, members, level, index });
                 }
                 Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
                 // etcd takes the question for an incomplete request in HTTP.
@@ -47,7 +51,7 @@ impl RunningCluster {
         if urls.is_empty() {
             failures.push("--initial-cluster names no other member, and this one has no data".to_string());
         }
-        let newest = answers.into_iter().max_by_key(|answer| answer.index);
+        let newest = answers.into_iter().max_by_key(|answer| (answer.index, answer.level));
         newest.ok_or_else(|| format!("cannot fetch cluster info from peer urls: {}", failures.join("; ")))
     }
 

@@ -43,7 +43,8 @@ fn effects(flags: &Flags) -> Result<Vec<String>, String> {
 /// Whether the data directory has raftkv's data, or etcd's.
 fn has_data(flags: &Flags) -> bool {
     let data_dir = flags.data_dir();
-    DataDir::has_log(&data_dir) || data_dir.join("member/snap/db").exists()
+    DataDir::has_log(&data_dir)
+        || ["member", "member/before-raftkv"].iter().any(|folder| data_dir.join(folder).join("snap/db").is_file())
 }
 
 /// etcd does not apply this rule to a file.

@@ -409,7 +409,7 @@ fn check_join(settings: &Settings, join: &[String]) -> Result<(), NodeError> {
 fn open_core(settings: &Settings, parts: CoreParts, mut opening: RecoveryProgress) -> Result<OpenedCore, NodeError> {
     let opened = OpenedCore::open(parts, &mut |read| opening.on_read(read));
     let opened = opened.and_then(|opened| check_help(settings, opened));
-    let opened = opened.map_err(|error| error.in_directory(&settings.data_dir))?;
+    let opened = opened.map_err(|error| error.in_directory(&raftkv_disk::node_folder(&settings.data_dir)))?;
     opening.announce();
     Ok(opened)
 }

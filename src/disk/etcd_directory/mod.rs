@@ -1,0 +1,142 @@
+//! The directory that etcd's `--data-dir` names. Runbooks wipe, copy and replace its folder `member`, so all state lies there.
+//!
+//! ```text
+//! DATA/member/
+//!   raftkv/                an ordinary data directory (see `data_dir`)
+//!   wal/, snap             the fence against etcd and raftkv 0.3.1, without any data
+//!   before-raftkv/         etcd's files, after a takeover
+//!   unused/                the files of an etcd that never stored anything
+//!   takeover.unfinished/   the node's files, until they get the name raftkv
+//! ```
+//!
+//! Version 0.3.1 uses the flat layout: `DATA` itself is the data directory, and `member` is a file.
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | finds the node's files, and refuses a directory in which it is unknown which data count |
+//! | `fence` | the names on which etcd fails |
+//! | `takeover` | the steps of a takeover and of a first start, safe across a crash |
+//! | `flat` | the flat layout: its fence, the signs of a wipe, and a takeover that 0.3.1 has left unfinished |
+//! | `relocation` | moves the files of the flat layout into `member` |
+
+mod fence;
+mod flat;
+mod relocation;
+mod takeover;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+pub use fence::{LOG_FENCE, fence_log};
+pub(crate) use flat::is_fenced as has_flat_fence;
+use raftkv_base::guard::{Guard, holds};
+pub use relocation::relocate;
+pub use takeover::{Layout, TakeoverDirectory};
+
+use crate::error::OpenError;
+
+const MEMBER: &str = "member";
+const NODE_FOLDER: &str = "raftkv";
+const ETCD_LOG: &str = "wal";
+const ETCD_SNAP: &str = "snap";
+const KEPT: &str = "before-raftkv";
+const UNUSED: &str = "unused";
+const STAGING: &str = "takeover.unfinished";
+
+/// The folder with the node's files, in either layout.
+pub fn node_folder(path: &Path) -> PathBuf {
+    let nested = path.join(MEMBER).join(NODE_FOLDER);
+    if nested.is_dir() { nested } else { path.to_path_buf() }
+}
+
+/// Like [`node_folder`], but refuses a directory in which a node or a command would pass over data.
+pub(crate) fn checked_node_folder(path: &Path) -> Result<PathBuf, OpenError> {
+    if relocation::is_unfinished(path) {
+        return Err(refusal(path, "is half moved into its folder \"member\"; start the member as etcd to finish that"));
+    }
+    check_is_unambiguous(path)?;
+    let member = path.join(MEMBER);
+    let awaits_takeover =
+        fence::has_etcd_files(&member) || has(&member, STAGING) || flat::has_unfinished_takeover(path);
+    if awaits_takeover && !has_node(path) {
+        return Err(refusal(
+            path,
+            "holds data of etcd; to take them over, run raftkv etcd with etcd's flags (raftkv manual takeover)",
+        ));
+    }
+    Ok(node_folder(path))
+}
+
+/// Whether the directory has a node's files, in either layout.
+fn has_node(path: &Path) -> bool {
+    flat::has_node(path) || path.join(MEMBER).join(NODE_FOLDER).is_dir()
+}
+
+/// Refuses a directory with the data of two stores, or with only a part of one.
+fn check_is_unambiguous(path: &Path) -> Result<(), OpenError> {
+    let member = path.join(MEMBER);
+    if has(path, NODE_FOLDER) && fence::is_log_fenced(&path.join(ETCD_LOG)) {
+        return Err(refusal(path, "is a folder \"member\"; name a directory that holds it under that name"));
+    }
+    if has(&member, NODE_FOLDER) && !flat::has_node(path) {
+        return check_member_is_whole(&member);
+    }
+    flat::check_is_unambiguous(path)?;
+    if has(&member, KEPT) && !has(&member, STAGING) {
+        return Err(lost_after_takeover(&member, KEPT));
+    }
+    Ok(())
+}
+
+fn check_member_is_whole(member: &Path) -> Result<(), OpenError> {
+    let shown = member.display();
+    if fence::has_etcd_files(member) {
+        return Err(OpenError::Configuration(format!(
+            "{shown} holds both etcd's files and raftkv's folder \"{NODE_FOLDER}\", so it is unknown which data count; to go on \
+             with raftkv's data, move etcd's files out of \"{ETCD_SNAP}\" and \"{ETCD_LOG}\"; to take etcd's data over, replace \
+             the whole folder"
+        )));
+    }
+    if !fence::is_log_fenced(&member.join(ETCD_LOG)) && holds(Guard::WipeNoticed) {
+        return Err(OpenError::Configuration(format!(
+            "{shown} is half wiped: the fence in \"{ETCD_LOG}\" is gone, but \"{NODE_FOLDER}\" still has this member's data. To \
+             finish the wipe, remove all of {shown}. To keep the data, run: mkdir -p {shown}/{ETCD_LOG}/{LOG_FENCE}"
+        )));
+    }
+    Ok(())
+}
+
+fn lost_after_takeover(folder: &Path, kept_name: &str) -> OpenError {
+    OpenError::Configuration(format!(
+        "{} was taken over from etcd, but raftkv's identity is gone, and {kept_name:?} is outdated; add this member again with \
+         an empty directory, or restore a snapshot",
+        folder.display()
+    ))
+}
+
+fn refusal(path: &Path, why: &str) -> OpenError {
+    OpenError::Configuration(format!("{} {why}", path.display()))
+}
+
+/// Follows no link.
+fn has(path: &Path, name: &str) -> bool {
+    path.join(name).symlink_metadata().is_ok()
+}
+
+fn is_mount_point(path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    // A bind mount can have the device of its parent.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+        let about = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+        if about.is_ok_and(|about| about.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
+            return true;
+        }
+    }
+    match (path.symlink_metadata(), path.join("..").metadata()) {
+        (Ok(own), Ok(parent)) => own.is_dir() && own.dev() != parent.dev(),
+        _ => false,
+    }
+}

@@ -1,0 +1,133 @@
+//! Moves a stopped node from the flat layout into the folder `member`, once its cluster can't return to version 0.3.1.
+//!
+//! | step | after a kill, `raftkv etcd` |
+//! |---|---|
+//! | `member.new` is made, with its fences and the empty folder `raftkv.unfinished` | begins again |
+//! | the file `member` gets the name `proxy` | continues |
+//! | `member.new` gets the name `member`, and `proxy` goes | continues |
+//! | the node's files move into `member/raftkv.unfinished`, the identity last | continues |
+//! | that folder gets the name `raftkv` | starts |
+//!
+//! etcd and raftkv 0.3.1 fail after each step. From the second step on, `raftkv node` and the commands refuse the directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
+
+use super::fence::{self, TEMPORARY_FENCE};
+use super::flat::{self, KEPT_MEMBER, UNUSED_MEMBER};
+use super::{KEPT, MEMBER, NODE_FOLDER, UNUSED, has, is_mount_point};
+use crate::data_dir::{UNFINISHED_RECOVERY, create_directory, is_half_recovered};
+use crate::error::OpenError;
+use crate::identity::Identity;
+use crate::lock::{LOCK_FILE, lock};
+use crate::new_directory::remove;
+use crate::read_only::ReadOnlyDisk;
+use crate::real::sync_directory;
+use crate::replaced_directory::{OLD_FILES, PARTS, move_parts, rename};
+
+const NEW_MEMBER: &str = "member.new";
+const UNFINISHED_NODE_FOLDER: &str = "raftkv.unfinished";
+
+/// Moves the node's files if that is due. The node keeps the flat layout, with a warning, if the move can't begin.
+pub fn relocate(path: &Path) -> Result<(), OpenError> {
+    if !is_due(path) {
+        return Ok(());
+    }
+    let _lock = lock(path)?;
+    // Another process may have moved the files before this one had the lock.
+    if !is_due(path) {
+        return Ok(());
+    }
+    if let Err(error) = prepare(path) {
+        log::warn!(
+            "the data stay outside of {}/{MEMBER}, so wipe and copy the whole directory: {error}",
+            path.display()
+        );
+        return Ok(());
+    }
+    rename(&path.join(MEMBER), &path.join(TEMPORARY_FENCE))?;
+    sync_directory(path)?;
+    move_files(path)
+}
+
+pub(super) fn is_unfinished(path: &Path) -> bool {
+    let lacks_member = !has(path, MEMBER) && has(path, NEW_MEMBER) && fence::has_temporary_fence(path);
+    lacks_member || has(&path.join(MEMBER), UNFINISHED_NODE_FOLDER)
+}
+
+pub(super) fn finish_interrupted(path: &Path) -> Result<(), OpenError> {
+    if is_unfinished(path) {
+        let _lock = lock(path)?;
+        if is_unfinished(path) {
+            move_files(path)?;
+        }
+    }
+    Ok(())
+}
+
+/// The node's start reports an identity that can't be read.
+fn is_due(path: &Path) -> bool {
+    let identity = || Identity::find(&ReadOnlyDisk::open(path).ok()?).ok().flatten();
+    let is_closed_to_old_program =
+        |identity: Identity| identity.format >= data_format_of(MEMBER_FOLDER_LEVEL) || !holds(Guard::FlatLayoutKept);
+    flat::is_fenced(path) && !is_half_recovered(path) && identity().is_some_and(is_closed_to_old_program)
+}
+
+fn prepare(path: &Path) -> Result<(), OpenError> {
+    if let Some(part) = PARTS.iter().map(|part| path.join(part)).find(|part| !is_movable(part)) {
+        return Err(OpenError::Configuration(format!("{} is a link or a mount point", part.display())));
+    }
+    let new_member = path.join(NEW_MEMBER);
+    remove(&path.join(UNFINISHED_RECOVERY))?;
+    remove(&new_member)?;
+    let made =
+        fence::fence_member(&new_member).and_then(|()| create_directory(&new_member.join(UNFINISHED_NODE_FOLDER)));
+    // The node can't use the space of a folder that has no effect.
+    made.inspect_err(|_| drop(remove(&new_member)))
+}
+
+fn move_files(path: &Path) -> Result<(), OpenError> {
+    let member = path.join(MEMBER);
+    if !has(path, MEMBER) {
+        rename(&path.join(NEW_MEMBER), &member)?;
+        sync_directory(path)?;
+    }
+    fence::remove_temporary_fence(path)?;
+    let unfinished = member.join(UNFINISHED_NODE_FOLDER);
+    for (from, to) in old_files(path, &unfinished)? {
+        if is_movable(&from) {
+            rename(&from, &to)?;
+        }
+    }
+    sync_directory(&member)?;
+    move_parts(path, &unfinished)?;
+    rename(&unfinished, &member.join(NODE_FOLDER))?;
+    sync_directory(&member)?;
+    remove(&path.join(LOCK_FILE))?;
+    log::info!("the data have moved into {}; a wipe or a copy of that folder now covers them", member.display());
+    Ok(())
+}
+
+/// The files of etcd and of earlier clusters, each with its new path.
+fn old_files(path: &Path, node_folder: &Path) -> Result<Vec<(PathBuf, PathBuf)>, OpenError> {
+    let mut moves = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let new_path = match entry.file_name().to_str() {
+            Some(KEPT_MEMBER) => path.join(MEMBER).join(KEPT),
+            Some(UNUSED_MEMBER) => path.join(MEMBER).join(UNUSED),
+            Some(name) if name.starts_with(OLD_FILES) => node_folder.join(name),
+            _ => continue,
+        };
+        moves.push((entry.path(), new_path));
+    }
+    Ok(moves)
+}
+
+/// A relative link would lead elsewhere from its new place.
+fn is_movable(path: &Path) -> bool {
+    !path.is_symlink() && !is_mount_point(path)
+}

@@ -1,0 +1,55 @@
+//! Fences the log that a takeover of version 0.3.1 has left in `--wal-dir`. After a rollback, etcd would replay that log onto the
+//! restored data, and lose every later write.
+//!
+//! The same folder may hold the log of a restored member instead, which etcd needs. That log can have the same member id and
+//! cluster id. So a log gets the fence only if it was last written before the takeover, and fits the database from that time.
+
+use std::fs::File;
+use std::time::SystemTime;
+
+use raftkv_base::NodeId;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_disk::{LOG_FENCE, TakeoverDirectory, fence_log};
+
+use super::database::DatabaseFacts;
+use super::{lock_log, read_log};
+use crate::error::TakeoverError;
+
+/// A failure is only a warning, because the node does not need that folder.
+pub(crate) fn fence_left_log(directory: &TakeoverDirectory) {
+    let Some((identity, taken_over)) = directory.flat_node().filter(|_| !directory.is_log_outdated()) else { return };
+    if let Err(why) = fence_if_outdated(directory, identity.node, taken_over) {
+        let folder = directory.log_folder();
+        log::warn!(
+            "etcd's log in {0} gets no fence: {why}. If it is from before the takeover, etcd must never start with it again; run: \
+             mkdir {0}/{LOG_FENCE}",
+            folder.display()
+        );
+    }
+}
+
+fn fence_if_outdated(directory: &TakeoverDirectory, node: NodeId, taken_over: SystemTime) -> Result<(), TakeoverError> {
+    let folder = directory.log_folder();
+    let files = lock_log(&folder)?;
+    if files.is_empty() {
+        return Ok(());
+    }
+    let applied = match directory.database_folder() {
+        Some(snap_dir) => DatabaseFacts::read(&File::open(snap_dir.join("db"))?)?.applied,
+        None => 0,
+    };
+    // No request is kept for a comparison if all entries count as applied.
+    let log = read_log(&files, u64::MAX)?;
+    let mut written = SystemTime::UNIX_EPOCH;
+    for (_, file) in &files {
+        written = written.max(file.metadata()?.modified()?);
+    }
+    let is_own = log.owner.is_some_and(|owner| owner.member >> 32 == u64::from(node.get()));
+    let precedes_takeover = written <= taken_over && log.last_index().max(log.commit) >= applied;
+    if !(is_own && precedes_takeover) && holds(Guard::RestoredLogUnfenced) {
+        return Err(TakeoverError::Refused("it may belong to a restored member".to_string()));
+    }
+    fence_log(&folder)?;
+    log::info!("etcd can no longer start with its outdated log in {}", folder.display());
+    Ok(())
+}
