@@ -58,7 +58,7 @@ impl BackupFile {
             error => ReadError::in_file(&name, error),
         };
         let stream = decrypt(Cursor::new(beginning).chain(rest), &name, keyring)?;
-        let EtcdImage { source, bytes, leases, warnings, is_original } =
+        let EtcdImage { source, bytes, leases, warnings, is_original, .. } =
             convert_file(stream, regular, temporary_folder, observer).map_err(refuse)?;
         let image = ImageReader::open(Box::new(source) as Box<dyn Read + Send>).map_err(refuse)?;
         let etcd = (!is_original).then_some(FromEtcd { leases, warnings });

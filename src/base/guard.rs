@@ -474,6 +474,54 @@ guards! {
     LeaseOwned,
     /// Only its owner may use a session.
     SessionOwned,
+
+    // ---- the takeover of etcd's data ---------------------------------------------------------------------------
+    /// A takeover locks etcd's files, so that it never reads those of a running etcd.
+    EtcdFilesLocked,
+    /// A record of etcd's log with a wrong checksum is refused.
+    EtcdRecordChecked,
+    /// Damage in etcd's log is not treated like a torn write.
+    EtcdDamageToldFromTorn,
+    /// A later record of an index in etcd's log replaces that entry and all entries after it.
+    EtcdEntryReplaces,
+    /// A log of etcd that lacks a committed entry is refused.
+    EtcdLogComplete,
+    /// An unknown request in etcd's log counts as a write.
+    EtcdUnknownRequestWrites,
+    /// A change of the members that etcd has refused has no effect.
+    EtcdRefusedChangeIgnored,
+    /// A learner of etcd gets no vote, whatever etcd's list of members says about it.
+    EtcdLearnerKept,
+    /// A database with the alarm CORRUPT is refused.
+    EtcdCorruptAlarmRefused,
+    /// Keys of etcd's v2 API are not dropped in silence.
+    EtcdV2KeysRefused,
+    /// A rule that grants nothing in etcd grants nothing in raftkv.
+    EtcdVoidRuleDropped,
+    /// A watch from the revision of a takeover gets the changes of that revision, or an error.
+    EtcdLastRevisionWatched,
+    /// A member that etcd has removed takes no part in a takeover.
+    TakeoverByMembersOnly,
+    /// Each peer URL must lead to the directory of the member that has this URL.
+    TakeoverPeerIdentified,
+    /// All members must know the same members.
+    TakeoverMembersAgree,
+    /// The chosen database has applied each entry that may be committed.
+    TakeoverSourceComplete,
+    /// An entry that a quorum has stored may be committed, although no member knows so.
+    TakeoverStoredMayCommit,
+    /// Half of the voters count as a quorum, because the last change of the members may be unapplied.
+    TakeoverHalfIsQuorum,
+    /// A torn log, and a voter without a report, may have held any entry.
+    TakeoverUnknownLogCounts,
+    /// An entry of another term does not pass for the committed entry with its index.
+    TakeoverTermsCompared,
+    /// Databases that have applied the same entries must have the same keys.
+    TakeoverDatabasesCompared,
+    /// The new cluster id depends on all reports, so that files staged for older data don't count.
+    TakeoverPlanNamesReports,
+    /// A member takes only the image that the plan names.
+    TakeoverImageChecked,
 }
 
 /// Whether production code applies the rule.

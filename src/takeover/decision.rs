@@ -4,7 +4,9 @@
 //! Half of the voters count as a quorum here: the leader may have committed the entry before it applied the last change of members,
 //! with one voter more or less. For an odd number of voters, that is the usual majority.
 
-use crate::error::BY_SNAPSHOT;
+use raftkv_base::guard::{Guard, holds};
+
+use crate::error::{BY_SNAPSHOT, JOIN_AGAIN};
 use crate::report::{EtcdMember, LogPosition, LogSummary, MemberReport};
 
 /// etcd 3.4 records its applied index only with a write.
@@ -13,7 +15,7 @@ const BY_CLEAN_STOP: &str =
 
 /// Checks the `answer` from the URLs of `peer`.
 pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &MemberReport) -> Result<(), String> {
-    if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) {
+    if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) && holds(Guard::TakeoverPeerIdentified) {
         return Err(format!(
             "{peer} has the directory of member {:x} of etcd's cluster {:x}, and this cluster is {:x}; give each member its own \
              directory, and restore all of them with the same --initial-cluster and token",
@@ -22,15 +24,25 @@ pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &Me
     }
     let essentials =
         |member: &EtcdMember| (member.id, member.peer_urls.clone(), member.is_learner, member.has_started());
-    if !own.members.iter().map(essentials).eq(answer.members.iter().map(essentials)) {
+    if own.members.iter().map(essentials).eq(answer.members.iter().map(essentials))
+        || !holds(Guard::TakeoverMembersAgree)
+    {
+        return Ok(());
+    }
+    let is_behind = own.log.committed < answer.log.committed;
+    if is_behind && answer.members.iter().all(|member| member.id != own.member) {
         return Err(format!(
-            "{} and {} disagree about etcd's members; if one of them was removed, leave it stopped; otherwise {BY_CLEAN_STOP}; \
-             or {BY_SNAPSHOT}",
-            own.name(),
+            "this member's data are outdated: the newer log of {} shows that it was removed from etcd's cluster; leave it \
+             stopped until the others have finished; then {JOIN_AGAIN}",
             peer.name
         ));
     }
-    Ok(())
+    let outdated = if is_behind { "this member" } else { &peer.name };
+    Err(format!(
+        "{} and {} disagree about etcd's members, and the list of {outdated} is outdated; {BY_CLEAN_STOP}; or {BY_SNAPSHOT}",
+        own.name(),
+        peer.name
+    ))
 }
 
 /// `reports` come from all started members, and agree about the members.
@@ -47,7 +59,10 @@ pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a Memb
     };
     for other in reports {
         let must_be_equal = is_complete(other) || other.database.revision >= source.database.revision;
-        if must_be_equal && other.database.keys_digest != source.database.keys_digest {
+        if must_be_equal
+            && other.database.keys_digest != source.database.keys_digest
+            && holds(Guard::TakeoverDatabasesCompared)
+        {
             return Err(format!(
                 "the databases of {} (revision {}) and {} (revision {}) differ, and their logs don't explain it; choose the \
                  member that you trust, and {BY_SNAPSHOT}",
@@ -70,7 +85,7 @@ fn possibly_committed(reports: &[&MemberReport]) -> Vec<LogPosition> {
     let known = LogPosition { index, term: term.unwrap_or(0) };
     let ends = reports.iter().flat_map(|report| report.log.term_ends.iter().copied());
     let later = ends.filter(|end| end.index > known.index && end.term >= known.term);
-    later.filter(|end| may_have_quorum(reports, *end)).chain([known]).collect()
+    later.filter(|end| may_have_quorum(reports, *end) && holds(Guard::TakeoverStoredMayCommit)).chain([known]).collect()
 }
 
 fn may_have_quorum(reports: &[&MemberReport], entry: LogPosition) -> bool {
@@ -78,14 +93,17 @@ fn may_have_quorum(reports: &[&MemberReport], entry: LogPosition) -> bool {
     // A new voter stores entries before it counts as started.
     let may_hold = |voter: &&EtcdMember| {
         let report = reports.iter().find(|report| report.member == voter.id);
-        report.is_none_or(|report| report.log.is_torn || term_at(&report.log, entry.index) == Some(entry.term))
+        let is_unknown = report.is_none_or(|report| report.log.is_torn) && holds(Guard::TakeoverUnknownLogCounts);
+        is_unknown || report.is_some_and(|report| term_at(&report.log, entry.index) == Some(entry.term))
     };
-    2 * voters.clone().filter(may_hold).count() >= voters.count()
+    let (holders, voters) = (voters.clone().filter(may_hold).count(), voters.count());
+    2 * holders > voters || (2 * holders == voters && holds(Guard::TakeoverHalfIsQuorum))
 }
 
 fn has_applied(log: &LogSummary, entry: LogPosition) -> bool {
-    let has_entry = entry.index <= log.committed || term_at(log, entry.index) == Some(entry.term);
-    has_entry && log.first_unapplied.is_none_or(|first| first > entry.index)
+    let has_entry = entry.index <= log.committed
+        || term_at(log, entry.index).is_some_and(|term| term == entry.term || !holds(Guard::TakeoverTermsCompared));
+    has_entry && (log.first_unapplied.is_none_or(|first| first > entry.index) || !holds(Guard::TakeoverSourceComplete))
 }
 
 /// `index` is at least `log.committed`.
@@ -184,5 +202,18 @@ mod tests {
         assert!(check(&all[2]).is_err());
         assert!(check(&MemberReport { etcd_cluster: 9, ..all[1].clone() }).is_err());
         assert!(check(&reports(&[clean(), clean()])[1]).unwrap_err().contains("disagree"));
+    }
+
+    #[test]
+    fn the_member_with_the_older_log_is_named_as_the_outdated_one() {
+        let old = reports(&[clean(), clean(), clean()]);
+        let newer = reports(&[log(12, &[(12, 2)], None), clean()]);
+        let said = |own: &MemberReport, answer: &MemberReport| {
+            let peer = own.members.iter().find(|member| member.id == answer.member).unwrap();
+            check_agreement(own, peer, answer).unwrap_err()
+        };
+        assert!(said(&old[2], &newer[0]).starts_with("this member's data are outdated"));
+        assert!(said(&old[1], &newer[0]).contains("the list of this member is outdated"));
+        assert!(said(&newer[0], &old[1]).contains("the list of m2 is outdated"));
     }
 }

@@ -10,6 +10,9 @@ use raftkv_disk::{ImageError, OpenError, TakeoverDirectory};
 pub(crate) const BY_SNAPSHOT: &str =
     "move by a snapshot: etcdctl snapshot save, then etcdutl snapshot restore into a new directory for each member";
 
+pub(crate) const JOIN_AGAIN: &str = "remove it from the cluster if it is listed, run etcdctl member add, and start it with an \
+                                     empty directory and --initial-cluster-state=existing";
+
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     /// A sentence with the way out.

@@ -8,7 +8,7 @@
 //! | decide | all members have reported | computes the plan, a pure function of the reports |
 //! | stage | it has the plan's image | writes the node's files into a folder beside etcd's |
 //! | fence | all members have staged this plan | keeps etcd from starting on the directory |
-//! | publish | all have also fenced, or a node of the planned cluster calls | moves the node's files into place |
+//! | publish | all have also fenced, or a member that has seen this calls | moves the node's files into place |
 //!
 //! The new cluster id is a hash of the reports, and so names the plan. If etcd runs again on a directory without a fence, that
 //! report changes, and all members stage again. A fenced member can do so, too, because etcd's files stay. Once all members have
@@ -22,18 +22,25 @@
 //! | `decision`, `plan` | choose the database; name the new cluster and its members |
 //! | `protocol`, `port` | ask the other members; answer them |
 //! | `steps` | the steps above |
+//! | `outdated` | tells an outdated member from a node without its volume |
+//! | `rehearsal` | the checks of the data, on a snapshot of a running etcd |
+//! | `decoders` | the entry points for fuzz tests |
 //! | `error` | why a takeover ends |
 //!
 //! [`TakeoverDirectory`] makes each step safe across a crash. This crate never applies an entry of etcd's log, never changes a
 //! file of etcd, and never speaks etcd's peer protocol.
 
 mod decision;
+#[doc(hidden)]
+pub mod decoders;
 mod error;
 mod etcd;
 mod image;
+mod outdated;
 mod plan;
 mod port;
 mod protocol;
+mod rehearsal;
 mod report;
 mod steps;
 
@@ -45,6 +52,8 @@ use etcd::{EtcdFiles, fence_left_log};
 use raftkv_base::url::Url;
 use raftkv_disk::TakeoverDirectory;
 use raftkv_tls::Certificates;
+pub use rehearsal::{Rehearsal, RehearsalSettings, rehearse};
+pub use report::EtcdMember;
 
 /// The settings of the node that will run on the directory.
 pub struct TakeoverSettings<'a> {
@@ -65,11 +74,15 @@ pub struct TakeoverSettings<'a> {
 
 /// The demands that etcd's data make on the node.
 pub struct Requirements {
-    /// The memory for the keys and values.
+    /// The memory for the keys, their values and the leases.
     pub data_bytes: u64,
     pub has_authentication: bool,
     /// The peer URLs of all other members.
     pub peer_urls: Vec<Url>,
+    /// The peer URLs of this member in etcd's data.
+    pub own_urls: Vec<Url>,
+    /// The first peer URL of each other started member. A node dials only that URL.
+    pub dialed_urls: Vec<Url>,
 }
 
 /// Takes over etcd's data if the directory has any, and fences it then. Waits for the other members without a time limit.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_base::profile::parse_urls;
 use raftkv_base::{ClusterId, InstanceId, Joining, Member, MemberProfile, Members, NodeId};
@@ -50,22 +51,27 @@ impl<'a> ClusterPlan<'a> {
 
 /// Checks that the sender of `report` and its members can be part of a plan.
 pub(crate) fn check_members(report: &MemberReport) -> Result<(), String> {
-    if !report.sender().is_some_and(EtcdMember::has_started) {
+    if !report.sender().is_some_and(EtcdMember::has_started) && holds(Guard::TakeoverByMembersOnly) {
         return Err(format!(
             "member {:x} was removed from etcd's cluster, or has never finished joining it; let it join with an empty directory \
              after the takeover of the others",
             report.member
         ));
     }
-    let voters = report.members.iter().filter(|member| votes_at_once(member)).count();
-    let others = report.members.len() - voters;
+    check_limits(&report.members)
+}
+
+/// Checks that a cluster of raftkv can have these members.
+pub(crate) fn check_limits(members: &[EtcdMember]) -> Result<(), String> {
+    let voters = members.iter().filter(|member| votes_at_once(member)).count();
+    let others = members.len() - voters;
     if !(1..=CLUSTER_MEMBERS_MAX).contains(&voters) || others > CLUSTER_MEMBERS_MAX {
         return Err(format!(
             "etcd has {voters} started voters and {others} further members; raftkv needs a voter, and allows \
              {CLUSTER_MEMBERS_MAX} of each kind; change the members in etcd"
         ));
     }
-    report.members.iter().try_for_each(|member| profile_of(member).map(|_| ()))
+    members.iter().try_for_each(|member| profile_of(member).map(|_| ()))
 }
 
 fn votes_at_once(member: &EtcdMember) -> bool {
@@ -98,7 +104,7 @@ fn node_ids(members: &[EtcdMember]) -> BTreeMap<u64, NodeId> {
 /// The instance ids in the reports make the result random.
 fn cluster_id(reports: &[&MemberReport]) -> ClusterId {
     let mut hash = Context::new(&SHA256);
-    for report in reports {
+    for report in reports.iter().filter(|_| holds(Guard::TakeoverPlanNamesReports)) {
         hash.update(&report.encode_length_delimited_to_vec());
     }
     ClusterId(u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("a SHA-256 has 32 bytes")))

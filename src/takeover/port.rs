@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{HELLO_BYTES_MAX, WARNING_PAUSE};
 use raftkv_tls::{Certificates, PeerStream};
 use raftkv_wire::{FirstFrame, take_first};
@@ -22,7 +23,7 @@ use crate::report::{EtcdMember, TakeoverStatus, WideId};
 
 /// Further connections are closed.
 const CONNECTIONS_MAX: usize = 64;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(2);
 /// Time limit for a connection while an image arrives. At other times, it is [`IO_TIMEOUT`].
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -30,7 +31,7 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(crate) struct TakeoverPortState {
     pub status: TakeoverStatus,
     pub received_image: Option<ImageFile>,
-    /// The staged cluster, once a node of it has called. That node has seen the fences of all members.
+    /// The staged cluster, once a member that has finished has called. That member has seen the fences of all members.
     pub running_cluster: Option<WideId>,
     warned_at: Option<Instant>,
 }
@@ -41,8 +42,8 @@ pub(crate) struct TakeoverPort {
     acceptor: Option<JoinHandle<()>>,
 }
 
-struct Responder {
-    state: Mutex<TakeoverPortState>,
+pub(crate) struct Responder {
+    pub state: Mutex<TakeoverPortState>,
     certificates: Option<Certificates>,
     peer_addresses: Vec<String>,
     temporary_folder: PathBuf,
@@ -72,15 +73,7 @@ impl TakeoverPort {
         temporary_folder: PathBuf,
     ) -> io::Result<TakeoverPort> {
         listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
-        let peer_addresses = status.report.peers().flat_map(EtcdMember::urls).map(|url| url.address).collect();
-        let responder = Arc::new(Responder {
-            state: Mutex::new(TakeoverPortState { status, ..TakeoverPortState::default() }),
-            certificates,
-            peer_addresses,
-            temporary_folder,
-            upload: Mutex::new(()),
-            is_closing: AtomicBool::new(false),
-        });
+        let responder = Arc::new(Responder::new(certificates, status, temporary_folder));
         let accepting = Arc::clone(&responder);
         let acceptor = thread::Builder::new().name("takeover".into()).spawn(move || accepting.accept(&listeners))?;
         Ok(TakeoverPort { responder, acceptor: Some(acceptor) })
@@ -101,6 +94,18 @@ impl Drop for TakeoverPort {
 }
 
 impl Responder {
+    pub fn new(certificates: Option<Certificates>, status: TakeoverStatus, temporary_folder: PathBuf) -> Responder {
+        let peer_addresses = status.report.peers().flat_map(EtcdMember::urls).map(|url| url.address).collect();
+        Responder {
+            state: Mutex::new(TakeoverPortState { status, ..TakeoverPortState::default() }),
+            certificates,
+            peer_addresses,
+            temporary_folder,
+            upload: Mutex::new(()),
+            is_closing: AtomicBool::new(false),
+        }
+    }
+
     fn accept(self: &Arc<Self>, listeners: &[TcpListener]) {
         let mut connections: Vec<ServedConnection> = Vec::new();
         while !self.is_closing.load(Ordering::Relaxed) {
@@ -145,7 +150,7 @@ impl Responder {
         Ok(Box::new(stream))
     }
 
-    fn answer(&self, stream: &mut dyn Stream) -> io::Result<()> {
+    pub fn answer(&self, stream: &mut dyn Stream) -> io::Result<()> {
         let mut request = [0; STATUS_REQUEST.len()];
         stream.read_exact(&mut request)?;
         let _upload = match &request {
@@ -164,7 +169,7 @@ impl Responder {
             return Err(io::Error::other("it sends a database that this member does not wait for"));
         };
         let image = ImageFile::store(stream.take(awaited.bytes), &self.temporary_folder)?;
-        if image.id != awaited {
+        if image.id != awaited && holds(Guard::TakeoverImageChecked) {
             return Err(io::Error::other("its database is incomplete, or is not the chosen one"));
         }
         let mut state = self.state.lock();
@@ -173,7 +178,8 @@ impl Responder {
         Ok(upload)
     }
 
-    /// A member that has finished no longer tells its status, but its node dials all members. Ignores other callers, such as etcd.
+    /// A member that has finished no longer tells its status, but sends a hello, and so does its node. Ignores other callers, such as
+    /// etcd.
     fn read_hello(&self, beginning: &[u8], stream: &mut dyn Stream) -> io::Result<()> {
         let mut input = BytesMut::from(beginning);
         let mut buffer = [0; 1024];

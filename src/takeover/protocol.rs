@@ -18,8 +18,9 @@ use prost::Message;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, NodeId};
+use raftkv_net::MemberQuery;
 use raftkv_tls::{Certificates, PeerStream};
-use raftkv_wire::{Hello, Identity};
+use raftkv_wire::{ClusterReport, Hello, Identity};
 
 use crate::image::ImageFile;
 use crate::report::{EtcdMember, MemberReport, TakeoverStatus};
@@ -55,17 +56,47 @@ pub(crate) fn ask_status(peer: &EtcdMember, certificates: Option<&Certificates>)
 pub(crate) fn upload(peer: &EtcdMember, certificates: Option<&Certificates>, image: &ImageFile) -> io::Result<()> {
     let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
     stream.write_all(UPLOAD_REQUEST)?;
-    io::copy(&mut image.content()?, &mut stream)?;
+    image.write_to(&mut stream)?;
     read_status(&mut *stream).map(|_| ())
 }
 
+/// Asks the node at `peer` for the members of its cluster. `None`: it does not tell.
+pub(crate) fn ask_node(
+    own: &MemberReport,
+    peer: &EtcdMember,
+    certificates: Option<&Certificates>,
+) -> Option<ClusterReport> {
+    let Identity { id, address, .. } = hello_of(own, ClusterId(0)).from;
+    let query = MemberQuery { id, address, certificates: certificates.cloned() };
+    peer.urls().iter().find_map(|url| query.ask(url).ok()).map(|answer| answer.report)
+}
+
 /// Tells the node at `peer` that etcd's cluster lists it. If it has formed a cluster alone on an empty directory, its guard against
-/// the wrong cluster stops it. Every node refuses this hello, because the sender and the receiver have the same id.
+/// the wrong cluster stops it.
 pub(crate) fn report_listing(
     own: &MemberReport,
     peer: &EtcdMember,
     certificates: Option<&Certificates>,
 ) -> io::Result<()> {
+    send_hello(
+        &Hello { expects_directory: true, ..hello_of(own, ClusterId(own.etcd_cluster.into())) },
+        peer,
+        certificates,
+    )
+}
+
+/// Tells `peer` that all members of `cluster` have a fence. A node takes this hello for a question, and so logs no refusal.
+pub(crate) fn report_fences(
+    own: &MemberReport,
+    peer: &EtcdMember,
+    certificates: Option<&Certificates>,
+    cluster: ClusterId,
+) -> io::Result<()> {
+    send_hello(&Hello { asks_members: true, ..hello_of(own, cluster) }, peer, certificates)
+}
+
+/// No node gives this hello a link, because the sender and the receiver have the same id.
+fn hello_of(own: &MemberReport, cluster: ClusterId) -> Hello {
     let id = NodeId::new(((own.member >> 32) as u32).max(1)).expect("the number is not 0");
     let own_url = own.sender().into_iter().flat_map(EtcdMember::urls).next();
     let from = Identity {
@@ -73,7 +104,7 @@ pub(crate) fn report_listing(
         level: PEER_PROTOCOL_LEVEL,
         level_min: PEER_PROTOCOL_LEVEL,
         cluster_name: String::new(),
-        cluster: Some(ClusterId(own.etcd_cluster.into())),
+        cluster: Some(cluster),
         instance: InstanceId(own.instance.get()),
         address: own_url.map(|url| url.address).unwrap_or_default().into(),
         data_bytes_max: 0,
@@ -82,10 +113,14 @@ pub(crate) fn report_listing(
         http_url: String::new(),
         takes_addresses: false,
     };
-    let mut hello = BytesMut::new();
-    raftkv_wire::encode_hello(&Hello { expects_directory: true, ..Hello::new(from, id) }, &mut hello);
+    Hello::new(from, id)
+}
+
+fn send_hello(hello: &Hello, peer: &EtcdMember, certificates: Option<&Certificates>) -> io::Result<()> {
+    let mut bytes = BytesMut::new();
+    raftkv_wire::encode_hello(hello, &mut bytes);
     let mut stream = first_success(peer.urls(), |url| dial(&url, certificates))?;
-    stream.write_all(&hello)?;
+    stream.write_all(&bytes)?;
     stream.flush()?;
     stream.read_exact(&mut [0])
 }
@@ -96,7 +131,7 @@ pub(crate) fn write_status(stream: &mut dyn Stream, status: &TakeoverStatus) -> 
     stream.flush()
 }
 
-fn read_status(stream: &mut dyn Stream) -> io::Result<TakeoverStatus> {
+pub(crate) fn read_status(stream: &mut dyn Stream) -> io::Result<TakeoverStatus> {
     stream.flush()?;
     let mut magic = [0; ANSWER_MAGIC.len()];
     stream.read_exact(&mut magic).map_err(|error| match error.kind() {
@@ -117,8 +152,10 @@ fn read_status(stream: &mut dyn Stream) -> io::Result<TakeoverStatus> {
     if length > STATUS_BYTES_MAX {
         return Err(io::Error::other(format!("its answer has {length} bytes, and the limit is {STATUS_BYTES_MAX}")));
     }
-    let mut message = vec![0; length];
-    stream.read_exact(&mut message)?;
+    let mut message = Vec::new();
+    if stream.take(length as u64).read_to_end(&mut message)? < length {
+        return Err(io::Error::other("its answer ends early"));
+    }
     Ok(TakeoverStatus::decode(&message[..])?)
 }
 

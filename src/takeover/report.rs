@@ -7,7 +7,7 @@ use raftkv_base::url::Url;
 
 /// A member, as etcd's data record it.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct EtcdMember {
+pub struct EtcdMember {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Empty until an added member has started.

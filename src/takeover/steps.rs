@@ -1,29 +1,37 @@
 //! Takes the steps of one member, on the thread that starts the node. The crate's opening comment lists them.
 
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use raftkv_backup::Restoring;
 use raftkv_base::limits::{SEGMENT_BYTES_MIN, WARNING_PAUSE};
-use raftkv_base::{InstanceId, mebibytes};
+use raftkv_base::{ClusterId, InstanceId, mebibytes};
 use raftkv_disk::{TakeoverDirectory, WalSettings, Wanted, random_u128};
 
 use crate::decision::check_agreement;
-use crate::error::TakeoverError;
+use crate::error::{JOIN_AGAIN, TakeoverError};
 use crate::etcd::EtcdFiles;
-use crate::image::ImageFile;
+use crate::image::{ConvertedDatabase, ImageFile};
+use crate::outdated::{RunningCluster, marked_instance};
 use crate::plan::{ClusterPlan, check_members};
 use crate::port::TakeoverPort;
-use crate::protocol::{RUNS_AS_NODE, ask_status, report_listing, upload};
+use crate::protocol::{RUNS_AS_NODE, ask_node, ask_status, report_fences, report_listing, upload};
 use crate::report::{DatabaseSummary, EtcdMember, MemberReport, TakeoverStatus, WideId};
 use crate::{Requirements, TakeoverSettings};
 
-/// The pause between two rounds grows from the first to the second length while nothing changes.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The pause between two rounds is this part of the time since the last change, so it adds little to any wait.
+const PAUSE_DIVISOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// A node that has formed alone serves after 300 ms, and should hear from this member before that.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// A member that refuses the reports still answers for this time, so that the others reach the same conclusion.
 const REFUSAL_DELAY: Duration = Duration::from_secs(2);
+/// Time limit for telling the others about the fences. A member that misses this message hears from the node.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(100);
+const WITHOUT_LOST_MEMBER: &str = "To start without a lost member, remove it in etcd, if etcd has run on these data and still has a \
+                                   quorum. Otherwise run etcdutl snapshot restore for each other member, into a new directory and \
+                                   with an --initial-cluster that lacks the lost one";
 
 pub(crate) fn run(
     settings: &TakeoverSettings<'_>,
@@ -33,8 +41,9 @@ pub(crate) fn run(
     let listeners = (settings.bind)().map_err(TakeoverError::Refused)?;
     log::info!("takeover: reading etcd's data in {}", directory.path().display());
     let staged = directory.staged()?;
-    let instance = staged.as_ref().map_or_else(random_u128, |identity| Ok(identity.instance.0))?;
-    let (report, image) = files.report(WideId::new(instance), directory.member(), |report| {
+    let instance =
+        staged.as_ref().map_or_else(|| random_u128().map(marked_instance), |identity| Ok(identity.instance))?;
+    let (report, database) = files.report(WideId::new(instance.0), directory.member(), |report| {
         check_members(report).map_err(TakeoverError::Refused)?;
         check_requirements(settings, report, &report.database)
     })?;
@@ -48,7 +57,7 @@ pub(crate) fn run(
         is_fenced: directory.is_fenced(),
     };
     let port = TakeoverPort::serve(listeners, settings.port_certificates.clone(), status, directory.member().into())?;
-    let takeover = Takeover { settings, directory, report, image, port };
+    let takeover = Takeover { settings, directory, report, database, port };
     takeover.wait_for_all_fences()?;
     directory.publish()?;
     log::info!("takeover: finished; etcd's files stay in member/before-raftkv");
@@ -60,12 +69,24 @@ fn check_requirements(
     own: &MemberReport,
     database: &DatabaseSummary,
 ) -> Result<(), TakeoverError> {
-    let requirements = Requirements {
+    (settings.check)(&requirements(database, &own.members, Some(own.member))).map_err(TakeoverError::Refused)
+}
+
+/// `own` is etcd's id of this member, if it is known.
+pub(crate) fn requirements(database: &DatabaseSummary, members: &[EtcdMember], own: Option<u64>) -> Requirements {
+    let peers = || members.iter().filter(|member| member.has_started() && Some(member.id) != own);
+    Requirements {
         data_bytes: database.data_bytes,
         has_authentication: database.has_authentication,
-        peer_urls: own.peers().flat_map(EtcdMember::urls).collect(),
-    };
-    (settings.check)(&requirements).map_err(TakeoverError::Refused)
+        peer_urls: peers().flat_map(EtcdMember::urls).collect(),
+        own_urls: members.iter().filter(|member| Some(member.id) == own).flat_map(EtcdMember::urls).collect(),
+        dialed_urls: peers().filter_map(|peer| peer.urls().into_iter().next()).collect(),
+    }
+}
+
+/// The node needs its first snapshot, room for the next one, and two segments. A received image takes that room meanwhile.
+pub(crate) fn needed_disk_bytes(database: &DatabaseSummary, segment_bytes: u64) -> u64 {
+    database.image.bytes.saturating_add(segment_bytes).saturating_mul(2)
 }
 
 fn refuse_after_delay(own: &MemberReport, why: String) -> TakeoverError {
@@ -79,8 +100,8 @@ struct Takeover<'a> {
     settings: &'a TakeoverSettings<'a>,
     directory: &'a TakeoverDirectory,
     report: MemberReport,
-    /// The image of this member's own database.
-    image: ImageFile,
+    /// This member's own database.
+    database: ConvertedDatabase,
     port: TakeoverPort,
 }
 
@@ -94,18 +115,45 @@ impl Takeover<'_> {
     fn wait_for_all_fences(&self) -> Result<(), TakeoverError> {
         let mut logged = String::new();
         let mut logged_at = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut changed_at = Instant::now();
         while !self.is_cluster_running() {
-            let Round::WaitsFor(reason) = self.round()? else { break };
-            pause = if reason == logged { (pause * 5 / 4).min(PAUSE_MAX) } else { PAUSE_MIN };
+            let Round::WaitsFor(reason) = self.round()? else {
+                self.report_fences();
+                break;
+            };
+            if reason != logged {
+                changed_at = Instant::now();
+            }
             if reason != logged || logged_at.elapsed() >= WARNING_PAUSE {
                 log::warn!("takeover: waiting for {reason}");
                 logged = reason;
                 logged_at = Instant::now();
             }
-            thread::sleep(pause);
+            thread::sleep((changed_at.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX));
         }
         Ok(())
+    }
+
+    /// Without this message, the others would load their data only after this member's node has loaded its own.
+    fn report_fences(&self) {
+        let Some(cluster) = self.fenced_cluster() else { return };
+        let (running, all_ended) = mpsc::channel::<()>();
+        for peer in self.report.peers().cloned() {
+            let (own, certificates, running) =
+                (self.report.clone(), self.settings.dial_certificates.clone(), running.clone());
+            let _ = thread::Builder::new().name("takeover report".into()).spawn(move || {
+                let _ = report_fences(&own, &peer, certificates.as_ref(), cluster);
+                drop(running);
+            });
+        }
+        drop(running);
+        let _ = all_ended.recv_timeout(REPORT_TIMEOUT);
+    }
+
+    /// The staged cluster, once this member has a fence. No member can have finished before that.
+    fn fenced_cluster(&self) -> Option<ClusterId> {
+        let status = &self.port.state().status;
+        status.staged.filter(|_| status.is_fenced).map(|cluster| ClusterId(cluster.get()))
     }
 
     fn is_cluster_running(&self) -> bool {
@@ -118,26 +166,63 @@ impl Takeover<'_> {
         let refuse = |why| refuse_after_delay(&self.report, why);
         let mut answers = Vec::new();
         let mut missing = Vec::new();
+        let mut has_silent_peer = false;
         for peer in self.report.peers() {
+            // The node of a member that has finished answers only after it has loaded its data.
+            if self.is_cluster_running() {
+                return Ok(Round::AllFenced);
+            }
             match ask_status(peer, self.settings.dial_certificates.as_ref()) {
                 Ok(answer) => {
                     check_agreement(&self.report, peer, &answer.report).map_err(refuse)?;
                     answers.push(answer);
                 }
-                // No member can have finished before this one has fenced.
-                Err(error) if error.kind() == RUNS_AS_NODE && !self.directory.is_fenced() => {
-                    // The next round repeats a failed report.
-                    let _ = report_listing(&self.report, peer, self.settings.dial_certificates.as_ref());
-                    missing.push(format!("{peer}: it runs without etcd's data; check that its volume is mounted"));
+                Err(error) if error.kind() == RUNS_AS_NODE => match self.meet_node(peer)? {
+                    Round::AllFenced => return Ok(Round::AllFenced),
+                    Round::WaitsFor(reason) => missing.push(reason),
+                },
+                Err(error) => {
+                    has_silent_peer = true;
+                    missing.push(format!("{peer}: {error}"));
                 }
-                Err(error) => missing.push(format!("{peer}: {error}")),
             }
         }
         if !missing.is_empty() {
-            return Ok(Round::WaitsFor(missing.join("; and for ")));
+            let mut reason = missing.join("; and for ");
+            if has_silent_peer && !self.directory.is_fenced() {
+                reason = format!("{reason}. {WITHOUT_LOST_MEMBER}");
+            }
+            return Ok(Round::WaitsFor(reason));
         }
         let reports = answers.iter().map(|answer| &answer.report).chain([&self.report]).collect();
         self.follow(&ClusterPlan::of(reports).map_err(refuse)?, &answers)
+    }
+
+    /// A node answers at the URL of `peer`.
+    fn meet_node(&self, peer: &EtcdMember) -> Result<Round, TakeoverError> {
+        let certificates = self.settings.dial_certificates.as_ref();
+        let why = match RunningCluster::of(ask_node(&self.report, peer, certificates).as_ref(), self.fenced_cluster()) {
+            RunningCluster::Planned => return Ok(Round::AllFenced),
+            RunningCluster::Successor => {
+                return Err(TakeoverError::Refused(format!(
+                    "this member's data are outdated: the cluster of {peer} has taken over etcd's data without this directory; \
+                     to use this member again, {JOIN_AGAIN}"
+                )));
+            }
+            RunningCluster::New if self.directory.is_fenced() => {
+                "it has finished, or has found no data of etcd".to_string()
+            }
+            RunningCluster::New => "it runs without etcd's data; check that its volume is mounted".to_string(),
+            RunningCluster::Unknown => format!(
+                "its cluster runs without this directory. If that cluster has etcd's data, this member's data are outdated: \
+                 {JOIN_AGAIN}. Otherwise check that its volume is mounted"
+            ),
+        };
+        if !self.directory.is_fenced() {
+            // The next round repeats a failed report.
+            let _ = report_listing(&self.report, peer, certificates);
+        }
+        Ok(Round::WaitsFor(format!("{peer}: {why}")))
     }
 
     /// `answers` have the order of the peers.
@@ -145,8 +230,8 @@ impl Takeover<'_> {
         let planned = Some(WideId::new(plan.members.cluster.0));
         if self.port.state().status.staged != planned {
             self.check_room(&plan.source.database)?;
-            if plan.source.database.image == self.image.id {
-                self.stage(plan, &self.image)?;
+            if plan.source.database.image == self.database.image.id {
+                self.stage(plan, &self.database.image)?;
             } else if let Some(image) = self.take_or_await_image(plan) {
                 self.stage(plan, &image)?;
             } else {
@@ -155,8 +240,8 @@ impl Takeover<'_> {
         }
         for (peer, answer) in self.report.peers().zip(answers) {
             if plan.source.member == self.report.member
-                && answer.awaited_image.as_ref() == Some(&self.image.id)
-                && let Err(error) = upload(peer, self.settings.dial_certificates.as_ref(), &self.image)
+                && answer.awaited_image.as_ref() == Some(&self.database.image.id)
+                && let Err(error) = upload(peer, self.settings.dial_certificates.as_ref(), &self.database.image)
             {
                 return Ok(Round::WaitsFor(format!("{peer} to take the database: {error}")));
             }
@@ -175,11 +260,10 @@ impl Takeover<'_> {
         })
     }
 
-    /// The node needs its first snapshot, room for the next one, and two segments. A received image takes that room meanwhile.
     fn check_room(&self, database: &DatabaseSummary) -> Result<(), TakeoverError> {
         check_requirements(self.settings, &self.report, database)?;
-        let needed = database.image.bytes.saturating_add(self.settings.segment_bytes).saturating_mul(2);
-        let usable = self.directory.usable_bytes()?.saturating_add(self.image.id.bytes);
+        let needed = needed_disk_bytes(database, self.settings.segment_bytes);
+        let usable = self.directory.usable_bytes()?.saturating_add(self.database.image.id.bytes);
         if usable < needed {
             return Err(TakeoverError::Refused(format!(
                 "raftkv's files need {} beside etcd's, and {} has room for {}; free some space",
@@ -207,7 +291,11 @@ impl Takeover<'_> {
         let data_dir = self.directory.stage(&wanted, InstanceId(self.report.instance.get()))?;
         // The log stays empty here. The start gives it a segment of the size in its own settings.
         let wal = WalSettings { segment_bytes: SEGMENT_BYTES_MIN, ..WalSettings::default() };
-        let mut restoring = Restoring::begin_as_successor(image.reader()?, data_dir, wal, plan.members.clone())?;
+        // No image names the changes of its last revision, so a member that lags does not know them.
+        let is_current = self.report.database.revision == plan.source.database.revision;
+        let last_changes = self.database.content.last_changes.as_ref().filter(|_| is_current);
+        let mut restoring =
+            Restoring::begin_as_successor(image.reader()?, data_dir, wal, plan.members.clone(), last_changes)?;
         while restoring.step()?.is_none() {}
         self.port.state().status.staged = Some(WideId::new(plan.members.cluster.0));
         log::info!(

@@ -4,7 +4,7 @@
 //!
 //! Only pages 0 and 1 have a checksum. So this code finds a damaged structure, but not a damaged byte within a value.
 
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::RangeInclusive;
 
 use raftkv_bbolt::page::{BRANCH, BUCKET_FLAG, ELEMENT_BYTES, HEAD_BYTES, LEAF, MAGIC, VERSION, fnv1a};
@@ -24,13 +24,15 @@ pub(super) const DEPTH_MAX: usize = 16;
 const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The minimum size of a read. Most leaves then need a single read.
 const WINDOW_BYTES: u64 = 4096;
+/// A leaf up to this size is read at once, which spares two reads for each of its values.
+const WHOLE_LEAF_BYTES_MAX: u64 = 256 * 1024;
 
 pub(super) fn has_magic(beginning: &[u8]) -> bool {
     beginning.get(16..20) == Some(&MAGIC.to_le_bytes()[..])
 }
 
 /// A range of the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extent {
     pub at: u64,
     pub bytes: u64,
@@ -67,15 +69,17 @@ pub(super) struct Database<F> {
     file: F,
     file_bytes: u64,
     meta: Meta,
-    /// The bytes of the last read, and their offset.
-    window: Vec<u8>,
-    window_at: u64,
+    /// Begins with the bytes of the last read. It never shrinks, because growing it fills it with zeros.
+    buffer: Vec<u8>,
+    /// The place of those bytes.
+    window: Extent,
 }
 
 impl<F: Read + Seek> Database<F> {
     /// The database takes the first `file_bytes` of `file`.
     pub fn open(file: F, file_bytes: u64) -> Result<Database<F>, ImageError> {
-        let mut database = Database { file, file_bytes, meta: Meta::default(), window: Vec::new(), window_at: 0 };
+        let (meta, window) = Default::default();
+        let mut database = Database { file, file_bytes, meta, buffer: Vec::new(), window };
         database.meta = database.newest_meta()?;
         let Meta { page_bytes, pages, .. } = database.meta;
         if pages > file_bytes / page_bytes {
@@ -93,7 +97,7 @@ impl<F: Read + Seek> Database<F> {
 
     /// A running etcd reuses pages, so a reader of its file can get a mix of several states.
     pub fn check_unchanged(&mut self) -> Result<(), ImageError> {
-        self.window.clear();
+        self.window = Extent::default();
         if self.newest_meta()? == self.meta {
             return Ok(());
         }
@@ -138,14 +142,22 @@ impl<F: Read + Seek> Database<F> {
                  compact the history, and save a new snapshot"
             )));
         }
-        let is_loaded = self.window_at <= at && extent.end() <= self.window_at + self.window.len() as u64;
-        if !is_loaded {
-            self.window.resize(bytes.max(WINDOW_BYTES).min(self.file_bytes - at) as usize, 0);
-            self.window_at = at;
-            self.file.seek(SeekFrom::Start(at))?;
-            self.file.read_exact(&mut self.window)?;
+        if at < self.window.at || extent.end() > self.window.end() {
+            self.load(Extent { at, bytes: bytes.max(WINDOW_BYTES).min(self.file_bytes - at) })?;
         }
-        Ok(&self.window[(at - self.window_at) as usize..][..bytes as usize])
+        Ok(&self.buffer[(at - self.window.at) as usize..][..bytes as usize])
+    }
+
+    fn load(&mut self, window: Extent) -> io::Result<()> {
+        let bytes = window.bytes as usize;
+        if self.buffer.len() < bytes {
+            self.buffer.resize(bytes, 0);
+        }
+        self.window = Extent::default();
+        self.file.seek(SeekFrom::Start(window.at))?;
+        self.file.read_exact(&mut self.buffer[..bytes])?;
+        self.window = window;
+        Ok(())
     }
 
     /// Finds a bucket within the root bucket.
@@ -208,6 +220,9 @@ impl<F: Read + Seek> Database<F> {
         let table = Extent { at: extent.at + HEAD_BYTES, bytes: u64::from(count) * ELEMENT_BYTES };
         if table.end() > extent.end() || (kind == BRANCH && count == 0) {
             return Err(damaged(extent.at, format!("a page of {} bytes can't have {count} elements", extent.bytes)));
+        }
+        if kind == LEAF && extent.bytes <= WHOLE_LEAF_BYTES_MAX {
+            self.read(extent)?;
         }
         Ok(Node { extent, kind, table: self.read(table)?.to_vec(), table_done: 0, data_at: table.end() })
     }

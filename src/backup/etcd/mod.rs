@@ -33,31 +33,42 @@ mod spool;
 mod tests;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
 pub use buckets::EtcdDatabase;
 use extension::ExtensionBucket;
 pub use output::EtcdOutput;
+use raftkv_api::RecordParts;
+use raftkv_api::access::AccessMode;
 use raftkv_api::packing::Pack;
 use raftkv_auth::Access;
-use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL, NUMBERED_ROUTINES_LEVEL,
+    OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN,
+};
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
-use raftkv_bbolt::schema::{KeyValue, Lease};
+use raftkv_bbolt::schema::Lease;
 use raftkv_disk::{ChunkSink, ImageError, ImageHead, SnapshotAbout, WRONG_DIGEST};
-use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
-use schema::ChangeKind;
+use raftkv_kv::{BackupItem, BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM, record_bytes};
+use schema::{ChangeKind, KeyVersion};
+pub use snapshot_file::check_etcd_snapshot;
 pub(crate) use snapshot_file::convert_file;
 use sort::{Put, SORT_BYTES_MAX, SortedRun, Sorter};
 use users::ConvertedUsers;
 
 /// Most bytes of a key that a message shows.
 const SHOWN_KEY_BYTES_MAX: usize = 200;
+/// Most memory for the keys of the last revision. With more keys, the changes of that revision count as unknown.
+const LAST_CHANGES_BYTES_MAX: usize = 1024 * 1024;
 
 /// The feature level of the converted state. The leader of the new cluster raises the level later, as after an upgrade.
-fn feature_level(longest_value_bytes: usize, access: &Access) -> u32 {
-    if access.is_in_use() {
+fn feature_level(longest_value_bytes: usize, leases: usize, access: &Access) -> u32 {
+    if leases > LEASES_MAX {
+        MANY_LEASES_LEVEL
+    } else if access.is_in_use() {
         ACCESS_LEVEL
     } else if longest_value_bytes > OLD_VALUE_BYTES_MAX {
         ETCD_LEVEL
@@ -93,6 +104,21 @@ pub struct EtcdImage<F> {
     pub warnings: Vec<String>,
     /// The image is that of the raftkv cluster that wrote the database, with its head, its level and its members.
     pub is_original: bool,
+    pub content: ImageContent,
+}
+
+/// The facts that a conversion has collected, so that nobody must read the image for them.
+#[derive(Default)]
+pub struct ImageContent {
+    pub revision: Revision,
+    pub keys: u64,
+    /// Covers only the keys and their values.
+    pub keys_digest: Digest,
+    /// The memory for the keys, their values and the leases.
+    pub data_bytes: u64,
+    pub has_authentication: bool,
+    /// The keys that the last revision has put or deleted. `None`: they are unknown.
+    pub last_changes: Option<BTreeSet<Box<[u8]>>>,
 }
 
 /// Converts the database in the first `bytes` of `file`.
@@ -121,10 +147,16 @@ fn convert<W: Workspace>(
     let mut newest = sorter.finish(workspace)?;
 
     let mut state = ConvertedState::new(workspace.temporary_file()?, history.last_entry.max(least_revision));
+    // A compaction up to the last revision can have removed the deletes of that revision.
+    if history.last_change == history.last_entry
+        && (least_revision < history.last_change || !holds(Guard::EtcdLastRevisionWatched))
+    {
+        state.content.last_changes = history.last_keys;
+    }
     while let Some((_, put)) = newest.next()? {
         let Some(Put { place, .. }) = put else { continue };
         workspace.on_progress(place.bytes)?;
-        state.add_record(&schema::read_version(database, place)?, place)?;
+        state.add_record(schema::read_version(database, place)?.record, place)?;
     }
     match extension {
         Some(extension) => finish_original(database, state, &extension),
@@ -142,7 +174,7 @@ fn finish_original<F: Read + Write + Seek>(
     if state.digest != extension.digest() {
         return Err(damaged(0, WRONG_DIGEST));
     }
-    let about = extension.about(state.revision);
+    let about = extension.about(state.content.revision);
     Ok(EtcdImage { is_original: true, ..state.into_image(&extension.head, &about, leases)? })
 }
 
@@ -162,7 +194,7 @@ fn finish_translated<F: Read + Write + Seek>(
     newest.rewind()?;
     warnings.extend(state.attach_keys(&mut newest, &leases)?);
     access.items().try_for_each(|item| state.add_item(item))?;
-    let about = state.about(feature_level(state.longest_value_bytes, &access));
+    let about = state.about(feature_level(state.longest_value_bytes, leases.len(), &access));
     Ok(EtcdImage { warnings, ..state.into_image(head, &about, leases.len() as u64)? })
 }
 
@@ -172,6 +204,26 @@ struct HistoryEnd {
     last_entry: Revision,
     /// The last entry that names a key.
     last_change: Revision,
+    /// The keys that `last_change` has changed. `None`: they exceed their bound.
+    last_keys: Option<BTreeSet<Box<[u8]>>>,
+    last_keys_bytes: usize,
+}
+
+impl HistoryEnd {
+    fn add_change(&mut self, revision: Revision, key: &[u8]) {
+        if revision != self.last_change {
+            self.last_change = revision;
+            self.last_keys = Some(BTreeSet::new());
+            self.last_keys_bytes = 0;
+        }
+        self.last_keys_bytes = self.last_keys_bytes.saturating_add(key.len() + size_of::<Box<[u8]>>());
+        if self.last_keys_bytes > LAST_CHANGES_BYTES_MAX {
+            self.last_keys = None;
+        }
+        if let Some(keys) = &mut self.last_keys {
+            keys.insert(key.into());
+        }
+    }
 }
 
 /// Passes each change to `sorter`.
@@ -194,16 +246,16 @@ fn read_history<W: Workspace>(
         if place.bytes == 0 {
             continue;
         }
-        end.last_change = revision;
-        let version = schema::read_version(database, place)?;
+        let KeyVersion { record, lease } = schema::read_version(database, place)?;
         let put = match kind {
-            ChangeKind::Put => Some(Put { place, lease: version.lease() }),
+            ChangeKind::Put => Some(Put { place, lease }),
             ChangeKind::Delete => None,
         };
-        if version.key.is_empty() || (put.is_some() && version.record().mod_revision != revision) {
+        if record.key.is_empty() || (put.is_some() && record.mod_revision != revision) {
             return Err(damaged(place.at, format!("the change at revision {revision} lacks its key or its revision")));
         }
-        sorter.add(&version.key, put, workspace)?;
+        end.add_change(revision, record.key);
+        sorter.add(record.key, put, workspace)?;
     }
     Ok(end)
 }
@@ -211,21 +263,20 @@ fn read_history<W: Workspace>(
 /// The chunks so far, and the facts about them that the first chunk states.
 struct ConvertedState<F> {
     chunks: ChunkSink<F>,
-    revision: Revision,
+    content: ImageContent,
     digest: Digest,
-    records: u64,
     longest_value_bytes: usize,
 }
 
 impl<F: Read + Write + Seek> ConvertedState<F> {
     fn new(file: F, revision: Revision) -> ConvertedState<F> {
         let chunks = ChunkSink::new(file);
-        ConvertedState { chunks, revision, digest: Digest::default(), records: 0, longest_value_bytes: 0 }
+        let content = ImageContent { revision, ..ImageContent::default() };
+        ConvertedState { chunks, content, digest: Digest::default(), longest_value_bytes: 0 }
     }
 
-    fn add_record(&mut self, version: &KeyValue, place: Extent) -> Result<(), ImageError> {
-        let record = version.record();
-        BadRecord::check(record, self.revision, None).map_err(|error| match error {
+    fn add_record(&mut self, record: RecordParts<'_>, place: Extent) -> Result<(), ImageError> {
+        BadRecord::check(record, self.content.revision, None).map_err(|error| match error {
             BadRecord::KeyLength { .. } | BadRecord::ValueTooLarge { .. } => ImageError::Unsuitable(format!(
                 "the key {} does not fit into raftkv: {error}; delete the key in etcd, and save a new snapshot",
                 shown(record.key)
@@ -233,7 +284,10 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
             _ => damaged(place.at, error.to_string()),
         })?;
         self.digest.add(record);
-        self.records += 1;
+        // All records come before the first item.
+        self.content.keys_digest = self.digest;
+        self.content.keys += 1;
+        self.content.data_bytes += record_bytes(record.key.len(), record.value.len());
         self.longest_value_bytes = self.longest_value_bytes.max(record.value.len());
         Ok(self.chunks.add_record(record)?)
     }
@@ -279,29 +333,39 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
 
     fn add_item(&mut self, item: &[u8]) -> io::Result<()> {
         self.digest.add_backup_item(item).expect("the item is a valid auxiliary item");
+        self.content.data_bytes += match BackupItem::unpack(item) {
+            Some(BackupItem::Lease(_)) => EXPIRY_OVERHEAD_BYTES,
+            Some(BackupItem::Expiring(_, key)) => EXPIRY_OVERHEAD_BYTES + key.len(),
+            _ => 0,
+        } as u64;
+        if let Some(mode) = Access::mode_in(item) {
+            self.content.has_authentication = mode == AccessMode::On;
+        }
         self.chunks.add_item(item)
     }
 
-    fn into_image(self, head: &ImageHead, about: &SnapshotAbout, leases: u64) -> io::Result<EtcdImage<F>> {
+    fn into_image(mut self, head: &ImageHead, about: &SnapshotAbout, leases: u64) -> io::Result<EtcdImage<F>> {
+        self.content.revision = about.revision;
         let beginning = [head.encode(), raftkv_disk::about_chunk(about)].concat();
         let mut chunks = self.chunks.finish()?;
         let bytes = beginning.len() as u64 + chunks.stream_position()?;
         chunks.rewind()?;
         let source = Cursor::new(beginning).chain(chunks);
-        Ok(EtcdImage { source, bytes, leases, warnings: Vec::new(), is_original: false })
+        Ok(EtcdImage { source, bytes, leases, warnings: Vec::new(), is_original: false, content: self.content })
     }
 
     /// A restore replaces the cluster id and the members. The deadlines of etcd's leases count from the cluster time 0.
     fn about(&self, level: u32) -> SnapshotAbout {
         let last = EntryId { index: LogIndex(1), term: Term(1) };
+        let revision = self.content.revision;
         SnapshotAbout {
             last,
             level,
             cluster_time_ms: 0,
-            revision: self.revision,
-            readable_from: self.revision,
-            digest: self.digest.at(self.revision),
-            records: self.records,
+            revision,
+            readable_from: revision,
+            digest: self.digest.at(revision),
+            records: self.content.keys,
             members: (last.index, Members::of(ClusterId(0), Vec::new()).into()),
         }
     }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
 use prost::Message;
-use raftkv_base::limits::LEASES_MAX;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use raftkv_api::RecordParts;
 use raftkv_base::{LeaseId, Revision};
-use raftkv_bbolt::schema::{FIRST_REVISION, KeyValue, Lease, REVISION_BYTES};
+use raftkv_bbolt::schema::{FIRST_REVISION, Lease, REVISION_BYTES};
 use raftkv_disk::ImageError;
 
 use super::bolt::{Bucket, Database, Extent};
@@ -17,9 +18,42 @@ use super::{be_u64, damaged};
 /// etcd's clients read revisions as signed numbers, so the new cluster needs room above the snapshot.
 const REVISION_MAX: u64 = 1 << 62;
 
-pub(super) fn read_version(database: &mut Database<impl Read + Seek>, place: Extent) -> Result<KeyValue, ImageError> {
-    let decoded = KeyValue::decode(database.read(place)?);
-    decoded.map_err(|error| damaged(place.at, format!("a version of a key is malformed: {error}")))
+/// One version of a key, within the buffer of the database. A delete has only the key.
+pub(super) struct KeyVersion<'a> {
+    pub record: RecordParts<'a>,
+    pub lease: Option<LeaseId>,
+}
+
+pub(super) fn read_version(
+    database: &mut Database<impl Read + Seek>,
+    place: Extent,
+) -> Result<KeyVersion<'_>, ImageError> {
+    decode_version(database.read(place)?).ok_or_else(|| damaged(place.at, "a version of a key is malformed"))
+}
+
+/// Decodes a [`KeyValue`](raftkv_bbolt::schema::KeyValue). Its derived decoder would copy each value twice.
+fn decode_version(mut bytes: &[u8]) -> Option<KeyVersion<'_>> {
+    let (create_revision, mod_revision) = (Revision::ZERO, Revision::ZERO);
+    let mut record = RecordParts { key: &[], value: &[], create_revision, mod_revision, version: 0 };
+    let mut lease = 0;
+    while !bytes.is_empty() {
+        match decode_key(&mut bytes).ok()? {
+            (1, WireType::LengthDelimited) => record.key = take_sized(&mut bytes)?,
+            (2, WireType::Varint) => record.create_revision = Revision(decode_varint(&mut bytes).ok()?),
+            (3, WireType::Varint) => record.mod_revision = Revision(decode_varint(&mut bytes).ok()?),
+            (4, WireType::Varint) => record.version = decode_varint(&mut bytes).ok()?,
+            (5, WireType::LengthDelimited) => record.value = take_sized(&mut bytes)?,
+            (6, WireType::Varint) => lease = decode_varint(&mut bytes).ok()?,
+            (1..=6, _) => return None,
+            (field, wire_type) => skip_field(wire_type, field, &mut bytes, DecodeContext::default()).ok()?,
+        }
+    }
+    Some(KeyVersion { record, lease: (lease != 0).then_some(LeaseId(lease)) })
+}
+
+fn take_sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(decode_varint(bytes).ok()?).ok()?;
+    bytes.split_off(..length)
 }
 
 pub(super) enum ChangeKind {
@@ -65,12 +99,6 @@ pub(super) fn read_leases(database: &mut Database<impl Read + Seek>) -> Result<B
     let Some(bucket) = database.bucket("lease")? else { return Ok(leases) };
     let mut cursor = database.cursor(bucket)?;
     while let Some(pair) = cursor.next(database)? {
-        if leases.len() == LEASES_MAX {
-            return Err(ImageError::Unsuitable(format!(
-                "it has more than {LEASES_MAX} leases, which is raftkv's limit; revoke some in etcd, and save a new \
-                 snapshot"
-            )));
-        }
         let lease = Lease::decode(database.read(pair.value)?).ok();
         let lease = lease.filter(|lease| lease.id != 0 && pair.key == lease.id.to_be_bytes());
         let lease = lease.ok_or_else(|| damaged(pair.value.at, "a lease is malformed"))?;

@@ -51,6 +51,16 @@ pub fn convert_file(
     Ok(image)
 }
 
+/// Checks the SHA-256 of a snapshot. Returns the size of its database, and a warning if it has no hash.
+pub fn check_etcd_snapshot(
+    stream: impl Read,
+    workspace: &mut impl Workspace,
+) -> Result<(u64, Option<String>), ImageError> {
+    let mut content = HashChecked::new(stream);
+    let bytes = copy(&mut content, &mut io::sink(), workspace)?;
+    Ok((bytes, (!content.had_hash()).then(|| NO_HASH.to_string())))
+}
+
 /// Returns the number of bytes.
 fn copy(content: &mut impl Read, output: &mut impl Write, workspace: &mut impl Workspace) -> Result<u64, ImageError> {
     let mut buffer = vec![0; COPY_BYTES];

@@ -9,6 +9,7 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, 
 use raftkv_auth::secrets::is_usable_hash;
 use raftkv_auth::{Access, ROOT};
 use raftkv_base::counted;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_bbolt::schema::{KeyPermission, Role, User};
 use raftkv_disk::ImageError;
 
@@ -54,7 +55,9 @@ impl ConvertedUsers {
         let mut rules = BTreeMap::new();
         for stored in permissions {
             let Some(Rule { permission, range }) = rule_of(&stored) else {
-                self.warnings.push(format!("{subject} loses its rule at {}, which grants nothing", shown(&stored.key)));
+                let (key, end) = (shown(&stored.key), shown(&stored.range_end));
+                self.warnings
+                    .push(format!("{subject} loses its rule at {key} with the range end {end}, which grants nothing"));
                 continue;
             };
             let known = rules.entry(range).or_insert(permission);
@@ -102,11 +105,16 @@ fn text_of(name: Vec<u8>, subject: &str) -> Result<String, ImageError> {
 }
 
 /// `None`: it has an unknown type, or holds no key. No key is empty, so a range from the least key begins at the empty one.
+///
+/// Older versions of etcd store a rule with an empty key. etcd's check of permissions orders that key after all others, so such a
+/// rule grants nothing, whatever its range end is.
 fn rule_of(KeyPermission { kind, key, range_end }: &KeyPermission) -> Option<Rule> {
     let permission = Permission::ALL.into_iter().find(|known| *known as i32 == *kind)?;
+    if key.is_empty() && holds(Guard::EtcdVoidRuleDropped) {
+        return None;
+    }
     let start = if *key == [0] { Bytes::new() } else { Bytes::copy_from_slice(key) };
     let range = match range_end[..] {
-        [] if key.is_empty() => return None,
         [] => KeyRange::key(key),
         [0] => KeyRange { start, end: None },
         _ => KeyRange::between(start, range_end),

@@ -19,6 +19,7 @@
 //! that the new cluster does not have. Thanks to the gap, no revision has a meaning in both clusters. The gap grows with the
 //! time, so the same holds for the clusters of two restores.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::io::Read;
 use std::sync::Arc;
@@ -26,12 +27,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::access::AccessMode;
 use raftkv_api::restored_revision::RevisionFloor;
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PROFILES_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, PROFILES_LEVEL};
 use raftkv_base::{ClusterId, EntryId, HardState, Member, Members, Revision};
 use raftkv_disk::{
-    DataDir, ImageError, Incoming, IncomingStep, OpenError, OpenedLog, SnapshotAbout, WalSettings, random_u128,
+    ChunkSink, DataDir, ImageError, Incoming, IncomingStep, OpenError, OpenedLog, SnapshotAbout, WalSettings,
+    random_u128,
 };
-use raftkv_kv::Digest;
+use raftkv_kv::{Digest, History};
 use raftkv_raft::{Install, Persist, SnapshotPart};
 
 use super::ImageReader;
@@ -69,6 +71,10 @@ pub struct Restoring<R: Read> {
     /// Describes the state of the new cluster.
     about: SnapshotAbout,
     incoming: Incoming,
+    /// The number of chunks in `incoming`.
+    chunks: u32,
+    /// Names the keys that the first revision has changed. Without it, a watch can't begin at that revision.
+    first_changes_item: Option<Vec<u8>>,
     /// All chunks are in the directory.
     is_written: bool,
 }
@@ -84,16 +90,18 @@ impl<R: Read> Restoring<R> {
     ) -> Result<Restoring<R>, RestoreError> {
         let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
         let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
-        Restoring::begin_as(image, data_dir, settings, about)
+        Restoring::begin_as(image, data_dir, settings, about, Some(&BTreeSet::new()))
     }
 
     /// Like [`Restoring::begin`], for one of the `members` that replace a stopped cluster. The image has the last state of that
-    /// cluster, so the revisions go on without a gap. The members have profiles.
+    /// cluster, so the revisions go on without a gap. The members have profiles. `last_changes` are the keys that the last revision
+    /// has put or deleted, if they are known.
     pub fn begin_as_successor(
         image: ImageReader<R>,
         data_dir: DataDir,
         settings: WalSettings,
         members: Members,
+        last_changes: Option<&BTreeSet<Box<[u8]>>>,
     ) -> Result<Restoring<R>, RestoreError> {
         let old = image.about();
         check_level(old)?;
@@ -106,7 +114,7 @@ impl<R: Read> Restoring<R> {
             members: (last.index, Arc::new(members)),
             ..*old
         };
-        Restoring::begin_as(image, data_dir, settings, about)
+        Restoring::begin_as(image, data_dir, settings, about, last_changes)
     }
 
     fn begin_as(
@@ -114,20 +122,24 @@ impl<R: Read> Restoring<R> {
         data_dir: DataDir,
         settings: WalSettings,
         about: SnapshotAbout,
+        first_changes: Option<&BTreeSet<Box<[u8]>>>,
     ) -> Result<Restoring<R>, RestoreError> {
         let log = data_dir.open_log(settings, &mut |_| {})?;
         let first = part_of(&about, 0, raftkv_disk::about_chunk(&about).into());
         let mut incoming = log.snapshots.receive(&first)?;
         incoming.put(&first)?;
-        Ok(Restoring { image, data_dir, log, about, incoming, is_written: false })
+        let first_changes_item =
+            first_changes.filter(|_| about.level >= ETCD_LEVEL).and_then(History::oldest_keys_item);
+        Ok(Restoring { image, data_dir, log, about, incoming, chunks: 1, first_changes_item, is_written: false })
     }
 
     /// Writes or checks the next chunk. At the end, the directory is complete and durable.
     pub fn step(&mut self) -> Result<Option<Restored>, RestoreError> {
         if !self.is_written {
             let has_more = self.image.next(|_| ())?;
-            let chunk = Bytes::copy_from_slice(self.image.chunk());
-            self.incoming.put(&part_of(&self.about, self.incoming.received(), chunk))?;
+            let data = if has_more { Bytes::copy_from_slice(self.image.chunk()) } else { self.last_chunks()? };
+            self.incoming.put(&part_of(&self.about, self.incoming.received(), data))?;
+            self.chunks += 1;
             if !has_more {
                 self.incoming.end();
                 self.is_written = true;
@@ -141,6 +153,15 @@ impl<R: Read> Restoring<R> {
                 Err(io::Error::other(format!("the disk has not stored what was written: {what}")).into())
             }
         }
+    }
+
+    /// Replaces the last chunk of the image, to add the item that no image has.
+    fn last_chunks(&self) -> io::Result<Bytes> {
+        let mut chunks = ChunkSink::after(Vec::new(), self.chunks, self.about.records);
+        if let Some(item) = &self.first_changes_item {
+            chunks.add_item(item)?;
+        }
+        chunks.finish().map(Bytes::from)
     }
 
     /// The mode of authentication. It is known only after the last step.

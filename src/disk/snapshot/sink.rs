@@ -19,7 +19,12 @@ pub struct ChunkSink<W> {
 
 impl<W: Write> ChunkSink<W> {
     pub fn new(output: W) -> ChunkSink<W> {
-        ChunkSink { output, chunk: vec![0; CHUNK_HEADER_BYTES], kind: ChunkKind::Records, number: 1, records: 0 }
+        ChunkSink::after(output, 1, 0)
+    }
+
+    /// Continues a state that has this many `chunks` and `records` already.
+    pub fn after(output: W, chunks: u32, records: u64) -> ChunkSink<W> {
+        ChunkSink { output, chunk: vec![0; CHUNK_HEADER_BYTES], kind: ChunkKind::Records, number: chunks, records }
     }
 
     pub fn add_record(&mut self, record: RecordParts<'_>) -> io::Result<()> {

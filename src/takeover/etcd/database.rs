@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io::{Read, Seek};
 
 use prost::Message;
 use raftkv_backup::EtcdDatabase;
@@ -9,7 +10,7 @@ use raftkv_disk::ImageError;
 
 use super::records::invalid;
 use super::requests::CORRUPT_ALARM;
-use super::v2_store::V2Store;
+use super::v2_store::{RaftConfiguration, V2Store};
 
 #[derive(Message)]
 struct StoredAlarm {
@@ -17,6 +18,7 @@ struct StoredAlarm {
     alarm: i32,
 }
 
+#[derive(Default)]
 pub(super) struct DatabaseFacts {
     /// The database has applied at least the entries up to this index.
     pub applied: u64,
@@ -29,16 +31,24 @@ pub(super) struct DatabaseFacts {
 
 impl DatabaseFacts {
     pub fn read(file: &File) -> Result<DatabaseFacts, ImageError> {
-        let mut database = EtcdDatabase::open(file, file.metadata()?.len())?;
+        DatabaseFacts::of(&mut EtcdDatabase::open(file, file.metadata()?.len())?)
+    }
+
+    pub fn of(database: &mut EtcdDatabase<impl Read + Seek>) -> Result<DatabaseFacts, ImageError> {
         let number = |bytes: &Vec<u8>| {
             <[u8; 8]>::try_from(&bytes[..]).map(u64::from_be_bytes).map_err(|_| invalid("a number is malformed"))
         };
         let is_corrupt =
             |key: &Vec<u8>| StoredAlarm::decode(&key[..]).ok().is_none_or(|stored| stored.alarm == CORRUPT_ALARM);
         let meta = database.read_bucket("meta")?;
+        let mut members =
+            V2Store::of_buckets(&database.read_bucket("members")?, &database.read_bucket("members_removed")?)?;
+        if let Some(json) = meta.get(&b"confState"[..]) {
+            members.take_roles_from(&RaftConfiguration::of_json(json)?);
+        }
         Ok(DatabaseFacts {
             applied: meta.get(&b"consistent_index"[..]).map_or(Ok(0), number)?,
-            members: V2Store::of_buckets(&database.read_bucket("members")?, &database.read_bucket("members_removed")?)?,
+            members,
             has_current_members: meta.contains_key(&b"storageVersion"[..]),
             leases: database.read_bucket("lease")?.keys().map(number).collect::<Result<_, _>>()?,
             has_corrupt_alarm: database.read_bucket("alarm")?.keys().any(is_corrupt),

@@ -1,4 +1,4 @@
-//! Locks and reads the files of a stopped etcd, of versions 3.4 to 3.7. Opens no file for writing.
+//! Locks and reads the files of a stopped etcd, of versions 3.4 to 3.7. Changes none of them.
 //!
 //! ```text
 //! member/snap/db                  the database
@@ -11,14 +11,17 @@
 //! |---|---|
 //! | `checksum`, `records`, `wal`, `requests` | the log, from its bytes up to its requests |
 //! | `database` | the applied index, and other facts of the database |
-//! | `v2_store` | the members |
+//! | `v2_store`, `replay` | the members; their state after the committed entries |
 //! | `unapplied` | the first entry that the database lacks |
 //! | `left_log` | fences a log that a takeover of version 0.3.1 has left in `--wal-dir` |
+//! | `decoders` | the entry points for fuzz tests |
 
 mod checksum;
 mod database;
+pub mod decoders;
 mod left_log;
 mod records;
+mod replay;
 mod requests;
 mod unapplied;
 mod v2_store;
@@ -30,9 +33,12 @@ use std::path::{Path, PathBuf};
 
 use database::DatabaseFacts;
 pub(crate) use left_log::fence_left_log;
+use raftkv_backup::EtcdDatabase;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory};
 use raftkv_kv::Store;
 use records::{FileEnd, read_records};
+use replay::LogReplay;
 use requests::RequestEffect;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
@@ -41,8 +47,8 @@ use v2_store::V2Store;
 use wal::EtcdLog;
 
 use crate::error::{BY_SNAPSHOT, TakeoverError};
-use crate::image::ImageFile;
-use crate::report::{LogSummary, MemberReport, WideId};
+use crate::image::ConvertedDatabase;
+use crate::report::{EtcdMember, LogPosition, LogSummary, MemberReport, WideId};
 
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// Without keys of the v2 API, such a file has less than 1 MiB.
@@ -65,8 +71,7 @@ impl EtcdFiles {
             return check_no_log(directory).map(|()| None);
         };
         let path = snap_dir.join("db");
-        let database = File::open(&path).map_err(|error| TakeoverError::file(&path, error))?;
-        check_lock(&path, flock(&database, FlockOperation::NonBlockingLockExclusive))?;
+        let database = lock_database(&path)?;
         let wal_files = lock_current_log(directory)?;
         if !wal_files.is_empty() {
             return Ok(Some(EtcdFiles { snap_dir, wal_dir, database, wal_files }));
@@ -94,16 +99,21 @@ impl EtcdFiles {
         instance: WideId,
         temporary_folder: &Path,
         check: impl FnOnce(&MemberReport) -> Result<(), TakeoverError>,
-    ) -> Result<(MemberReport, ImageFile), TakeoverError> {
+    ) -> Result<(MemberReport, ConvertedDatabase), TakeoverError> {
         let mut facts = DatabaseFacts::read(&self.database)?;
         let mut log = read_log(&self.wal_files, facts.applied)?;
         let owner = log.owner.ok_or_else(|| TakeoverError::damaged(&self.wal_dir, "the log names no member"))?;
         let received = self.received_database(&log, &mut facts)?;
         let committed = log.commit.max(facts.applied);
-        let store = self.committed_store(&mut log, &facts, committed)?;
+        let replay = LogReplay { wal_dir: &self.wal_dir, snap_dir: &self.snap_dir, facts: &facts };
+        let store = replay.committed_store(&mut log, |snapshot| self.read_snapshot(snapshot))?;
         check_content(&facts, &store)?;
 
-        let image = ImageFile::convert(received.as_ref().unwrap_or(&self.database), temporary_folder)?;
+        let database = received.as_ref().unwrap_or(&self.database);
+        let converted = ConvertedDatabase::of(database, database.metadata()?.len(), temporary_folder)?;
+        for warning in &converted.warnings {
+            log::warn!("etcd's database: {warning}");
+        }
         log.term_ends.retain(|end| end.index >= committed);
         let mut report = MemberReport {
             etcd_cluster: owner.cluster,
@@ -111,17 +121,17 @@ impl EtcdFiles {
             instance,
             members: store.members.into_values().collect(),
             log: LogSummary { committed, term_ends: log.term_ends, first_unapplied: None, is_torn: log.is_torn },
-            database: image.summarize()?,
+            database: converted.summary(),
         };
         check(&report)?;
 
         log.effects.retain(|(index, _)| *index > facts.applied);
         let needs_keys = log.effects.iter().any(|(_, effect)| matches!(effect, RequestEffect::Database(Some(_))));
-        let keys = if needs_keys { image.reader()?.load(|_| Ok(()))? } else { Store::new() };
+        let keys = if needs_keys { converted.image.reader()?.load(|_| Ok(()))? } else { Store::new() };
         let has_authentication = report.database.has_authentication;
         let state = EtcdState { keys: keys.view(), leases: facts.leases, has_authentication };
         report.log.first_unapplied = first_unapplied(&log.effects, committed, &state);
-        Ok((report, image))
+        Ok((report, converted))
     }
 
     /// etcd records the leader's snapshot in its log before it replaces the database. Updates `facts` if it stopped in between.
@@ -142,50 +152,11 @@ impl EtcdFiles {
         Ok(received)
     }
 
-    fn committed_store(
-        &self,
-        log: &mut EtcdLog,
-        facts: &DatabaseFacts,
-        committed: u64,
-    ) -> Result<V2Store, TakeoverError> {
-        let mut store = self.begin_at_snapshot(log, facts)?;
-        if log.commit > log.last_index() {
-            return Err(TakeoverError::damaged(
-                &self.wal_dir,
-                format!("the committed entry {} is missing", log.commit),
-            ));
-        }
-        for (_, effect) in log.effects.iter().take_while(|(index, _)| *index <= committed) {
-            store.apply(effect, &facts.members).map_err(|error| unreadable(&self.wal_dir, error))?;
-        }
-        // A crash can leave the database slightly ahead. But a log that has lost its end could hide members, and so their data.
-        if facts.applied > log.last_index() && !store.members.keys().eq(facts.members.members.keys()) {
-            let what =
-                format!("the log ends before entry {}, and names other members than the database", facts.applied);
-            return Err(TakeoverError::damaged(&self.wal_dir, what));
-        }
-        Ok(store)
-    }
-
-    /// Returns the newest stored state of the members, and drops the entries before it.
-    fn begin_at_snapshot(&self, log: &mut EtcdLog, facts: &DatabaseFacts) -> Result<V2Store, TakeoverError> {
-        for snapshot in log.usable_snapshots() {
-            let path = self.snap_dir.join(format!("{:016x}-{:016x}.snap", snapshot.term, snapshot.index));
-            let mut store = match if_present(&path, File::open(&path))? {
-                Some(file) => read_snap_file(file).map_err(|error| unreadable(&path, error))?,
-                None if snapshot.index == 0 => V2Store::default(),
-                // etcd 3.7 starts without the file.
-                None if facts.has_current_members => {
-                    log.effects.retain(|(index, _)| *index > facts.applied);
-                    facts.members.clone()
-                }
-                None => continue,
-            };
-            store.add_names_of_founders(&log.effects).map_err(|error| unreadable(&self.wal_dir, error))?;
-            log.begin_at(snapshot);
-            return Ok(store);
-        }
-        Err(TakeoverError::damaged(&self.snap_dir, "no snapshot fits the beginning of the log"))
+    /// `None`: the file is missing.
+    fn read_snapshot(&self, snapshot: LogPosition) -> Result<Option<V2Store>, TakeoverError> {
+        let path = self.snap_dir.join(format!("{:016x}-{:016x}.snap", snapshot.term, snapshot.index));
+        let file = if_present(&path, File::open(&path))?;
+        file.map(read_snap_file).transpose().map_err(|error| unreadable(&path, error))
     }
 }
 
@@ -205,14 +176,21 @@ fn read_log(wal_files: &[(PathBuf, File)], applied: u64) -> Result<EtcdLog, Take
     Ok(log)
 }
 
+/// Returns the members of a snapshot's database, which has no log.
+pub(crate) fn members_of_snapshot(database: &mut EtcdDatabase<&File>) -> Result<Vec<EtcdMember>, TakeoverError> {
+    let facts = DatabaseFacts::of(database)?;
+    check_content(&facts, &facts.members)?;
+    Ok(facts.members.members.into_values().collect())
+}
+
 fn check_content(facts: &DatabaseFacts, store: &V2Store) -> Result<(), TakeoverError> {
-    if facts.has_corrupt_alarm {
+    if facts.has_corrupt_alarm && holds(Guard::EtcdCorruptAlarmRefused) {
         return Err(TakeoverError::Refused(format!(
             "etcd has raised the alarm CORRUPT; replace the corrupt member in etcd, and run etcdctl alarm disarm; or disarm \
              it, choose the member that you trust, and {BY_SNAPSHOT}"
         )));
     }
-    if let Some(key) = store.keys.first() {
+    if let Some(key) = store.keys.first().filter(|_| holds(Guard::EtcdV2KeysRefused)) {
         return Err(TakeoverError::Refused(format!(
             "etcd has keys of the v2 API, such as {:?}, and raftkv has no such API; delete them in etcd, or leave them behind \
              and {BY_SNAPSHOT}",
@@ -248,6 +226,18 @@ fn lock_current_log(directory: &TakeoverDirectory) -> Result<Vec<(PathBuf, File)
     if directory.is_log_outdated() { Ok(Vec::new()) } else { lock_log(&directory.log_folder()) }
 }
 
+/// NFS grants an exclusive lock only to a handle for writing. Nothing is written, so the file and its time stay as they are.
+fn lock_database(path: &Path) -> Result<File, TakeoverError> {
+    let opened = match File::options().read(true).write(true).open(path) {
+        // A local file system locks a read-only file, too.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => File::open(path),
+        opened => opened,
+    };
+    let file = opened.map_err(|error| TakeoverError::file(path, error))?;
+    check_lock(path, flock(&file, FlockOperation::NonBlockingLockExclusive))?;
+    Ok(file)
+}
+
 /// etcd unlocks its database during a defragmentation, but never the end of its log.
 fn lock_log(wal_dir: &Path) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
     let mut files = Vec::new();
@@ -264,6 +254,9 @@ fn lock_log(wal_dir: &Path) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
 }
 
 fn check_lock(path: &Path, result: Result<(), Errno>) -> Result<(), TakeoverError> {
+    if !holds(Guard::EtcdFilesLocked) {
+        return Ok(());
+    }
     result.map_err(|error| match error {
         Errno::WOULDBLOCK | Errno::ACCESS => TakeoverError::Refused(format!(
             "{} is locked, so etcd or another takeover still runs on this directory; stop it first",
@@ -285,5 +278,34 @@ fn unreadable(path: &Path, error: io::Error) -> TakeoverError {
         TakeoverError::damaged(path, error)
     } else {
         TakeoverError::file(path, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{OFlags, fcntl_getfl};
+
+    use super::*;
+
+    #[test]
+    fn the_database_is_locked_through_a_handle_for_writing_and_stays_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "content").unwrap();
+        let written_at = || file.path().metadata().unwrap().modified().unwrap();
+        let before = written_at();
+        let locked = lock_database(file.path()).unwrap();
+        assert!(fcntl_getfl(&locked).unwrap().contains(OFlags::RDWR));
+        assert!(lock_database(file.path()).unwrap_err().to_string().contains("is locked"));
+        assert_eq!((fs::read(&file).unwrap(), written_at()), (b"content".to_vec(), before));
+    }
+
+    #[test]
+    fn the_alarm_corrupt_and_keys_of_the_v2_api_are_refused() {
+        let (sound, mut store) = (DatabaseFacts::default(), V2Store::default());
+        assert!(check_content(&sound, &store).is_ok());
+        let corrupt = DatabaseFacts { has_corrupt_alarm: true, ..DatabaseFacts::default() };
+        assert!(check_content(&corrupt, &store).unwrap_err().to_string().contains("CORRUPT"));
+        store.keys.insert("/1/key".into());
+        assert!(check_content(&sound, &store).unwrap_err().to_string().contains("v2 API"));
     }
 }

@@ -10,6 +10,7 @@ use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
 use prost::Message;
+use raftkv_base::guard::{Guard, holds};
 
 use super::checksum::crc32c;
 
@@ -29,7 +30,7 @@ pub(super) struct WalRecord {
     #[prost(int64, tag = "1")]
     pub kind: i64,
     #[prost(uint32, tag = "2")]
-    crc: u32,
+    pub crc: u32,
     #[prost(bytes = "bytes", tag = "3")]
     pub data: Bytes,
 }
@@ -63,7 +64,7 @@ pub(super) fn read_records(
             return Ok(FileEnd::Torn);
         }
         let is_intact = |record: &WalRecord| match *crc {
-            Some(previous) => record.crc == crc32c(previous, &record.data),
+            Some(previous) => record.crc == crc32c(previous, &record.data) || !holds(Guard::EtcdRecordChecked),
             None => record.kind == CHECKSUM,
         };
         match WalRecord::decode(body.slice(..length as usize)).ok().filter(is_intact) {
@@ -74,6 +75,7 @@ pub(super) fn read_records(
                 }
             }
             None if has_unwritten_sector(&body, offset + HEAD_BYTES) => return Ok(FileEnd::Torn),
+            None if !holds(Guard::EtcdDamageToldFromTorn) => return Ok(FileEnd::Torn),
             None => return Err(invalid(format!("the record at byte {offset} fails its checksum"))),
         }
         offset += HEAD_BYTES + padded;
@@ -84,8 +86,9 @@ pub(super) fn invalid(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
-fn read_up_to(file: &mut impl Read, bytes: u64) -> io::Result<Bytes> {
-    let mut buffer = Vec::with_capacity(bytes as usize);
+/// The number of `bytes` comes from the file, so it does not decide the allocation alone.
+fn read_up_to(file: &mut impl BufRead, bytes: u64) -> io::Result<Bytes> {
+    let mut buffer = Vec::with_capacity(file.fill_buf()?.len().min(bytes as usize));
     file.take(bytes).read_to_end(&mut buffer)?;
     Ok(buffer.into())
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
+use raftkv_base::guard::{Guard, holds};
 
 const NORMAL_ENTRY: i32 = 0;
 const CONF_CHANGE_ENTRY: i32 = 1;
@@ -25,7 +26,7 @@ impl RequestEffect {
             NORMAL_ENTRY if data.is_empty() => None,
             NORMAL_ENTRY => match RequestEnvelope::decode(data.clone()) {
                 Ok(RequestEnvelope { request: Some(request) }) => RequestEffect::of_request(request),
-                Ok(_) => Some(unknown),
+                Ok(_) => holds(Guard::EtcdUnknownRequestWrites).then_some(unknown),
                 // Requests of the v2 API mostly have no envelope.
                 Err(_) => V2Request::decode(data).map_or(Some(unknown), RequestEffect::of_v2_request),
             },
@@ -233,4 +234,17 @@ pub(super) struct V2Request {
     pub expiration: i64,
     #[prost(bool, tag = "12")]
     pub is_recursive: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_request_counts_as_a_write_and_a_read_does_not() {
+        let effect = |data: &'static [u8]| RequestEffect::of_entry(NORMAL_ENTRY, Bytes::from_static(data));
+        // The fields 3 and 1100 are a range and the addition of a user.
+        assert!(effect(b"\x1a\x00").is_none());
+        assert!(matches!(effect(b"\xe2\x44\x00"), Some(RequestEffect::Database(None))));
+    }
 }

@@ -2,6 +2,9 @@
 //!
 //! The database has a bucket of members, too. Before etcd 3.6, that bucket can be outdated, for example after a restore.
 //!
+//! Only Raft's own configuration says reliably which members vote. Before 3.5.31 and 3.6.12, `member update` makes both lists call
+//! a learner a voter. It still has no vote, and etcd then refuses its promotion.
+//!
 //! ```text
 //! /0/members/ID/raftAttributes   {"peerURLs": [...], "isLearner": true}
 //! /0/members/ID/attributes       {"name": "...", "clientURLs": [...]}
@@ -14,6 +17,7 @@ use std::io;
 
 use bytes::Bytes;
 use prost::Message;
+use raftkv_base::guard::{Guard, holds};
 use serde_json::Value;
 
 use super::checksum::crc32c;
@@ -40,6 +44,31 @@ struct SnapFile {
 struct SnapContent {
     #[prost(bytes = "bytes", tag = "1")]
     store_json: Bytes,
+    #[prost(message, required, tag = "2")]
+    metadata: SnapMetadata,
+}
+
+#[derive(Message)]
+struct SnapMetadata {
+    #[prost(message, required, tag = "1")]
+    configuration: RaftConfiguration,
+}
+
+#[derive(Clone, Message)]
+pub(super) struct RaftConfiguration {
+    #[prost(uint64, repeated, tag = "1")]
+    voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    learners: Vec<u64>,
+}
+
+impl RaftConfiguration {
+    /// From version 3.5 on, the database holds the configuration in this form.
+    pub fn of_json(json: &[u8]) -> io::Result<RaftConfiguration> {
+        let json = parse(json)?;
+        let ids = |name: &str| json[name].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
+        Ok(RaftConfiguration { voters: ids("voters"), learners: ids("learners") })
+    }
 }
 
 impl V2Request {
@@ -52,6 +81,10 @@ impl V2Request {
 pub(super) struct V2Store {
     pub members: BTreeMap<u64, EtcdMember>,
     removed: BTreeSet<u64>,
+    /// The learners that etcd's list may call voters.
+    updated_learners: BTreeSet<u64>,
+    /// The members that Raft's stored configuration names as voters.
+    known_voters: BTreeSet<u64>,
     /// The keys without a TTL that may exist.
     pub keys: BTreeSet<String>,
 }
@@ -62,7 +95,12 @@ impl V2Store {
         if crc != crc32c(0, &content) {
             return Err(invalid("it fails its checksum"));
         }
-        let json = parse(&SnapContent::decode(content)?.store_json)?;
+        V2Store::of_snapshot_content(content)
+    }
+
+    pub fn of_snapshot_content(content: Bytes) -> io::Result<V2Store> {
+        let SnapContent { store_json, metadata } = SnapContent::decode(content)?;
+        let json = parse(&store_json)?;
         let top = &json["Root"]["Children"];
         let mut store = V2Store::default();
         for (id, node) in children(&top["0"]["Children"]["members"]) {
@@ -74,6 +112,7 @@ impl V2Store {
             store.removed.insert(parse_id(id.as_bytes())?);
         }
         store.add_keys_below(&top["1"]);
+        store.take_roles_from(&metadata.configuration);
         Ok(store)
     }
 
@@ -89,6 +128,33 @@ impl V2Store {
             store.members.insert(id, member_of(id, &json, &json));
         }
         Ok(store)
+    }
+
+    /// A member that `configuration` lacks keeps its listed role: after a restore, the database has that of the old cluster.
+    pub fn take_roles_from(&mut self, configuration: &RaftConfiguration) {
+        if !holds(Guard::EtcdLearnerKept) {
+            return;
+        }
+        for id in &configuration.voters {
+            if let Some(member) = self.members.get_mut(id) {
+                member.is_learner = false;
+                self.known_voters.insert(*id);
+            }
+        }
+        for id in &configuration.learners {
+            if let Some(member) = self.members.get_mut(id).filter(|member| !member.is_learner) {
+                member.is_learner = true;
+                self.updated_learners.insert(*id);
+            }
+        }
+    }
+
+    /// Whether the database shows that etcd accepts the promotion of a `learner` whose peer URLs it has updated.
+    fn allows_promotion_of(&self, learner: &EtcdMember) -> bool {
+        let has_survived_update = |stored: &EtcdMember| {
+            stored.is_learner && stored.peer_urls == learner.peer_urls && !self.updated_learners.contains(&learner.id)
+        };
+        self.known_voters.contains(&learner.id) || self.members.get(&learner.id).is_some_and(has_survived_update)
     }
 
     /// The parser of JSON bounds the depth.
@@ -157,15 +223,20 @@ impl V2Store {
             return Ok(());
         }
         let json = parse(&change.member_json)?;
-        let new = member_of(id, &json, &json);
+        let new = EtcdMember { is_learner: change.kind == ADD_LEARNER, ..member_of(id, &json, &json) };
         let others = || self.members.values().filter(|member| member.id != id);
-        let has_own_urls = others().flat_map(|member| &member.peer_urls).all(|url| !new.peer_urls.contains(url));
+        let has_own_urls = others().flat_map(|member| &member.peer_urls).all(|url| !new.peer_urls.contains(url))
+            || !holds(Guard::EtcdRefusedChangeIgnored);
         // A flag sets the limit of learners, so only the database tells whether etcd has taken a further one.
         let is_further_learner = new.is_learner && others().any(|member| member.is_learner);
         let is_within_limit = !is_further_learner || buckets.members.contains_key(&id) || buckets.removed.contains(&id);
         let is_promotion = json["isPromote"] == true;
         match (change.kind, self.members.get_mut(&id)) {
-            (ADD_VOTER | ADD_LEARNER, Some(member)) if is_promotion => member.is_learner = false,
+            (ADD_VOTER, Some(member)) if is_promotion => {
+                if !self.updated_learners.contains(&id) || buckets.allows_promotion_of(member) {
+                    member.is_learner = false;
+                }
+            }
             (ADD_VOTER | ADD_LEARNER, None)
                 if !is_promotion && has_own_urls && is_within_limit && !self.removed.contains(&id) =>
             {
@@ -173,7 +244,10 @@ impl V2Store {
             }
             (UPDATE, Some(member)) if has_own_urls => {
                 member.peer_urls = new.peer_urls;
-                member.is_learner = new.is_learner;
+                member.is_learner &= holds(Guard::EtcdLearnerKept);
+                if member.is_learner {
+                    self.updated_learners.insert(id);
+                }
             }
             (ADD_VOTER | ADD_LEARNER | UPDATE, _) => {}
             (other, _) => return Err(invalid(format!("a change of members has the unknown type {other}"))),
@@ -253,5 +327,46 @@ mod tests {
             let shown = |member: &EtcdMember| member.peer_urls.concat() + if member.is_learner { "?" } else { "" };
             assert_eq!(Vec::from_iter(store.members.values().map(shown)).join(" "), expected, "{kind} {member} {json}");
         }
+    }
+
+    fn change(store: &mut V2Store, kind: i32, json: &'static str, buckets: &V2Store) {
+        store.change_members(&ConfChange { kind, member: 2, member_json: json.into() }, buckets).unwrap();
+    }
+
+    fn database(listed: &str, configuration: &str) -> V2Store {
+        let mut store = V2Store::of_buckets(&[(b"2".to_vec(), listed.into())].into(), &BTreeMap::new()).unwrap();
+        store.take_roles_from(&RaftConfiguration::of_json(configuration.as_bytes()).unwrap());
+        store
+    }
+
+    #[test]
+    fn an_updated_learner_votes_only_after_a_promotion_that_etcd_has_accepted() {
+        let (as_voter, as_learner) = (r#"{"peerURLs":["b"]}"#, r#"{"peerURLs":["b"],"isLearner":true}"#);
+        for (listed, configuration, stays_learner) in [
+            (as_voter, "{}", true),
+            (as_voter, r#"{"learners":[2]}"#, true),
+            (r#"{"peerURLs":["a"],"isLearner":true}"#, r#"{"learners":[2]}"#, true),
+            (as_voter, r#"{"voters":[2]}"#, false),
+            (as_learner, r#"{"learners":[2]}"#, false),
+        ] {
+            let (mut store, buckets) = (V2Store::default(), database(listed, configuration));
+            change(&mut store, ADD_LEARNER, r#"{"peerURLs":["a"],"isLearner":true}"#, &buckets);
+            change(&mut store, UPDATE, as_voter, &buckets);
+            assert!(store.members[&2].is_learner);
+            change(&mut store, ADD_VOTER, r#"{"isPromote":true}"#, &buckets);
+            assert_eq!(store.members[&2].is_learner, stays_learner, "{listed} {configuration}");
+        }
+    }
+
+    #[test]
+    fn the_configuration_of_raft_overrules_both_lists() {
+        assert!(database("{}", r#"{"learners":[2]}"#).members[&2].is_learner);
+        assert!(!database(r#"{"isLearner":true}"#, r#"{"voters":[2]}"#).members[&2].is_learner);
+        assert!(database(r#"{"isLearner":true}"#, r#"{"voters":[7]}"#).members[&2].is_learner);
+
+        let store_json = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"1":{},"2":{}}}}}}}}"#.into();
+        let metadata = SnapMetadata { configuration: RaftConfiguration { voters: vec![1], learners: vec![2] } };
+        let store = V2Store::of_snapshot_content(SnapContent { store_json, metadata }.encode_to_vec().into()).unwrap();
+        assert_eq!(Vec::from_iter(store.members.values().map(|member| member.is_learner)), [false, true]);
     }
 }

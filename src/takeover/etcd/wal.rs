@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use prost::Message;
+use raftkv_base::guard::{Guard, holds};
 
 use super::records::{ENTRY, HARD_STATE, METADATA, SNAPSHOT, WalRecord, invalid};
 use super::requests::RequestEffect;
@@ -83,7 +84,9 @@ impl EtcdLog {
         if !(self.complete_after..=self.last_index()).contains(&previous) {
             self.complete_after = previous;
         }
-        self.truncate(previous);
+        if holds(Guard::EtcdEntryReplaces) {
+            self.truncate(previous);
+        }
         self.term_ends.pop_if(|end| end.term == term);
         self.term_ends.push(LogPosition { index, term });
 

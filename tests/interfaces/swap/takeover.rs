@@ -404,3 +404,124 @@ fn a_start_that_fails_by_its_settings_leaves_the_directory_to_etcd() {
     member.stop();
     assert_refused(member.variable("RAFTKV_NODE_AUDIT_LOG", "absent/audit"), "can't be opened");
 }
+
+/// The first line of a watch from `revision`, or its error. The failing command ends the watch after its first event.
+fn first_event(member: &Member, key: &str, revision: u64) -> String {
+    let watched = member.try_etcdctl(&["watch", key, "--prefix", &format!("--rev={revision}"), "--", "false"]);
+    let text = String::from_utf8_lossy(if watched.stdout.is_empty() { &watched.stderr } else { &watched.stdout });
+    text.lines().take(2).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_watch_from_the_last_revision_of_etcd_gets_its_changes_or_an_error() {
+    if lacks_etcd() {
+        return;
+    }
+    for is_compacted in [false, true] {
+        let mut member = Member::new("one");
+        as_etcd(&mut member).start();
+        put(&member, "deleted");
+        let transaction =
+            r#"printf '\ndel deleted\nput created 1\n\n\n' | etcdctl --endpoints "$0" txn | grep -q SUCCESS"#;
+        run(Command::new("sh").args(["-c", transaction, &member.client_url]));
+        if is_compacted {
+            member.etcdctl(&["compact", "3", "--physical"]);
+        }
+        member.stop();
+        as_raftkv(&mut member).start();
+        put(&member, "deleted");
+        put(&member, "created");
+        member.stop();
+        member.start();
+        for (key, event) in [("deleted", "DELETE deleted"), ("created", "PUT created")] {
+            let first = first_event(&member, key, 3);
+            assert!(first.contains(if is_compacted { "compacted" } else { event }), "{first}");
+        }
+        assert_eq!(first_event(&member, "", 4), "PUT deleted");
+        assert_eq!(member.etcdctl(&["get", "", "--prefix", "--rev=3"]), "created\n1\n");
+    }
+}
+
+#[test]
+fn a_learner_whose_peer_url_was_updated_gets_no_vote() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = [Member::new("voter"), Member::new("learner")];
+    // The voter has the update in a snapshot, and the learner in its log.
+    as_etcd(&mut all[0]).flag("--strict-reconfig-check=false").start();
+    let added = all[0].etcdctl(&["member", "add", "learner", "--learner", "--peer-urls", &Member::new("old").peer_url]);
+    let id = added.split_whitespace().nth(1).unwrap();
+    all[0].etcdctl(&["member", "update", id, "--peer-urls", &all[1].peer_url]);
+    all[0].stop();
+    all[0].flag("--snapshot-count=1").start();
+    let cluster = format!("--initial-cluster={}", initial_cluster(&all));
+    as_etcd(&mut all[1]).flag(cluster).flag("--initial-cluster-state=existing").start();
+    put(&all[0], "a");
+    eventually("the learner has the write", || all[1].etcdctl(&["get", "a", "--consistency=s"]).contains("value"));
+    stop_all(&mut all);
+
+    start_raftkv(&mut all);
+    let rows = listed(&all[0]);
+    assert!(rows[0].ends_with("true") && rows[1].ends_with("false"), "{rows:?}");
+}
+
+#[test]
+fn an_outdated_member_names_itself_and_leaves_the_cluster_alone() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut all = members(3);
+    all.iter_mut().for_each(|member| _ = member.flag("--strict-reconfig-check=false"));
+    start_etcd(&mut all);
+    put(&all[0], "a");
+    all[2].stop();
+    put(&all[0], "b");
+    let list = all[0].etcdctl(&["member", "list"]);
+    let lost = list.lines().find(|row| row.contains(", m3,")).unwrap().split(',').next().unwrap();
+    all[0].etcdctl(&["member", "remove", lost]);
+    put(&all[0], "c");
+    stop_all(&mut all[..2]);
+    run(Command::new("cp").args(["-a", "data", "copy"]).current_dir(all[1].dir()));
+
+    as_raftkv(&mut all[0]).spawn();
+    assert_refused(&mut all[2], "this member's data are outdated: the newer log of m1");
+    as_raftkv(&mut all[1]).start();
+    assert_refused(&mut all[2], "this member's data are outdated: the cluster of");
+    put(&all[0], "d");
+    all[1].stop();
+    run(Command::new("sh").args(["-c", "rm -r data && mv copy data"]).current_dir(all[1].dir()));
+    assert_refused(&mut all[1], "this member's data are outdated: the cluster of m1");
+}
+
+#[test]
+fn a_rehearsal_describes_a_snapshot_and_refuses_a_damaged_one() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = Member::new("one");
+    as_etcd(&mut member).start();
+    member.etcdctl(&["put", "leased", "1", "--lease", &grant(&member)]);
+    member.etcdctl(&["member", "add", "late", "--learner", "--peer-urls", &Member::new("late").peer_url]);
+    for words in ["user add root:secret", "user grant-role root root", "role add r", "role grant-permission r read z a"]
+    {
+        member.etcdctl(&Vec::from_iter(words.split(' ')));
+    }
+    member.etcdctl(&["snapshot", "save", "saved"]);
+    let snapshot = member.dir().join("saved");
+    let settings = raftkv_takeover::RehearsalSettings {
+        snapshot: &snapshot,
+        temporary_folder: member.dir(),
+        name: "one",
+        peer_urls: &[],
+        segment_bytes: 0,
+    };
+    let found = raftkv_takeover::rehearse(&settings).unwrap();
+    assert_eq!((found.revision, found.keys, found.leases, found.users, found.members.len()), (2, 1, 1, 1, 2));
+    assert!(found.own_member.is_some() && found.requirements.peer_urls.is_empty());
+    let warnings = found.warnings.join("\n");
+    assert!(warnings.contains("grants nothing") && warnings.contains("is not awaited"), "{warnings}");
+
+    fs::File::options().write(true).open(&snapshot).unwrap().write_all_at(b"damage", 2000).unwrap();
+    assert!(raftkv_takeover::rehearse(&settings).err().unwrap().to_string().contains("SHA-256"));
+}

@@ -48,6 +48,10 @@ fn load(mut converted: Converted) -> (Store, String) {
     converted.source.read_to_end(&mut image).unwrap();
     assert_eq!(image.len() as u64, converted.bytes);
     let store = ImageReader::open(&image[..]).unwrap().load(|_| Ok(())).unwrap();
+    let ImageContent { revision, keys, data_bytes, has_authentication, .. } = converted.content;
+    let view = store.view();
+    assert_eq!((revision, keys, data_bytes), (view.revision(), view.len() as u64, view.bytes()));
+    assert_eq!(has_authentication, view.access().mode() == AccessMode::On);
     (store, converted.warnings.join("\n"))
 }
 
@@ -135,6 +139,23 @@ fn a_compaction_or_a_bump_raises_the_revision() {
 }
 
 #[test]
+fn the_changes_of_the_last_revision_are_known_unless_it_is_compacted_or_too_large() {
+    let last_changes = |etcd: &Etcd| converted(&etcd.file()).unwrap().content.last_changes;
+    let mut etcd = Etcd::new();
+    etcd.put(b"a", b"1", 0);
+    etcd.put(b"b", b"1", 0);
+    etcd.set("meta", b"finishedCompactRev", &revision_key(2));
+    // The same revision also deletes `a`.
+    let second_change = [&revision_key(3)[..16], b"\x01t"].concat();
+    etcd.set("key", &second_change, b"\x0a\x01a");
+    assert_eq!(last_changes(&etcd), Some([b"a", b"b"].map(|key| key[..].into()).into()));
+    etcd.set("meta", b"scheduledCompactRev", &revision_key(3));
+    assert_eq!(last_changes(&etcd), None);
+    etcd.delete(&vec![b'k'; LAST_CHANGES_BYTES_MAX]);
+    assert_eq!(last_changes(&etcd), None);
+}
+
+#[test]
 fn leases_keep_their_ids_their_keys_and_their_time() {
     let (mut etcd, negative) = (Etcd::new(), (-5_i64).cast_unsigned());
     etcd.grant(7, 60, 0);
@@ -157,10 +178,12 @@ fn leases_keep_their_ids_their_keys_and_their_time() {
 }
 
 #[test]
-fn too_many_leases_are_refused() {
+fn many_leases_need_their_feature_level() {
     let mut etcd = Etcd::new();
     (1..=LEASES_MAX as u64 + 1).for_each(|id| etcd.grant(id, 60, 0));
-    assert_refused(&etcd.file(), &format!("more than {LEASES_MAX} leases"));
+    let image = converted(&etcd.file()).unwrap();
+    assert_eq!(image.leases, LEASES_MAX as u64 + 1);
+    assert_eq!(ImageReader::open(image.source).unwrap().about().level, MANY_LEASES_LEVEL);
 }
 
 #[test]

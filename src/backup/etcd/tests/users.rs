@@ -75,3 +75,30 @@ fn users_that_do_not_fit_stop_the_conversion() {
     add_user(&mut etcd, "two\nlines", "", &[]);
     assert_refused(&etcd.file(), "does not fit into raftkv: the name of the user has a control character");
 }
+
+#[test]
+fn a_rule_without_keys_grants_nothing() {
+    for (key, end) in [("", ""), ("", "\0"), ("", "z"), ("m", "m"), ("m", "a"), ("\0\0", "\0\0")] {
+        let mut etcd = Etcd::new();
+        add_role(&mut etcd, "void", &[(2, key, end), (2, key, end)]);
+        add_user(&mut etcd, "ada", "", &["void"]);
+        let (store, warnings) = restored(&etcd);
+        for probe in [&b"\0"[..], b"\0\0", b"a", b"m", b"zz"] {
+            assert!(!has_right(&store, "ada", Right::Key(Permission::Read, probe)), "{key:?} to {end:?}");
+        }
+        assert!(warnings.contains("which grants nothing"), "{warnings}");
+    }
+}
+
+#[test]
+fn a_rule_at_the_least_key_grants_the_same_keys_as_in_etcd() {
+    for (end, granted) in [("", [true, false, false]), ("b", [true, true, false]), ("\0", [true, true, true])] {
+        let mut etcd = Etcd::new();
+        add_role(&mut etcd, "team", &[(0, "\0", end), (0, "\0", end)]);
+        add_user(&mut etcd, "ada", "", &["team"]);
+        let (store, _) = restored(&etcd);
+        let may = |permission, key: &str| has_right(&store, "ada", Right::Key(permission, key.as_bytes()));
+        assert_eq!(["\0", "a", "z"].map(|key| may(Permission::Read, key)), granted, "{end:?}");
+        assert!(!may(Permission::Write, "\0"));
+    }
+}
