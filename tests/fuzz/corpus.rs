@@ -9,6 +9,9 @@ use super::etcd_writer::Etcd;
 pub use super::grpc_corpus::{grpc_session, http2_connection};
 use super::mutator::{self, Shape};
 use super::protobuf::{self, Field, Value};
+pub use super::takeover_corpus::{
+    etcd_database_facts, etcd_log_file, etcd_log_records, etcd_snap_file, takeover_answer, takeover_request,
+};
 use super::targets::{self, EDIT_BYTES, MAGIC};
 use crate::templates;
 

@@ -18,6 +18,7 @@ mod http2_streams;
 mod inflater;
 mod mutator;
 mod protobuf;
+mod takeover_corpus;
 mod targets;
 #[path = "../interfaces/foreign/templates.rs"]
 mod templates;
@@ -74,6 +75,12 @@ targets! {
     term_slots: term_slots, Bytes, 10_000;
     image_chunk: image_chunk, Bytes, 40_000;
     etcd_snapshot: etcd_snapshot, Bytes, 10_000;
+    etcd_log_file: etcd_log_file, Bytes, 20_000;
+    etcd_log_records: etcd_log_records, Protobuf, 20_000;
+    etcd_snap_file: etcd_snap_file, Protobuf, 5000;
+    etcd_database_facts: etcd_database_facts, Bytes, 5000;
+    takeover_answer: takeover_answer, Protobuf, 10_000;
+    takeover_request: takeover_request, Bytes, 10_000;
     http_request: http_request, Bytes, 20_000;
     http_transaction: http_transaction, Bytes, 20_000;
     gateway_request: gateway_request, Bytes, 10_000;

@@ -24,11 +24,16 @@ impl Workspace for InMemory {
     }
 }
 
-/// A database is refused with a cause, or becomes an intact image. Zeros fill its last page, so that most inputs pass the
-/// check of the length.
-pub fn etcd_snapshot(bytes: &[u8]) -> bool {
+/// Zeros fill the last page, so that most inputs pass the check of the length.
+pub(super) fn with_whole_pages(bytes: &[u8]) -> Vec<u8> {
     let mut file = bytes.to_vec();
     file.resize(bytes.len().next_multiple_of(PAGE_BYTES), 0);
+    file
+}
+
+/// A database is refused with a cause, or becomes an intact image.
+pub fn etcd_snapshot(bytes: &[u8]) -> bool {
+    let file = with_whole_pages(bytes);
     let head = ImageHead { taken_ms: 0, cluster_name: "demo".into() };
     let converted =
         match within_memory(&file, || convert_etcd(Cursor::new(&file), file.len() as u64, &head, &mut InMemory)) {

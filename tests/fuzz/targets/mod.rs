@@ -17,7 +17,10 @@
 //! | `http2_connection` | the size of the pieces in one byte, eight bytes that choose calls, then the bytes of a connection |
 //! | `term_slots` | flags, then both slots; see the function |
 //! | `image_chunk` | the kind of the chunk in one byte, then its payload |
-//! | `etcd_snapshot` | a database of etcd, without a SHA-256 |
+//! | `etcd_snapshot`, `etcd_database_facts` | a database of etcd, without a SHA-256 |
+//! | `etcd_log_file`; `etcd_log_records` | the first file of etcd's log; its records as one message, without checksums |
+//! | `etcd_snap_file` | a file with etcd's v2 store, or its content without the checksum |
+//! | `takeover_answer`, `takeover_request` | a member's status, with or without its head; the bytes of a connection |
 //! | `wal_damaged`, `wal_forged` | edits of a data directory; see `edits` |
 //!
 //! Each function panics if one of these rules is broken:
@@ -39,6 +42,7 @@ mod port;
 mod resp;
 mod session;
 mod storage;
+mod takeover;
 mod wal;
 mod wire;
 
@@ -53,6 +57,9 @@ pub use port::PurePort;
 pub use resp::resp_session;
 pub use session::session;
 pub use storage::{identity, image_chunk, suspect_mark, term_slots};
+pub use takeover::{
+    etcd_database_facts, etcd_log_file, etcd_log_records, etcd_snap_file, takeover_answer, takeover_request,
+};
 pub use wal::{wal_damaged, wal_forged};
 pub use wire::{
     FROM, INSTANCE, MAGIC, TO, client_frame, client_reply, envelope, first_frame, frames, hello, hello_reply, members,
