@@ -2,6 +2,7 @@
 //!
 //! webpki ends a chain at the first certificate of `ca.pem`, and checks nothing about that *anchor*. Here an anchor
 //! counts only within its dates and while no list revokes it. If the files hold its issuer, the issuer must count too.
+//! With [`TlsRules`](crate::TlsRules), the dates of that issuer don't count, as in etcd.
 
 use std::time::SystemTime;
 
@@ -11,8 +12,12 @@ use webpki::VerifiedPath;
 
 use super::CertificateError;
 use super::contents::{BlockPlace, Contents, Item};
+use super::files::PemFiles;
+use super::go_rules::Constraints;
 use super::lifetime::Lifetime;
+use super::listed_serials::ListedSerials;
 use super::revocations::Revocations;
+use super::verifier::Side;
 use super::x509::{Algorithms, Certificate, Signer};
 
 /// Most issuers above one certificate, as in webpki. The limit also ends the circles of cross-signed authorities.
@@ -28,6 +33,9 @@ pub(super) struct Authorities {
     /// The entries on which the own certificate depends, starting with that certificate.
     own_line: Vec<usize>,
     revocations: Revocations,
+    serials: Option<ListedSerials>,
+    /// The files have rules, so chains must also pass etcd's checks.
+    follows_etcd: bool,
 }
 
 #[derive(Debug)]
@@ -40,7 +48,7 @@ struct AuthorityEntry {
 }
 
 impl Authorities {
-    pub fn new(contents: &Contents, algorithms: Algorithms) -> Result<Authorities, CertificateError> {
+    pub fn new(files: &PemFiles, contents: &Contents, algorithms: Algorithms) -> Result<Authorities, CertificateError> {
         let trusted = || contents.node_authorities.iter().chain(&contents.client_authorities);
         let anchors = trusted().map(anchor).collect::<Result<Vec<_>, _>>()?;
         let mut entries = trusted().chain(&contents.chain).map(AuthorityEntry::new).collect::<Result<Vec<_>, _>>()?;
@@ -55,15 +63,25 @@ impl Authorities {
             };
             let issuers: Vec<_> =
                 (0..entries.len()).filter(|&at| has_signed(&entries[at].certificate.signer)).collect();
-            entries[index].is_revoked = match issuers.first() {
+            let is_listed = files.serials.as_ref().is_some_and(|serials| serials.names(certificate));
+            let is_revoked = match issuers.first() {
                 Some(&issuer) => revocations.check(certificate, &entries[issuer].certificate).is_err(),
                 None => !certificate.is_self_issued() && revocations.names(certificate),
             };
+            entries[index].is_revoked = is_listed || is_revoked;
             entries[index].issuers = issuers;
         }
         let own_line =
             if contents.chain.is_empty() { Vec::new() } else { longest_line(&entries, anchors.len(), DEPTH_MAX) };
-        Ok(Authorities { entries, anchors, node_anchor_count: contents.node_authorities.len(), own_line, revocations })
+        Ok(Authorities {
+            entries,
+            anchors,
+            node_anchor_count: contents.node_authorities.len(),
+            own_line,
+            revocations,
+            serials: files.serials.clone(),
+            follows_etcd: files.rules.is_some(),
+        })
     }
 
     pub fn of_nodes(&self) -> &[TrustAnchor<'static>] {
@@ -78,26 +96,48 @@ impl Authorities {
         !self.revocations.is_empty()
     }
 
+    /// Why the list of serial numbers is unreadable.
+    pub fn list_fault(&self) -> Option<&CertificateError> {
+        self.serials.as_ref()?.fault.as_ref()
+    }
+
+    /// Checks all certificates that the other side has sent, whether its chain needs them or not.
+    pub fn check_shown(&self, shown: &[Vec<u8>]) -> Result<(), Fault> {
+        for der in shown.iter().filter(|_| self.follows_etcd) {
+            let certificate = Certificate::parse(der).ok_or(Fault::BadEncoding)?;
+            if self.serials.as_ref().is_some_and(|serials| serials.contains(&certificate)) {
+                return Err(Fault::Revoked);
+            }
+        }
+        Ok(())
+    }
+
     /// Checks a chain that webpki has built from the anchors of this value.
-    pub fn check(&self, path: &VerifiedPath<'_>, now: SystemTime) -> Result<(), Error> {
+    pub fn check(&self, path: &VerifiedPath<'_>, side: Side, now: SystemTime) -> Result<(), Error> {
         let index = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
         let index = index.ok_or(Fault::UnknownIssuer)?;
         self.check_entry(index, now, DEPTH_MAX)?;
-        if self.revocations.is_empty() {
+        if self.revocations.is_empty() && !self.follows_etcd {
             return Ok(());
         }
         let shown = [path.end_entity().der()].into_iter().chain(path.intermediate_certificates().map(|one| one.der()));
         let shown: Vec<_> =
             shown.map(|der| Certificate::parse(&der)).collect::<Option<_>>().ok_or(Fault::BadEncoding)?;
-        let issuers = shown.iter().skip(1).chain([&self.entries[index].certificate]);
+        let chain = || shown.iter().chain([&self.entries[index].certificate]);
+        if self.follows_etcd {
+            Constraints::check_chain(chain().map(|certificate| &certificate.constraints), side)?;
+        }
+        let issuers = chain().skip(1);
         shown.iter().zip(issuers).try_for_each(|(certificate, issuer)| self.revocations.check(certificate, issuer))
     }
 
     /// Whether `der` is itself one of the first `anchor_count` authorities, and still counts.
-    pub fn is_valid_anchor(&self, der: &[u8], anchor_count: usize, now: SystemTime) -> bool {
+    pub fn is_valid_anchor(&self, der: &[u8], anchor_count: usize, side: Side, now: SystemTime) -> bool {
         let Some(shown) = Certificate::parse(der) else { return false };
         let index = self.entries[..anchor_count].iter().position(|entry| entry.certificate.signed == shown.signed);
-        index.is_some_and(|index| self.check_entry(index, now, DEPTH_MAX).is_ok()) && !self.revocations.names(&shown)
+        index.is_some_and(|index| self.check_entry(index, now, DEPTH_MAX).is_ok())
+            && !self.revocations.names(&shown)
+            && (!self.follows_etcd || Constraints::check_chain([&shown.constraints], side).is_ok())
     }
 
     /// The faults without a context stand for an authority's dates. webpki's faults for dates always have a context.
@@ -106,10 +146,11 @@ impl Authorities {
         if *is_revoked {
             return Err(Fault::Revoked);
         }
-        if now > certificate.lifetime.end {
+        let has_dates = depth == DEPTH_MAX || !self.follows_etcd;
+        if has_dates && now > certificate.lifetime.end {
             return Err(Fault::Expired);
         }
-        if now < certificate.lifetime.start {
+        if has_dates && now < certificate.lifetime.start {
             return Err(Fault::NotValidYet);
         }
         // The files may hold an expired certificate of the issuer beside its renewal.
@@ -145,7 +186,7 @@ impl Authorities {
                 "this authority or its issuer has expired, so it admits nobody; renew it or remove it"
             }
             Err(_) => "this authority or its issuer is not valid yet, so it admits nobody; check the clocks",
-            Ok(()) if !certificate.is_authority && !certificate.is_self_issued() => {
+            Ok(()) if !certificate.is_authority && !certificate.is_self_issued() && !self.follows_etcd => {
                 "this certificate is no authority; put the certificate of its issuer in its place"
             }
             Ok(()) if issuers.is_empty() && self.revocations.names(certificate) => {
@@ -176,8 +217,11 @@ impl Authorities {
         })
     }
 
-    /// Refuses this reading if it would lift revocations of the reading `in_use`.
+    /// Refuses this reading if it would lift revocations of the reading `in_use`. With etcd's flags, each list takes effect.
     pub fn succeed(&mut self, in_use: &Authorities) -> Result<(), CertificateError> {
+        if self.follows_etcd {
+            return Ok(());
+        }
         let trusted = &self.entries[..self.anchors.len()];
         let is_trusted = |signer: &Signer| trusted.iter().any(|entry| entry.certificate.signer == *signer);
         let keeps_trust = |signer: Option<&Signer>| {

@@ -8,6 +8,7 @@ use raftkv_base::NodeId;
 use raftkv_base::limits::TLS_RELOAD_INTERVAL;
 
 use super::files::PemFiles;
+use super::listed_serials::ListedSerials;
 use super::{CertificateError, Counterpart, TlsFiles, TlsSession, Trust};
 
 /// Most reports about single blocks of the files. A system's bundle of authorities could fill each status otherwise.
@@ -49,7 +50,10 @@ impl Certificates {
         let trust = Trust::new(&read, node, None)?;
         trust.expired.clone().map_or(Ok(()), Err)?;
         if let Some(certificate) = read.certificate().filter(|_| trust.is_revoked) {
-            return Err(certificate.error("it is revoked; raftkv certs add makes a new certificate"));
+            return Err(certificate.error(match read.rules {
+                Some(_) => "it is revoked: the list has its serial number, or that of another certificate of this node",
+                None => "it is revoked; raftkv certs add makes a new certificate",
+            }));
         }
         let trust = Mutex::new(Arc::new(trust));
         let read = Mutex::new((read, Instant::now()));
@@ -92,17 +96,28 @@ impl Certificates {
     pub fn reload(&self) {
         let (in_use, looked_at) = &mut *locked(&self.0.read);
         *looked_at = Instant::now();
-        let reloaded = self.0.files.read(Some(in_use)).and_then(|read| {
-            if read != *in_use {
-                let before = self.trust();
-                let trust = Arc::new(Trust::new(&read, self.0.node, Some(&before))?);
-                let is_new_fault = read.certificate() != in_use.certificate() || before.expires > SystemTime::now();
-                trust.expired.clone().filter(|_| is_new_fault).map_or(Ok(()), Err)?;
-                (*locked(&self.0.trust), *in_use) = (trust, read);
-            }
+        // A fault in another file must not hold back a new list of serial numbers.
+        let serials = in_use.serials.as_ref().map(ListedSerials::read_again);
+        let listed = if serials == in_use.serials {
             Ok(())
-        });
-        *locked(&self.0.failure) = reloaded.err();
+        } else {
+            self.replace(PemFiles { serials, ..in_use.clone() }, in_use)
+        };
+        let reloaded = self.0.files.read(Some(in_use)).and_then(|read| self.replace(read, in_use));
+        *locked(&self.0.failure) = listed.and(reloaded).err();
+    }
+
+    fn replace(&self, read: PemFiles, in_use: &mut PemFiles) -> Result<(), CertificateError> {
+        if read == *in_use {
+            return Ok(());
+        }
+        let before = self.trust();
+        let trust = Arc::new(Trust::new(&read, self.0.node, Some(&before))?);
+        let is_new_fault = read.certificate() != in_use.certificate() || before.expires > SystemTime::now();
+        trust.expired.clone().filter(|_| is_new_fault).map_or(Ok(()), Err)?;
+        *locked(&self.0.trust) = trust;
+        *in_use = read;
+        Ok(())
     }
 
     /// The problems of the own certificates, with their solutions.
@@ -116,7 +131,10 @@ impl Certificates {
         let failure = locked(&self.0.failure).clone();
         let failure = failure
             .map(|error| format!("it keeps its earlier certificates and revocations until this is fixed: {error}"));
-        let own = about_expiry(&trust, now).into_iter().chain(revoked).chain(unlisted).chain(failure);
+        let unreadable = trust.authorities().list_fault();
+        let unreadable = unreadable
+            .map(|error| format!("it refuses all new connections with a certificate until this is fixed: {error}"));
+        let own = about_expiry(&trust, now).into_iter().chain(revoked).chain(unlisted).chain(unreadable).chain(failure);
         own.chain(about_blocks(&trust, now)).collect()
     }
 }

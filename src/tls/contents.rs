@@ -74,12 +74,7 @@ impl Contents {
         let client_authorities = files.client_authority.as_ref().map(|file| take(file, BlockKind::Certificate));
         let client_authorities = client_authorities.transpose()?.unwrap_or_default();
         if let Some(file) = &files.revocations {
-            match file.der_list().filter(|_| files.rules.is_some()) {
-                Some(block) => {
-                    all.push(Item { place: BlockPlace { path: file.path.clone(), line: block.line }, block })
-                }
-                None => _ = take(file, BlockKind::List)?,
-            }
+            take(file, BlockKind::List)?;
         }
         all.sort_by(|one, other| (&one.place.path, one.place.line).cmp(&(&other.place.path, other.place.line)));
         all.dedup_by(|one, other| one.place == other.place && one.block.der == other.block.der);
@@ -90,6 +85,19 @@ impl Contents {
         let unused = unused.filter_map(about_unused).collect();
         Ok(Contents { chain, key, dialing_chain, dialing_key, node_authorities, client_authorities, lists, unused })
     }
+}
+
+/// The lists of a file in DER or PEM.
+pub(super) fn lists_of(file: &PemFile) -> Result<Vec<Item>, CertificateError> {
+    match file.der_list() {
+        Some(block) => Ok(vec![Item { place: BlockPlace { path: file.path.clone(), line: block.line }, block }]),
+        None => items_of_kind(file, BlockKind::List),
+    }
+}
+
+/// At least one block.
+pub(super) fn items_of_kind(file: &PemFile, kind: BlockKind) -> Result<Vec<Item>, CertificateError> {
+    Ok(items_of(file, kind)?.into_iter().filter(|item| item.block.kind == kind).collect())
 }
 
 /// All blocks of a file. At least one of them is of the `required` kind.

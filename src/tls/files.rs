@@ -1,6 +1,6 @@
 //! Reads the PEM files of a client or a node. Any of them may hold a key by mistake, so no error quotes a file.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use raftkv_base::guard::{Guard, holds};
 
 use super::TlsRules;
+use super::listed_serials::ListedSerials;
 use super::pem::{Block, BlockKind, pem_blocks, pem_text};
 use crate::limits::TLS_FILE_BYTES_MAX;
 
@@ -40,6 +41,8 @@ pub struct TlsFiles {
     pub directory: Option<PathBuf>,
     /// `None`: the files serve both clients and peers.
     pub(super) rules: Option<Box<TlsRules>>,
+    /// Stands in for the files of the certificate and the key.
+    unwritten: Option<Box<OwnFiles>>,
 }
 
 impl TlsFiles {
@@ -52,13 +55,24 @@ impl TlsFiles {
             revocations: None,
             directory: None,
             rules: None,
+            unwritten: None,
         }
     }
 
-    /// With rules, the path of the authority may be empty, and the revocation list may be in DER.
+    /// With rules, the path of the authority may be empty, and the revocation list has etcd's meaning.
     #[doc(hidden)]
     pub fn with_rules(self, rules: TlsRules) -> TlsFiles {
         TlsFiles { rules: Some(Box::new(rules)), ..self }
+    }
+
+    /// Takes the own certificate and its key from these PEM texts, for a check that must write no file.
+    #[doc(hidden)]
+    pub fn with_unwritten(self, certificate: String, key: String) -> TlsFiles {
+        let own = OwnFiles {
+            certificate: PemFile { path: self.certificate.clone(), content: certificate.into() },
+            key: PemFile { path: self.key.clone(), content: key.into() },
+        };
+        TlsFiles { unwritten: Some(Box::new(own)), ..self }
     }
 
     /// For a client that shows no certificate, and logs in instead. Only a node in [`TlsMode::Login`](crate::TlsMode::Login) accepts it.
@@ -82,6 +96,7 @@ impl TlsFiles {
     }
 
     /// An optional file that is `in_use` becomes required. Otherwise its loss would lift all revocations.
+    /// The listed serial numbers stay those `in_use`, because they are reloaded apart from the other files.
     pub(super) fn read(&self, in_use: Option<&PemFiles>) -> Result<PemFiles, CertificateError> {
         let optional = |named: &Option<PathBuf>, names: &[&str], in_use: Option<&PemFile>| {
             let found = self.directory.as_ref().and_then(|directory| first_present(directory, names));
@@ -99,14 +114,25 @@ impl TlsFiles {
         let dialing = self.rules.as_ref().and_then(|rules| rules.dialing.as_ref());
         let has_authority = self.rules.is_none() || !self.authority.as_os_str().is_empty();
         let has_own = [&self.certificate, &self.key].iter().any(|path| !path.as_os_str().is_empty());
-        Ok(PemFiles {
-            own: has_own.then(|| OwnFiles::read(&self.certificate, &self.key)).transpose()?,
+        let own = match &self.unwritten {
+            Some(own) => Some(OwnFiles::clone(own)),
+            None => has_own.then(|| OwnFiles::read(&self.certificate, &self.key)).transpose()?,
+        };
+        let mut files = PemFiles {
+            own,
             dialing: dialing.map(|(certificate, key)| OwnFiles::read(certificate, key)).transpose()?,
             rules: self.rules.as_deref().cloned(),
             authority: has_authority.then(|| PemFile::read(&self.authority)).transpose()?,
             client_authority: optional(&self.client_authority, &["client-ca.pem"], clients_in_use)?,
-            revocations: optional(&self.revocations, &["crl.pem", "ca.crl"], lists_in_use)?,
-        })
+            revocations: None,
+            serials: in_use.and_then(|files| files.serials.clone()),
+        };
+        match self.revocations.as_ref().filter(|_| self.rules.is_some()) {
+            Some(path) if files.serials.is_none() => files.serials = Some(ListedSerials::read(path)?),
+            Some(_) => {}
+            None => files.revocations = optional(&self.revocations, &["crl.pem", "ca.crl"], lists_in_use)?,
+        }
+        Ok(files)
     }
 }
 
@@ -132,7 +158,7 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     }
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(super) struct PemFiles {
     /// `None`: a client that logs in without a certificate.
     pub own: Option<OwnFiles>,
@@ -142,6 +168,8 @@ pub(super) struct PemFiles {
     pub authority: Option<PemFile>,
     pub client_authority: Option<PemFile>,
     pub revocations: Option<PemFile>,
+    /// With rules, it replaces `revocations`.
+    pub serials: Option<ListedSerials>,
 }
 
 impl PemFiles {
@@ -150,7 +178,7 @@ impl PemFiles {
     }
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct OwnFiles {
     pub certificate: PemFile,
     pub key: PemFile,
@@ -162,14 +190,21 @@ impl OwnFiles {
     }
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(super) struct PemFile {
     pub path: PathBuf,
     content: Vec<u8>,
 }
 
+/// The content may be a key.
+impl fmt::Debug for PemFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PemFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
 impl PemFile {
-    fn read(path: &Path) -> Result<PemFile, CertificateError> {
+    pub fn read(path: &Path) -> Result<PemFile, CertificateError> {
         check_file_name(path)?;
         let mut file = PemFile { path: path.to_path_buf(), content: Vec::new() };
         let read =

@@ -12,9 +12,11 @@
 //! | `contents` | sorts the blocks by their use, and reports the unused ones |
 //! | `x509`, `lifetime` | the facts of a certificate or a revocation list |
 //! | `revocations` | assigns each list to its authority |
+//! | `listed_serials` | the list of etcd's flags, which revokes by serial number alone |
 //! | `authorities` | decides which authorities still count |
 //! | `names` | compares the names in a certificate |
 //! | `rules`, `protocols` | the rules of a node with separate files for clients and peers; its versions and cipher suites |
+//! | `go_rules` | the differences between webpki and etcd's verifier |
 //! | `verifier` | checks the chain of the other side |
 //! | `trust` | one reading of the files: the settings for rustls, and the checks of certificates |
 //! | `certificates` | the current reading, which all ports of a process share |
@@ -29,9 +31,11 @@ mod certificates;
 mod client_hello;
 mod contents;
 mod files;
+mod go_rules;
 mod lifetime;
 #[doc(hidden)]
 pub mod limits;
+mod listed_serials;
 mod names;
 mod peer_stream;
 mod pem;
@@ -58,7 +62,7 @@ pub use {
     protocols::{Protocols, TlsVersion},
     rules::{Counterpart, TlsRules},
     session::TlsSession,
-    trust::{AUTHORITY_NAME, Anonymous, Trust},
+    trust::{AUTHORITY_NAME, Anonymous, ClientVerdict, Trust},
     x509::RevocationList,
 };
 

@@ -1,10 +1,12 @@
 //! Compares the names in a certificate with the expected ones. It verifies no signature. Pure.
 
 use raftkv_base::NodeId;
-use rustls::Error;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
+use rustls::{CertificateError as Fault, Error};
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
+use x509_parser::x509::AttributeTypeAndValue;
 
 /// Nobody looks these names up, and no public authority can certify them.
 #[doc(hidden)]
@@ -58,10 +60,13 @@ impl AllowedNames {
     pub(super) fn admit(&self, certificate: &CertificateDer<'_>) -> bool {
         match self {
             AllowedNames::Any => true,
-            AllowedNames::CommonNames(names) => common_name(certificate).is_some_and(|name| names.contains(&name)),
+            AllowedNames::CommonNames(names) => last_common_name(certificate).is_some_and(|name| names.contains(&name)),
             AllowedNames::Hosts(hosts) => {
-                // A pattern is no host name, and matches only the same pattern.
-                hosts.iter().any(|host| check_host(certificate, host).or(check_exact_name(certificate, host)).is_ok())
+                hosts.iter().any(|host| match server_name(host) {
+                    Ok(name) => check_server_name(certificate, &name).is_ok(),
+                    // A pattern is no host name, and matches only the same pattern.
+                    Err(_) => check_exact_name(certificate, host).is_ok(),
+                })
             }
         }
     }
@@ -75,24 +80,62 @@ pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     name.as_str().ok().map(str::to_string)
 }
 
+/// The name that etcd takes from a subject.
+pub(super) fn last_common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    text_of(certificate.subject().iter_common_name().last()?)
+}
+
+/// Older tools choose the last two encodings for a name with a character such as `_`.
+fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
+        Tag::T61String if bytes.is_ascii() => String::from_utf8(bytes.to_vec()).ok(),
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
+        }
+        _ => attribute.as_str().ok().map(str::to_string),
+    }
+}
+
 pub(super) fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 pub(super) fn check_host(certificate: &CertificateDer<'_>, host: &str) -> Result<(), Error> {
-    rustls::client::verify_server_name(&ParsedCertificate::try_from(certificate)?, &server_name(host)?)
+    check_server_name(certificate, &server_name(host)?)
 }
 
-/// A wildcard would pass as every node, so a removed node could return under another id.
-fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), Error> {
+/// webpki skips a wildcard before a single label, as in `*.etcd`. Go matches it, and the pods of a StatefulSet rely on that.
+pub(super) fn check_server_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+    let checked = rustls::client::verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
+    let (Err(Error::InvalidCertificate(Fault::NotValidForNameContext { .. })), ServerName::DnsName(host)) =
+        (&checked, name)
+    else {
+        return checked;
+    };
+    let wildcard = host.as_ref().split_once('.').map(|(_, domain)| format!("*.{domain}"));
+    if wildcard.is_some_and(|wildcard| has_dns_name(certificate, &wildcard)) {
+        return Ok(());
+    }
+    checked
+}
+
+fn has_dns_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let parsed = x509_parser::parse_x509_certificate(certificate).ok();
     let names = parsed.as_ref().and_then(|(_, parsed)| parsed.subject_alternative_name().ok()?);
     let is_exact =
         |other: &GeneralName<'_>| matches!(other, GeneralName::DNSName(other) if other.eq_ignore_ascii_case(name));
-    match names.is_some_and(|names| names.value.general_names.iter().any(is_exact)) {
-        true => Ok(()),
-        false => Err(Error::General(format!("its certificate needs the name {name} itself, not a wildcard"))),
+    names.is_some_and(|names| names.value.general_names.iter().any(is_exact))
+}
+
+/// A wildcard would pass as every node, so a removed node could return under another id.
+fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), Error> {
+    if has_dns_name(certificate, name) {
+        return Ok(());
     }
+    Err(Error::General(format!("its certificate needs the name {name} itself, not a wildcard")))
 }
 
 pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, Error> {

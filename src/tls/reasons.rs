@@ -4,6 +4,8 @@ use std::io;
 
 use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
 
+use super::go_rules::Violation;
+
 /// The error of a connection. No socket returns its kind for a read or a write.
 pub fn refusal(error: &Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", reason(error)))
@@ -27,7 +29,9 @@ pub fn reason(error: &Error) -> String {
                 .into()
         }
         Error::AlertReceived(Alert::CertificateRequired) => {
-            "it needs a certificate from this side; only a node with --tls-mode login does not".into()
+            "it needs a certificate from this side; only a node with --tls-mode login does not. A peer URL of raftkv etcd \
+             needs a certificate of the peers' authority, unless the node has RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL=on"
+                .into()
         }
         Error::NoCertificatesPresented => "it has shown no certificate".into(),
         Error::PeerIncompatible(what) => {
@@ -64,6 +68,13 @@ fn of_fault(fault: &Fault) -> String {
         }
         Fault::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
             "is that of an authority; issue it with basicConstraints=CA:FALSE".into()
+        }
+        Fault::Other(other) if other.0.is::<Violation>() => other.to_string(),
+        Fault::Other(other) if other.to_string() == "UnsupportedCriticalExtension" => {
+            "has a critical extension that raftkv can't check; issue it without the mark critical".into()
+        }
+        Fault::UnsupportedSignatureAlgorithmContext { .. } => {
+            "has a signature of an unsupported kind, such as SHA-1; issue it with SHA-256".into()
         }
         other => format!("is refused: {other}"),
     }

@@ -16,7 +16,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 
-use super::names::common_name;
+use super::names::{common_name, last_common_name};
 use super::reasons::refusal;
 use super::verifier::Verifier;
 
@@ -83,6 +83,11 @@ impl TlsSession {
     /// The common name of the other side's verified certificate. `None` also if its subject has several.
     pub fn common_name(&self) -> Option<String> {
         common_name(self.chain().first().filter(|_| self.is_authenticated())?)
+    }
+
+    /// Like [`TlsSession::common_name`], but the last of several names counts, as in etcd.
+    pub fn last_common_name(&self) -> Option<String> {
+        last_common_name(self.chain().first().filter(|_| self.is_authenticated())?)
     }
 
     pub(super) fn is_tls_1_3(&self) -> bool {

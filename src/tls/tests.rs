@@ -69,6 +69,24 @@ fn a_peer_needs_the_authority_and_its_host_in_both_directions() {
 }
 
 #[test]
+fn a_wildcard_stands_for_one_label_even_before_the_last_label() {
+    let authority = TestAuthority::new();
+    let trust = Certificates::load(authority.peer("*.etcd", peers())).unwrap().trust();
+    let hosts = ["etcd-0.etcd", "A_1.ETCD", "a.etcd.", "etcd", "a.b.etcd", "a.other", "aetcd"];
+    assert_eq!(hosts.map(|host| trust.names(host)), [true, true, true, false, false, false, false]);
+
+    // raftkv's commands have no rules.
+    let client = Certificates::load(authority.issue("client", &[ExtendedKeyUsagePurpose::Any])).unwrap();
+    let server =
+        Certificates::load(authority.issue("*.etcd", &[ExtendedKeyUsagePurpose::Any]).with_rules(peers())).unwrap();
+    let (near, far) = UnixStream::pair().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| PeerStream::accept(&server, far).unwrap().write_all(&[7]).unwrap());
+        PeerStream::connect(&client, near, "etcd-0.etcd:1").unwrap().read_exact(&mut [0]).unwrap();
+    });
+}
+
+#[test]
 fn a_certificate_without_server_auth_never_passes_as_a_peer() {
     let authority = TestAuthority::new();
     let client = authority.issue("b", &[ClientAuth]);

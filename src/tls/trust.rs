@@ -12,6 +12,7 @@
 //! keys for tickets. So a reload ends all tickets, and a ticket of the HTTP port is useless on the node's own port.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -28,10 +29,11 @@ use rustls::{CertificateError as Fault, ClientConfig, ClientConnection, Error, S
 
 use super::authorities::Authorities;
 use super::client_hello::PEER_PROTOCOL;
-use super::contents::{Contents, Item};
+use super::contents::{Contents, Item, items_of_kind};
 use super::files::{PemFile, PemFiles};
 use super::lifetime::Lifetime;
-use super::names::{check_host, host_of, server_name};
+use super::names::{check_host, host_of, last_common_name, server_name};
+use super::pem::BlockKind;
 use super::protocols::versions;
 use super::reasons::{reason, refusal};
 use super::verifier::{Side, Verifier};
@@ -50,11 +52,22 @@ pub enum Anonymous {
     Admitted,
 }
 
+/// The result that a handshake with a client's certificate would have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ClientVerdict {
+    pub common_name: Option<String>,
+    /// A sentence that begins with "its certificate". `None`: the client is admitted.
+    pub refusal: Option<String>,
+}
+
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Trust {
     /// `None`: a client that logs in without a certificate.
     own: Option<Arc<CertifiedKey>>,
+    /// The certificate with which this side dials.
+    shown: Option<Arc<CertifiedKey>>,
     verifier: Arc<Verifier>,
     dialing: Arc<ClientConfig>,
     dialing_peers: Arc<ClientConfig>,
@@ -92,7 +105,7 @@ impl Trust {
         let shown = separate.transpose()?.map(Arc::new).or(own.clone());
         let dialing_lifetime =
             contents.dialing_chain.first().and_then(|item| Some(Certificate::parse(&item.block.der)?.lifetime));
-        let mut authorities = Authorities::new(&contents, algorithms.all)?;
+        let mut authorities = Authorities::new(files, &contents, algorithms.all)?;
         if let Some(in_use) = in_use {
             authorities.succeed(in_use.authorities())?;
         }
@@ -115,6 +128,7 @@ impl Trust {
             }),
             expires: expires.unwrap_or_else(|| authorities.last_end()),
             own,
+            shown: shown.clone(),
             verifier,
         };
         trust.check_own(files, node, shown.as_deref())?;
@@ -206,7 +220,35 @@ impl Trust {
     /// Repeats the check of an accepted handshake with these files and the current date.
     pub fn check_client(&self, session: &TlsSession) -> io::Result<()> {
         let Some((first, rest)) = session.chain().split_first() else { return Ok(()) };
-        self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop).map_err(|error| refusal(&error))
+        if !self.verifier.asks_for_certificate() {
+            return Ok(());
+        }
+        self.verifier.verify_other(first, rest, Side::Client, UnixTime::now()).map_err(|error| refusal(&error))
+    }
+
+    /// Applies the checks of a handshake with these files to a new session that other files have accepted.
+    pub fn check_new_client(&self, session: &TlsSession) -> io::Result<()> {
+        self.verify_new_client(session.chain()).map_err(|error| refusal(&error))
+    }
+
+    /// Judges the chain in a PEM file like a handshake. The file needs no key.
+    pub fn judge_client(&self, path: &Path) -> Result<ClientVerdict, CertificateError> {
+        let items = items_of_kind(&PemFile::read(path)?, BlockKind::Certificate)?;
+        let chain: Vec<_> = items.into_iter().map(|item| CertificateDer::from(item.block.der)).collect();
+        let refusal = self.verify_new_client(&chain).err().map(|error| reason(&error));
+        Ok(ClientVerdict { common_name: last_common_name(&chain[0]), refusal })
+    }
+
+    fn verify_new_client(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+        if !self.verifier.asks_for_certificate() {
+            return Ok(());
+        }
+        let (first, rest) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop)
+    }
+
+    pub fn asks_for_certificate(&self) -> bool {
+        self.verifier.asks_for_certificate()
     }
 
     /// Checks that the other side may speak as the member with this name, or else as some peer.
@@ -230,6 +272,16 @@ impl Trust {
         let (first, rest) = session.chain().split_first().ok_or(Error::NoCertificatesPresented)?;
         self.verifier.verify_other(first, rest, Side::Server, UnixTime::now())?;
         name.map_or(Ok(()), |name| name.check(first))
+    }
+
+    /// Whether the certificate with which this node dials has this host name.
+    pub fn dials_as(&self, host: &str) -> bool {
+        self.shown.as_ref().is_some_and(|shown| check_host(&shown.cert[0], host).is_ok())
+    }
+
+    /// Whether a peer with the same allowed names would admit both certificates of this node.
+    pub fn allows_own_names(&self) -> bool {
+        self.own.iter().chain(&self.shown).all(|key| self.verifier.allows_name(&key.cert[0]))
     }
 
     /// Whether the own certificate has this host name.

@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError as Fault, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
-use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+use webpki::{EndEntityCert, VerifiedPath};
 
 use super::authorities::Authorities;
+use super::go_rules::Purpose;
+use super::names::check_server_name;
 use super::{Anonymous, Counterpart, TlsRules};
 
 /// The memory for the chains of one second.
@@ -65,6 +65,19 @@ impl Verifier {
         self.rules.as_ref().map(|rules| rules.counterpart)
     }
 
+    /// Whether the other side of an accepted connection is asked for a certificate. Without an authority, none could pass.
+    pub fn asks_for_certificate(&self) -> bool {
+        self.counterpart().is_none_or(|counterpart| !counterpart.is_anonymous() && !self.hints.is_empty())
+    }
+
+    /// Refuses a new connection while nobody can tell whether its certificate is revoked.
+    pub fn check_list_is_readable(&self) -> Result<(), Error> {
+        match self.authorities.list_fault() {
+            Some(fault) => Err(Error::General(format!("its certificate may be revoked: {fault}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Also applies the allowed names. Their fault has no context, unlike the fault for a dialed host.
     pub fn verify_other(
         &self,
@@ -74,8 +87,11 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         self.verify_chain(first, rest, side, now)?;
-        let is_allowed = self.rules.as_ref().is_none_or(|rules| rules.allowed.admit(first));
-        if is_allowed { Ok(()) } else { Err(Fault::NotValidForName.into()) }
+        if self.allows_name(first) { Ok(()) } else { Err(Fault::NotValidForName.into()) }
+    }
+
+    pub fn allows_name(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.rules.as_ref().is_none_or(|rules| rules.allowed.admit(certificate))
     }
 
     pub fn verify_chain(
@@ -96,6 +112,7 @@ impl Verifier {
         if passed_now().chains.contains(&chain) {
             return Ok(());
         }
+        self.authorities.check_shown(&chain.1)?;
         self.check_chain(first, rest, side, now)?;
         let mut passed = passed_now();
         passed.bytes += chain.1.iter().map(Vec::len).sum::<usize>();
@@ -112,28 +129,30 @@ impl Verifier {
         side: Side,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (anchors, usage) = match side {
-            Side::Server => (self.authorities.of_nodes(), KeyUsage::server_auth()),
-            Side::Client => (self.authorities.of_clients(), KeyUsage::client_auth()),
+        let anchors = match side {
+            Side::Server => self.authorities.of_nodes(),
+            Side::Client => self.authorities.of_clients(),
         };
+        // raftkv's commands have no rules, and must accept the certificate of a node that runs as etcd.
+        let may_be_for_etcd = self.rules.is_some() || side == Side::Server;
+        let purpose = Purpose { side, accepts_any: may_be_for_etcd };
         let time = UNIX_EPOCH + Duration::from_secs(now.as_secs());
-        // etcd takes a self-signed certificate that is its own authority. Its key could sign a certificate for any purpose.
-        let is_own_authority = || {
-            (self.rules.is_some() || side == Side::Server)
-                && self.authorities.is_valid_anchor(first, anchors.len(), time)
-        };
+        // etcd takes a certificate that is itself in the file of the authorities.
+        let is_trusted_itself =
+            || may_be_for_etcd && self.authorities.is_valid_anchor(first, anchors.len(), side, time);
         let refusal = Cell::new(None);
         // After a refusal, webpki tries the other chains. One of them may end at a renewed authority.
         let check = |path: &VerifiedPath<'_>| {
-            self.authorities.check(path, time).map_err(|error| {
+            self.authorities.check(path, side, time).map_err(|error| {
                 refusal.set(Some(error));
                 webpki::Error::UnknownIssuer
             })
         };
         let first = EndEntityCert::try_from(first).map_err(fault)?;
-        match first.verify_for_usage(self.algorithms.all, anchors, rest, now, usage, None, Some(&check)) {
+        match first.verify_for_usage(self.algorithms.all, anchors, rest, now, purpose, None, Some(&check)) {
             Ok(_) => Ok(()),
-            Err(webpki::Error::CaUsedAsEndEntity) if is_own_authority() => Ok(()),
+            Err(webpki::Error::CaUsedAsEndEntity) if is_trusted_itself() => Ok(()),
+            Err(_) if self.rules.is_some() && is_trusted_itself() => Ok(()),
             Err(error) => Err(refusal.take().unwrap_or_else(|| fault(error).into())),
         }
     }
@@ -172,7 +191,7 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         }
         self.verify_other(first, rest, Side::Server, now)?;
-        verify_server_name(&ParsedCertificate::try_from(first)?, name)?;
+        check_server_name(first, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -201,11 +220,11 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn offer_client_auth(&self) -> bool {
-        !self.counterpart().is_some_and(Counterpart::is_anonymous)
+        self.asks_for_certificate()
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.counterpart().map_or(self.anonymous == Anonymous::Refused, |counterpart| !counterpart.is_anonymous())
+        self.counterpart().map_or(self.anonymous == Anonymous::Refused, |_| self.asks_for_certificate())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -218,6 +237,7 @@ impl ClientCertVerifier for Verifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.check_list_is_readable()?;
         self.verify_other(first, rest, Side::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -266,9 +286,8 @@ mod tests {
         let certificate = client.signed_by(&key, &rcgen::Issuer::new(authority, authority_key)).unwrap();
 
         let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-        let contents =
-            Contents::new(&TlsFiles::of_authority(folder.path().join("ca.pem")).read(None).unwrap()).unwrap();
-        let authorities = Arc::new(Authorities::new(&contents, algorithms.all).unwrap());
+        let files = TlsFiles::of_authority(folder.path().join("ca.pem")).read(None).unwrap();
+        let authorities = Arc::new(Authorities::new(&files, &Contents::new(&files).unwrap(), algorithms.all).unwrap());
         let verifier = Verifier::new(authorities, algorithms, Anonymous::Refused, None);
         let passes = |(side, second)| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(second));

@@ -8,7 +8,9 @@ use x509_parser::extensions::{ParsedExtension, X509Extension};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
 
+use super::go_rules::Constraints;
 use super::lifetime::Lifetime;
+use super::listed_serials::magnitude;
 
 pub(super) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
@@ -34,7 +36,7 @@ pub(super) struct AuthorityId {
 }
 
 impl AuthorityId {
-    fn of_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
+    pub fn of_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
         let key_id = extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
             _ => None,
@@ -105,9 +107,12 @@ pub(super) struct Certificate {
     pub issuer: AuthorityId,
     pub signer: Signer,
     pub serial: BigUint,
+    /// Differs from `serial` for a negative number.
+    pub serial_magnitude: BigUint,
     pub lifetime: Lifetime,
     /// Version 1 has no field for this, so it counts as an authority.
     pub is_authority: bool,
+    pub constraints: Constraints,
     pub signed: Signed,
 }
 
@@ -120,8 +125,10 @@ impl Certificate {
             issuer: AuthorityId::of_issuer(parsed.issuer(), parsed.extensions()),
             signer: Signer { key: parsed.public_key().raw.to_vec(), name: Name::new(parsed.subject()) },
             serial: parsed.serial.clone(),
+            serial_magnitude: magnitude(parsed.raw_serial()),
             lifetime: Lifetime::between(validity.not_before.timestamp(), validity.not_after.timestamp()),
             is_authority: parsed.is_ca() || parsed.version() == X509Version::V1,
+            constraints: Constraints::of(&parsed),
             signed: Signed::parse(der)?,
         })
     }
