@@ -10,6 +10,8 @@ use crate::node::args::NodeArgs;
 use crate::node::config::{Sources, variable_of};
 
 const CLUSTER_NAME: &str = "etcd";
+/// etcd gives a request this time, and two election timeouts.
+const REQUEST_BASE_MS: u64 = 5000;
 
 /// The options that etcd lacks. The variable of any other option stops the start.
 const FROM_VARIABLES: &[&str] = &[
@@ -65,7 +67,9 @@ fn counterpart(option: &str) -> Option<&'static str> {
 /// The options of the node. Its id and its addresses are placeholders.
 pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
     let mut arguments: Vec<OsString> = vec!["--id=1".into(), format!("--cluster={CLUSTER_NAME}").into()];
-    for (option, values) in Sources::arguments_in_variables()? {
+    let in_variables = Sources::arguments_in_variables()?;
+    let has_request_timeout = in_variables.iter().any(|(option, _)| option == "request-timeout-ms");
+    for (option, values) in in_variables {
         if !FROM_VARIABLES.contains(&option.as_str()) {
             let advice = counterpart(&option).map_or(String::new(), |flag| format!(", and use {flag}"));
             return Err(format!("{} conflicts with etcd's flags; unset it{advice}", variable_of(&option)));
@@ -81,6 +85,9 @@ pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
         args.heartbeat_ms = flags.number("heartbeat-interval").unsigned_abs();
         args.election_timeout_min_ms = flags.number("election-timeout").unsigned_abs();
         args.election_timeout_max_ms = (2 * args.election_timeout_min_ms).min(TIMEOUT_OPTION_MAX.as_millis() as u64);
+    }
+    if !has_request_timeout {
+        args.request_timeout_ms = REQUEST_BASE_MS + 2 * flags.number("election-timeout").unsigned_abs();
     }
     Ok(args)
 }
@@ -124,14 +131,15 @@ mod tests {
     #[test]
     fn given_timings_take_effect_and_pass_the_checks_of_a_node() {
         for (line, expected_ms) in [
-            ("", [50, 150, 300]),
-            ("--heartbeat-interval 200", [200, 1000, 2000]),
-            ("--election-timeout 50000", [100, 50_000, 60_000]),
-            ("--heartbeat-interval 1 --election-timeout 5", [1, 5, 10]),
-            ("--heartbeat-interval 1000 --election-timeout 5000", [1000, 5000, 10_000]),
+            ("", [50, 150, 300, 7000]),
+            ("--heartbeat-interval 200", [200, 1000, 2000, 7000]),
+            ("--election-timeout 50000", [100, 50_000, 60_000, 105_000]),
+            ("--heartbeat-interval 1 --election-timeout 5", [1, 5, 10, 5010]),
+            ("--heartbeat-interval 1000 --election-timeout 5000", [1000, 5000, 10_000, 15_000]),
         ] {
             let tuning = read(&Flags::of(line)).unwrap().settings().unwrap().tuning;
-            let times = [tuning.heartbeat, tuning.election_timeout_min, tuning.election_timeout_max];
+            let times =
+                [tuning.heartbeat, tuning.election_timeout_min, tuning.election_timeout_max, tuning.request_timeout];
             assert_eq!(times.map(|time| time.as_millis()), expected_ms, "{line}");
         }
     }
