@@ -103,7 +103,7 @@ pub use roster::SharedRoster;
 pub use settings::{Memory, NetLimits};
 pub use shared_budget::BudgetShare;
 #[doc(hidden)]
-pub use split_tls::SplitTls;
+pub use split_tls::{CLIENT_RULES_VARIABLE, PeerUrlRules, SplitTls};
 pub use tls::NodeTls;
 
 /// The settings of a [`Net`].

@@ -7,17 +7,34 @@
 //! | plain | each client |
 //! | only with TLS | a client that completes a handshake under the clients' rules |
 //! | none | only peers |
+//!
+//! A peer URL with TLS adds the peers' rules for each client: TLS, and a certificate that passes their authority, allowed names and
+//! revocation list. [`PeerUrlRules::OfClients`] drops this addition.
 
+use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
 
 use raftkv_base::NodeId;
+use raftkv_shared::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{Anonymous, Counterpart, TlsMode, node_name};
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::tls::UnauthenticatedSlot;
+
+/// With the value `on`, a node has [`PeerUrlRules::OfClients`].
+pub const CLIENT_RULES_VARIABLE: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
+
+/// The rules that a client must pass at a peer URL with TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerUrlRules {
+    #[default]
+    OfClientsAndPeers,
+    /// With separate authorities, no certificate passes both rules, and raftkv's commands need this choice.
+    OfClients,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct SplitTls {
@@ -28,6 +45,8 @@ pub struct SplitTls {
     pub plain_addresses: Vec<IpAddr>,
     /// The addresses of the listeners for clients with TLS.
     pub tls_addresses: Vec<IpAddr>,
+    pub peer_url_rules: PeerUrlRules,
+    pub unverified_peers: UnverifiedPeers,
 }
 
 impl SplitTls {
@@ -39,6 +58,11 @@ impl SplitTls {
     pub fn certifies_peers(&self) -> bool {
         let counterpart = self.peers.as_ref().and_then(|tls| tls.certificates.counterpart());
         self.encrypts_peers() && counterpart != Some(Counterpart::AnonymousPeers)
+    }
+
+    /// Whether the certificates of clients name their users.
+    pub fn certifies_users(&self) -> bool {
+        self.clients.as_ref().is_some_and(|tls| tls.certificates.counterpart() == Some(Counterpart::Users))
     }
 
     /// Whether the cluster's certificates name node ids. Such certificates may share their hosts, so only the id counts.
@@ -66,6 +90,13 @@ impl SplitTls {
         take_slot: impl FnOnce() -> io::Result<UnauthenticatedSlot>,
     ) -> io::Result<Transport> {
         let local = socket.local_ip();
+        if let Some(peers) = self.peer_rules_for_clients(local) {
+            // A handshake under the rules of anonymous clients would ask for no certificate.
+            let needs_peer_handshake =
+                |clients: &NodeTls| clients.mode == TlsMode::Login && peers.certificates.trust().asks_for_certificate();
+            let tls = self.tls_of_clients(local).filter(|clients| !needs_peer_handshake(clients)).unwrap_or(peers);
+            return Ok(Transport::under_peer_rules(socket, tls.clone(), peers.clone(), take_slot()?));
+        }
         let slot = if covers(&self.plain_addresses, local) { None } else { Some(take_slot()?) };
         let (tls, for_peers) = match self.tls_of_clients(local) {
             Some(clients) => (Some(clients.clone()), self.peers.clone()),
@@ -77,9 +108,35 @@ impl SplitTls {
         Ok(Transport::undecided(socket, tls, for_peers, Anonymous::Refused, slot))
     }
 
-    pub(crate) fn tls_of_clients(&self, local: Option<IpAddr>) -> Option<&NodeTls> {
+    /// The answer for a plain client, or for a client at an address without a client URL.
+    pub(crate) fn why_refused(&self, local: Option<IpAddr>) -> String {
+        if covers(&self.plain_addresses, local) && self.peer_rules_for_clients(local).is_some() {
+            about_peer_rules("it has connected without TLS; name the folder of its files with --certs DIR")
+        } else if self.tls_of_clients(local).is_some() {
+            "this port requires TLS from clients, as the client URL does; name the folder of a client's files with --certs DIR".into()
+        } else {
+            "this port serves only peers, because no client URL listens on its IP address; see raftkv manual tls".into()
+        }
+    }
+
+    /// `None` also at an address that serves no clients.
+    fn peer_rules_for_clients(&self, local: Option<IpAddr>) -> Option<&NodeTls> {
+        let serves_clients = covers(&self.plain_addresses, local) || covers(&self.tls_addresses, local);
+        let applies = self.peer_url_rules == PeerUrlRules::OfClientsAndPeers && self.encrypts_peers() && serves_clients;
+        self.peers.as_ref().filter(|_| applies)
+    }
+
+    fn tls_of_clients(&self, local: Option<IpAddr>) -> Option<&NodeTls> {
         self.clients.as_ref().filter(|_| covers(&self.tls_addresses, local))
     }
+}
+
+/// The refusal of a client that fails the peers' rules for the reason `why`.
+pub(crate) fn about_peer_rules(why: impl Display) -> String {
+    format!(
+        "this https:// peer URL applies the peers' rules to each client, and this client fails them: {why}. With \
+         {CLIENT_RULES_VARIABLE}=on, the node applies only the rules of its client URL"
+    )
 }
 
 /// Whether a listener at one of the `bound` addresses takes connections to `local`. A wildcard listens on IPv4 and IPv6.

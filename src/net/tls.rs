@@ -17,9 +17,9 @@ use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
 use raftkv_clock::unix_ms;
 use raftkv_shared::SharedState;
 use raftkv_shared::events::ConnectionId;
+use raftkv_shared::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
-use crate::connections::connection::OpenConnection;
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::limits::{STRANGER_SHARES, TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX};
@@ -110,16 +110,20 @@ impl TlsPolicy {
     }
 
     /// The answer for a client of the node's own port that [`Transport::lacks_certificate`].
-    pub fn why_refused(&self, transport: &Transport) -> &'static str {
+    pub fn refuse_client(&self, remote: SocketAddr, transport: &Transport) -> String {
         let Some(split) = &self.split else {
             return "this node requires TLS; name the folder of your own certificate with --certs DIR. With --tls-mode \
-                    login, a node needs only ca.pem in that folder";
+                    login, a node needs only ca.pem in that folder"
+                .to_string();
         };
-        if split.tls_of_clients(transport.socket.local_ip()).is_some() {
-            "this port requires TLS from clients, as the client URL does; name the folder of a client's files with --certs DIR"
-        } else {
-            "this port serves only peers, because no client URL listens on its IP address; see raftkv manual tls"
-        }
+        let why = transport.refusal().map_or_else(|| split.why_refused(transport.socket.local_ip()), str::to_string);
+        self.report(remote, &io::Error::other(why.as_str()));
+        why
+    }
+
+    /// The rule for a peer without a certificate.
+    pub fn unverified_peers(&self) -> UnverifiedPeers {
+        self.split().map(|split| split.unverified_peers).unwrap_or_default()
     }
 
     fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
@@ -191,18 +195,6 @@ fn about_optional_mode(roster: &SharedRoster) -> String {
     format!("TLS is optional, which keeps nobody out: {next}")
 }
 
-/// A peer names the callers of its requests. So while authentication is on, a peer on another machine needs its certificate.
-pub fn why_unproved(shared: &SharedState, peer: &OpenConnection) -> Option<String> {
-    is_unproved(shared.served.access_mode(), peer.remote.ip(), peer.transport.has_certificate()).then(|| {
-        "authentication is on, so a node on another machine must connect by TLS; start all nodes with --certs"
-            .to_string()
-    })
-}
-
-fn is_unproved(mode: AccessMode, peer: IpAddr, has_certificate: bool) -> bool {
-    mode == AccessMode::On && !has_certificate && !peer.to_canonical().is_loopback()
-}
-
 /// Only the loops of the port take this lock.
 type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
@@ -256,18 +248,5 @@ impl CertificateChecks {
     /// The latest time for the next turn of a loop with TLS.
     pub fn deadline(&self, now: Instant) -> Instant {
         if self.unchecked.is_empty() { now + TLS_RELOAD_INTERVAL } else { now }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn with_authentication_a_peer_on_another_machine_needs_tls() {
-        let [remote, local] = ["192.0.2.1", "::ffff:127.0.0.1"].map(|text| text.parse().unwrap());
-        assert!(is_unproved(AccessMode::On, remote, false));
-        assert!(!is_unproved(AccessMode::On, remote, true) && !is_unproved(AccessMode::On, local, false));
-        assert!(!is_unproved(AccessMode::Trial, remote, false));
     }
 }

@@ -204,15 +204,27 @@ impl Issued {
     }
 }
 
-/// Makes a certificate without an authority. The certificate comes last, so an interrupted call leaves no mismatched pair.
-pub fn write_self_signed(certificate: &Path, key: &Path, hosts: Vec<String>, days: u64) -> io::Result<()> {
-    let pair = new_key()?;
-    let signed = params("raftkv", hosts, days)?.self_signed(&pair).map_err(io::Error::other)?;
-    if certificate.exists() {
-        fs::remove_file(certificate).map_err(|error| about(certificate, error))?;
+/// A certificate without an authority, and its key, in the PEM format.
+pub struct SelfSigned {
+    pub certificate: String,
+    pub key: String,
+}
+
+impl SelfSigned {
+    pub fn new(hosts: Vec<String>, days: u64) -> io::Result<SelfSigned> {
+        let pair = new_key()?;
+        let signed = params("raftkv", hosts, days)?.self_signed(&pair).map_err(io::Error::other)?;
+        Ok(SelfSigned { certificate: signed.pem(), key: pair.serialize_pem() })
     }
-    write(key, &pair.serialize_pem())?;
-    write(certificate, &signed.pem())
+
+    /// The certificate comes last, so an interrupted call leaves no mismatched pair.
+    pub fn write(&self, certificate: &Path, key: &Path) -> io::Result<()> {
+        if certificate.exists() {
+            fs::remove_file(certificate).map_err(|error| about(certificate, error))?;
+        }
+        write(key, &self.key)?;
+        write(certificate, &self.certificate)
+    }
 }
 
 /// The default of rcgen is P-384, whose handshakes hold the net thread several times as long.

@@ -11,7 +11,7 @@ use raftkv_args::addresses::{Servers, parse_id};
 use raftkv_base::counted;
 use raftkv_tls::{NODE_DOMAIN, node_name};
 
-pub(crate) use self::authority::write_self_signed;
+pub(crate) use self::authority::SelfSigned;
 use self::authority::{Authority, CertificateSubject};
 use super::Exit;
 use super::arguments::units::Unit;

@@ -3,9 +3,9 @@
 use raftkv_base::address::is_loopback;
 use raftkv_base::mebibytes;
 use raftkv_disk::TakeoverDirectory;
-use raftkv_net::SplitTls;
 use raftkv_server::node::settings::{checks, memory};
 use raftkv_server::node::start::listen;
+use raftkv_shared::users::unverified_peers::UnverifiedPeers;
 use raftkv_takeover::{Requirements, TakeoverSettings, take_over};
 
 use super::Setup;
@@ -59,14 +59,18 @@ fn check_peers(flags: &Flags, setup: &Setup, required: &Requirements) -> Result<
                 .into(),
         );
     }
+    let Some(tls) = setup.more.split_tls.as_ref().filter(|tls| !tls.certifies_peers()) else { return Ok(()) };
+    // A single member will admit no peer.
+    if !required.has_authentication || required.peer_urls.is_empty() || tls.unverified_peers == UnverifiedPeers::Trusted
+    {
+        return Ok(());
+    }
     let listen_urls = flags.urls("listen-peer-urls");
-    let open_url = listen_urls.iter().chain(&required.peer_urls).find(|url| !is_loopback(&url.address));
-    let certifies_peers = setup.more.split_tls.as_ref().is_some_and(SplitTls::certifies_peers);
-    match open_url {
-        Some(url) if required.has_authentication && !certifies_peers => Err(format!(
-            "authentication is on, and any process that reaches {url} could pose as a peer, and so as any user; give etcd's \
-             members peer URLs with https and --peer-trusted-ca-file first"
+    match listen_urls.iter().chain(&required.peer_urls).find(|url| !is_loopback(&url.address)) {
+        Some(url) => Err(format!(
+            "authentication is on, and any process that reaches {url} could pose as a peer, and so as any user; {}",
+            tls.unverified_peers.advice()
         )),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }

@@ -179,9 +179,9 @@ impl OrderedPort {
                 self.tls.note_secret(connection.remote, &connection.transport);
             }
             dispatcher.close_ordered(client, &mut self.pending);
-            let message = self.tls.why_refused(&connection.transport);
+            let message = self.tls.refuse_client(connection.remote, &connection.transport);
             return Err(Interruption::Refused(
-                client.conversation.refuse(ErrorCode::TlsRequired, message),
+                client.conversation.refuse(ErrorCode::TlsRequired, &message),
                 CloseReason::Unauthenticated,
             ));
         }

@@ -8,6 +8,7 @@
 //! | handshake | a valid certificate | authenticated |
 //! | handshake | no certificate, in [`TlsMode::Login`] | a client that must log in |
 //! | handshake | it ends under separate rules for peers | unauthenticated until [`Transport::admit_peer`] |
+//! | handshake | a client fails the peers' rules of a peer URL | it stays unauthenticated, and gets only a refusal |
 //! | authenticated | [`Transport::recheck`] fails | the caller closes it |
 
 use std::io;
@@ -17,11 +18,14 @@ use std::time::Instant;
 
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_tls::{Anonymous, ClaimedRole, ClientHelloReader, Counterpart, PeerName, TlsMode, TlsSession, Trust};
+use raftkv_tls::{
+    Anonymous, Certificates, ClaimedRole, ClientHelloReader, Counterpart, PeerName, TlsMode, TlsSession, Trust,
+};
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
 use crate::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
+use crate::split_tls::about_peer_rules;
 use crate::tls::UnauthenticatedSlot;
 
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -45,6 +49,10 @@ struct Security {
     peer: Option<PeerName>,
     /// The files at the end of the handshake.
     checked_with: Option<Weak<Trust>>,
+    /// The files of the peers, if a client must pass them in addition to `tls`.
+    peer_rules: Option<Certificates>,
+    /// Why the client has failed `peer_rules`.
+    refusal: Option<String>,
 }
 
 #[derive(Debug)]
@@ -89,8 +97,18 @@ impl Transport {
             until,
             peer: None,
             checked_with: None,
+            peer_rules: None,
+            refusal: None,
         };
         Transport { socket, security: Some(Box::new(security)) }
+    }
+
+    /// A connection to a peer URL with TLS. A client shakes hands under `tls`, and must then pass the rules of `peers` too.
+    pub fn under_peer_rules(socket: Socket, tls: NodeTls, peers: NodeTls, slot: UnauthenticatedSlot) -> Transport {
+        let peer_rules = peers.certificates.clone();
+        let mut transport = Transport::undecided(socket, Some(tls), Some(peers), Anonymous::Refused, Some(slot));
+        transport.security.as_mut().expect("an undecided connection has this state").peer_rules = Some(peer_rules);
+        transport
     }
 
     /// Begins TLS on a new connection to `peer`.
@@ -104,6 +122,8 @@ impl Transport {
             until: None,
             peer: Some(peer),
             checked_with: None,
+            peer_rules: None,
+            refusal: None,
         }));
         Ok(())
     }
@@ -122,8 +142,11 @@ impl Transport {
 
     /// See [`TlsSession::common_name`]. `None` also if the names of this connection's certificates are no users.
     pub fn certificate_name(&self) -> Option<String> {
-        let names_users = matches!(self.security.as_ref()?.counterpart(), None | Some(Counterpart::Users));
-        self.session().filter(|_| names_users)?.common_name()
+        match self.security.as_ref()?.counterpart() {
+            None => self.session()?.common_name(),
+            Some(Counterpart::Users) => self.session()?.last_common_name(),
+            Some(_) => None,
+        }
     }
 
     /// Whether the next read may compute signatures.
@@ -142,6 +165,11 @@ impl Transport {
     /// Whether the other side owes a certificate, or may only be a peer. Its requests must not run.
     pub fn lacks_certificate(&self) -> bool {
         self.security.as_ref().is_some_and(|security| security.unauthenticated.is_some()) && holds(Guard::PlainRefused)
+    }
+
+    /// Why a client that has completed its handshake still [`Transport::lacks_certificate`].
+    pub fn refusal(&self) -> Option<&str> {
+        self.security.as_ref()?.refusal.as_deref()
     }
 
     /// The caller closes the connection at this time.
@@ -185,12 +213,15 @@ impl Transport {
         self.security.as_deref().map_or(Ok(()), Security::check)
     }
 
-    /// Whether the files are still those of the handshake. It is also true without a finished handshake.
+    /// Whether the files are still those of the handshake. It is also true without a finished handshake, and false
+    /// for a connection that depends on two sets of files.
     pub fn is_checked_with_current_files(&self) -> bool {
-        let Some(Security { tls: Some(tls), checked_with: Some(checked_with), .. }) = self.security.as_deref() else {
+        let Some(Security { tls: Some(tls), checked_with: Some(checked_with), peer_rules, .. }) =
+            self.security.as_deref()
+        else {
             return true;
         };
-        checked_with.as_ptr() == Arc::as_ptr(&tls.certificates.trust())
+        peer_rules.is_none() && checked_with.as_ptr() == Arc::as_ptr(&tls.certificates.trust())
     }
 
     /// Like [`Transport::read`], but all input after the handshake stays for a later read. `buffer` is only scratch space.
@@ -258,7 +289,10 @@ impl Security {
         match &self.peer {
             Some(name) => trust.check_peer(session, Some(name)),
             None => trust.check_client(session),
-        }
+        }?;
+        // A refused client stays until it has got its answer.
+        let peer_rules = self.peer_rules.as_ref().filter(|_| self.refusal.is_none());
+        peer_rules.map_or(Ok(()), |peers| peers.trust().check_client(session))
     }
 
     fn read(&mut self, socket: &mut Socket, into: &mut [u8]) -> io::Result<usize> {
@@ -275,11 +309,20 @@ impl Security {
     }
 
     fn after_read<T>(&mut self, read: io::Result<T>, received_bytes: usize) -> io::Result<T> {
+        let read = read.map_err(|error| self.explain(error));
         self.maybe_end_handshake()?;
         if self.until.is_some() && received_bytes > STRANGER_BYTES_MAX {
             return Err(io::Error::new(ErrorKind::PermissionDenied, "it has sent too much without a certificate"));
         }
         read
+    }
+
+    /// A client can't get a sentence if its handshake fails, so the log must name the way out.
+    fn explain(&self, error: io::Error) -> io::Error {
+        let is_by_peer_rules = error.kind() == ErrorKind::PermissionDenied
+            && self.peer_rules.is_some()
+            && self.counterpart().is_some_and(Counterpart::is_peer);
+        if is_by_peer_rules { io::Error::new(error.kind(), about_peer_rules(error)) } else { error }
     }
 
     /// After `Ok`, the stage is plain or encrypted.
@@ -298,6 +341,7 @@ impl Security {
         let (role, received) = reader.read(socket, STRANGER_BYTES_MAX)?;
         if role == ClaimedRole::Peer {
             self.tls = Some(for_peers.clone());
+            self.peer_rules = None;
         }
         self.begin_handshake(socket, Anonymous::Refused, &received)
     }
@@ -322,7 +366,14 @@ impl Security {
         let tls = self.tls.as_ref().expect("a session has begun with these settings");
         let current = tls.certificates.trust();
         let is_for_clients = !current.counterpart().is_some_and(Counterpart::is_peer);
-        let is_client = is_for_clients && (session.is_authenticated() || tls.mode == TlsMode::Login);
+        let is_client = match &self.peer_rules {
+            Some(peers) => {
+                // The handshake has already demanded each certificate that `tls` needs.
+                self.refusal = peers.trust().check_new_client(session).err().map(about_peer_rules);
+                self.refusal.is_none()
+            }
+            None => is_for_clients && (session.is_authenticated() || tls.mode == TlsMode::Login),
+        };
         if is_client || self.unauthenticated.is_none() {
             self.admit();
         }

@@ -64,7 +64,7 @@ use crate::event_loop::saturation::Saturation;
 use crate::listening::LISTENERS_MAX;
 use crate::peers::Peers;
 use crate::port::PortHandles;
-use crate::tls::{CertificateChecks, why_unproved};
+use crate::tls::CertificateChecks;
 use crate::warning_limit::WarningLimit;
 use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 
@@ -227,9 +227,7 @@ impl Net {
         }
         for id in self.certificate_checks.due_for_check(&self.port.tls, self.table.now(), || self.table.ids()) {
             let Some(connection) = self.table.get(id) else { continue };
-            let is_peer = matches!(connection.role, ConnectionRole::Peer(_));
-            let unproved = why_unproved(&self.port.shared, connection).filter(|_| is_peer).map(io::Error::other);
-            let Some(error) = connection.transport.recheck().err().or(unproved) else { continue };
+            let Err(error) = connection.transport.recheck() else { continue };
             self.port.tls.report(connection.remote, &error);
             match connection.role {
                 ConnectionRole::Dialed { peer, .. } => self.peers.lose_link(

@@ -22,7 +22,6 @@ use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::peers::Peers;
 use crate::peers::duplicates::{DuplicateDetector, Holder, LinkOwner, ProcessIdentity};
 use crate::peers::links::Link;
-use crate::tls::why_unproved;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::peers";
@@ -41,8 +40,10 @@ impl Peers {
     ) {
         let now = table.now();
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
-        let unproved = table.get(id).and_then(|connection| why_unproved(&self.shared, connection));
         let Some(connection) = table.get_mut(id) else { return };
+        // In this order, a node that catches up between the two checks still refuses.
+        let too_early = self.why_too_early(connection);
+        let unproved = self.why_unproved(connection);
         let remote = connection.remote;
         let certified =
             unproved.map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
@@ -67,6 +68,10 @@ impl Peers {
             }
             let reply = self.me.refusal_of(hello, why);
             return self.refuse_hello(table, id, &reply);
+        }
+        // The signs of another cluster count even now, because a single member waits for them before it leads.
+        if let Some(why) = too_early {
+            return self.refuse_hello(table, id, &self.me.refusal(why));
         }
         let from = hello.from.id;
         let (instance, address) = (hello.from.instance, hello.from.address.clone());
@@ -210,6 +215,11 @@ impl Peers {
             }
             if self.credit.must_wait(id) {
                 return;
+            }
+            // The link may be older than the authentication.
+            if let Some(why) = self.why_unproved(connection) {
+                self.tls.report(connection.remote, &std::io::Error::other(why));
+                return self.close(table, consensus, id, CloseReason::Unauthenticated);
             }
             match connection.read(&mut self.chunk) {
                 Ok(None) => return,

@@ -401,10 +401,10 @@ impl Protocol for Resp {
         let answer = match error.code {
             // Clients know this sentence.
             ErrorCode::Busy => RespValue::error("max number of clients reached"),
-            ErrorCode::TlsRequired => RespValue::error(
-                "tls_required: this node requires TLS, and a client's certificate unless it has --tls-mode login: \
-                 redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
-            ),
+            ErrorCode::TlsRequired => RespValue::error(format!(
+                "tls_required: {}. Redis's clients use options such as redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
+                error.message
+            )),
             _ => error.into(),
         };
         Some(answer.encoded(self.version))

@@ -47,13 +47,13 @@ fn not_applied_yet() -> Error {
 
 #[derive(Debug, Default)]
 pub struct LockoutCheck {
-    certifies_peers: bool,
+    may_have_certificate_logins: bool,
     unapplied: Vec<UnappliedChange>,
 }
 
 impl LockoutCheck {
     pub fn new(settings: &AccessSettings) -> LockoutCheck {
-        LockoutCheck { certifies_peers: settings.certifies_peers, unapplied: Vec::new() }
+        LockoutCheck { may_have_certificate_logins: settings.may_have_certificate_logins(), unapplied: Vec::new() }
     }
 
     /// The caller admits `change` if this succeeds. The program of an embedded cluster needs no login.
@@ -93,8 +93,8 @@ impl LockoutCheck {
                 || changes.iter().any(|change| matches!(change, AccessChange::SetMode(_)));
         }
         // With TLS, root may have nothing but a certificate from the beginning.
-        let expects_login =
-            self.certifies_peers || self.unapplied.iter().any(|earlier| gives_root_a_secret(&earlier.change));
+        let expects_login = self.may_have_certificate_logins
+            || self.unapplied.iter().any(|earlier| gives_root_a_secret(&earlier.change));
         changes.contains(&&AccessChange::SetMode(AccessMode::On)) && !expects_login
     }
 

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Privilege, Secret};
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::{
-    Answer, CapacityLimit, CommandKind, Error, ErrorCode, Handling, Instruction, KeyRange, Outcome, Request, Routine,
-    RunAdmission, Status,
+    Answer, CapacityLimit, CommandKind, Error, ErrorCode, Handling, Instruction, KeyRange, MemberChange, Outcome,
+    Request, Routine, RunAdmission, Status,
 };
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::address::is_loopback;
@@ -28,6 +28,7 @@ use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_shared::audit::AuditScope;
 use raftkv_shared::events::{LoopId, Origin};
 use raftkv_shared::users::may_lack_users;
+use raftkv_shared::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};
 
 use crate::access::auditing::{Auditor, audited_name};
 use crate::access::lockout::LockoutCheck;
@@ -54,16 +55,28 @@ pub struct AccessSettings {
     pub rescue_password: Option<Secret>,
     /// This node takes no peer without a certificate.
     pub certifies_peers: bool,
+    /// It counts only without `certifies_peers`.
+    pub unverified_peers: UnverifiedPeers,
+    /// Certificates name the users of clients, even if peers need none.
+    pub certifies_users: bool,
     pub audit: AuditScope,
     /// See [`AuditSink::last_index`](raftkv_shared::audit::AuditSink::last_index).
     pub audited_last: LogIndex,
+}
+
+impl AccessSettings {
+    fn may_have_certificate_logins(&self) -> bool {
+        self.certifies_peers || self.certifies_users
+    }
 }
 
 #[derive(Debug)]
 pub struct AccessControl {
     /// See [`AccessSettings::secret`].
     secret: Secret,
-    certifies_peers: bool,
+    /// `None`: each peer needs a certificate.
+    unverified_peers: Option<UnverifiedPeers>,
+    may_have_certificate_logins: bool,
     /// Copies from the applied state, which need no lock.
     changes: u64,
     mode: AccessMode,
@@ -80,7 +93,8 @@ impl AccessControl {
     pub fn new(request_timeout: Duration) -> AccessControl {
         AccessControl {
             secret: Secret::default(),
-            certifies_peers: false,
+            unverified_peers: Some(UnverifiedPeers::default()),
+            may_have_certificate_logins: false,
             changes: 0,
             mode: AccessMode::Off,
             redis_prefix: Bytes::new(),
@@ -94,7 +108,8 @@ impl AccessControl {
 
     pub fn configure(&mut self, settings: &AccessSettings) {
         self.secret = settings.secret.clone();
-        self.certifies_peers = settings.certifies_peers;
+        self.unverified_peers = (!settings.certifies_peers).then_some(settings.unverified_peers);
+        self.may_have_certificate_logins = settings.may_have_certificate_logins();
         self.authenticator.configure(settings);
         self.lockout = LockoutCheck::new(settings);
     }
@@ -108,10 +123,18 @@ impl AccessControl {
         self.changes > 0
     }
 
-    pub fn problem(&self) -> Option<String> {
-        self.authenticator.has_rescue().then(|| {
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        let rescue = self.authenticator.has_rescue().then(|| {
             "it accepts a rescue password for root: set root's password, and restart it without --rescue-password-file".to_string()
-        })
+        });
+        let is_open = self.mode == AccessMode::On && self.unverified_peers == Some(UnverifiedPeers::Trusted);
+        let open = is_open.then(|| {
+            format!(
+                "each process that reaches its peer URL can pose as a member, and so as any user: use peer URLs with https:// and \
+                 --peer-trusted-ca-file, and unset {TRUST_VARIABLE}"
+            )
+        });
+        rescue.into_iter().chain(open)
     }
 
     /// Whether the copies of the rules are older than `access`.
@@ -204,7 +227,7 @@ impl AccessControl {
             return ArrivalRefusal::Final(may_lack_users());
         }
         state.publish_users_state(cluster);
-        let may_have_certificate = caller.is_anonymous() && self.certifies_peers;
+        let may_have_certificate = caller.is_anonymous() && self.may_have_certificate_logins;
         if !may_have_certificate || now < state.shared().served.until() || !can_confirm_login(cluster) {
             return ArrivalRefusal::Final(refusal);
         }
@@ -244,7 +267,7 @@ impl AccessControl {
         let unnumbered = if let Request::Once { write, .. } = write { &**write } else { write };
         let Request::Routine(routine) = unnumbered else { return Ok(()) };
         let Instruction::ChangeAccess(change) = routine.root() else { return Ok(()) };
-        if **change == AccessChange::SetMode(AccessMode::On) {
+        if **change == AccessChange::SetMode(AccessMode::On) && !self.is_exempt(cluster) {
             cluster.raft().view().members.all().try_for_each(|member| self.check_peer_address(&member.address))?;
         }
         self.lockout.check(cluster, state, proposer, recipient, change)
@@ -276,15 +299,31 @@ impl AccessControl {
 
     /// Without certificates, any process that reaches a node can pose as a peer, and name any caller.
     fn check_peer_address(&self, address: &str) -> Result<(), Error> {
-        if self.certifies_peers || is_loopback(address) {
+        let Some(rule) = self.unverified_peers else { return Ok(()) };
+        if rule == UnverifiedPeers::Trusted || is_loopback(address) {
             return Ok(());
         }
         let message = format!(
-            "authentication needs certificates between the nodes, because the member at {address} is not on loopback; start all \
-             nodes with --certs, and without --tls-mode optional; with etcd's flags, use peer URLs with https:// and \
-             --peer-trusted-ca-file; see raftkv manual tls"
+            "authentication needs certificates between the nodes, because the member at {address} is not on loopback; {}",
+            rule.advice()
         );
         Err(Error::new(ErrorCode::BadArguments, message))
+    }
+
+    fn is_exempt(&self, cluster: &ClusterState) -> bool {
+        self.unverified_peers.is_some_and(|rule| rule.exempts(&cluster.raft().view().members, cluster.id()))
+    }
+
+    /// A single member may move to any address. A second member ends that exemption, so both addresses must pass.
+    fn check_member_change(&self, cluster: &ClusterState, change: &MemberChange) -> Result<(), Error> {
+        let Some(address) = change.address() else { return Ok(()) };
+        if self.is_exempt(cluster) {
+            if matches!(change, MemberChange::Move { .. } | MemberChange::SetPeerUrls { .. }) {
+                return Ok(());
+            }
+            cluster.raft().view().members.all().try_for_each(|member| self.check_peer_address(&member.address))?;
+        }
+        self.check_peer_address(address)
     }
 
     /// No entry judges these requests later, so the leader must have the latest rules.
@@ -306,7 +345,7 @@ impl AccessControl {
         if let MembersRoute::Change { change, .. } = route
             && self.mode == AccessMode::On
         {
-            change.address().map_or(Ok(()), |address| self.check_peer_address(address))?;
+            self.check_member_change(cluster, change)?;
         }
         Ok(())
     }

@@ -128,7 +128,7 @@ impl NodeHealth {
         let mut problems = log_problems(cluster);
         problems.extend(cluster.wrong_cluster().cloned());
         problems.extend(data_loss_problem(cluster));
-        problems.extend(access.problem());
+        problems.extend(access.problems());
         problems.extend(self.beyond_repair.iter().map(|what| {
             format!(
                 "its log is damaged beyond repair, {what}: it works until it stops, but may not start again, so keep it \

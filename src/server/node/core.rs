@@ -92,6 +92,8 @@ impl CoreParts {
                 Some(tls) => tls.certifies_peers(),
                 None => more.tls.is_some() && more.tls_mode != TlsMode::Optional,
             },
+            unverified_peers: more.split_tls.as_ref().map(|tls| tls.unverified_peers).unwrap_or_default(),
+            certifies_users: more.split_tls.as_ref().is_some_and(|tls| tls.certifies_users()),
             audit: more.audit_scope,
             audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
         });

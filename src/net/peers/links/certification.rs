@@ -9,15 +9,19 @@
 //! could claim the id of any member.
 
 use std::io;
+use std::net::IpAddr;
 
 use raftkv_api::CloseReason;
+use raftkv_api::access::AccessMode;
 use raftkv_base::url::Url;
 use raftkv_base::{NodeId, is_same_address};
 use raftkv_shared::events::Deliver;
+use raftkv_shared::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{PeerName, TlsMode};
 
 use crate::SplitTls;
 use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
 use crate::connections::transport::Transport;
 use crate::peers::Peers;
 
@@ -33,6 +37,34 @@ impl Peers {
             addresses.push(self.me.known.members.get(peer).map_or(announced, |member| &member.address));
         }
         transport.admit_peer(peer, peer_name(split, self.me.id, peer, &addresses))
+    }
+
+    /// A peer names the callers of its requests. So while authentication is on, most peers need a certificate.
+    #[inline]
+    pub fn why_unproved(&self, peer: &OpenConnection) -> Option<String> {
+        if self.shared.served.access_mode() != AccessMode::On || !self.needs_proof(peer) {
+            return None;
+        }
+        let advice = self.tls.unverified_peers().advice();
+        Some(format!("authentication is on, so this peer must connect by TLS with a certificate; {advice}"))
+    }
+
+    /// A single member that replays its log may yet find that authentication is on. It needs no peer to catch up.
+    pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
+        let rule = self.tls.unverified_peers();
+        let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
+        (is_early && self.needs_proof(peer)).then(|| {
+            format!(
+                "this single member takes no peer without a certificate until it has applied its log; {}",
+                rule.advice()
+            )
+        })
+    }
+
+    fn needs_proof(&self, peer: &OpenConnection) -> bool {
+        let rule = self.tls.unverified_peers();
+        !peer.transport.has_certificate()
+            && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))
     }
 
     /// The members have changed. A guest may have become a member with another host, or a member may have moved.
@@ -71,6 +103,10 @@ impl Peers {
     }
 }
 
+fn is_trusted_source(rule: UnverifiedPeers, source: IpAddr) -> bool {
+    rule == UnverifiedPeers::Trusted || source.to_canonical().is_loopback()
+}
+
 fn peer_name(split: &SplitTls, own: NodeId, peer: NodeId, addresses: &[&str]) -> PeerName {
     if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::of_addresses(addresses) }
 }
@@ -83,6 +119,15 @@ fn dialed_url<'a>(listed: &'a [Url], dialed: &str) -> Option<&'a Url> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_operator_can_trust_a_peer_without_a_certificate_on_another_machine() {
+        let [remote, local] = ["192.0.2.1", "::ffff:127.0.0.1"].map(|text| text.parse().unwrap());
+        for rule in [UnverifiedPeers::OnLoopback, UnverifiedPeers::OnLoopbackOrAbsent] {
+            assert!(!is_trusted_source(rule, remote) && is_trusted_source(rule, local));
+        }
+        assert!(is_trusted_source(UnverifiedPeers::Trusted, remote));
+    }
 
     #[test]
     fn an_unlisted_address_changes_neither_the_host_nor_the_need_for_tls() {

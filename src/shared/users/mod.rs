@@ -2,6 +2,8 @@
 //!
 //! Clients give up for good after "wrong password" or "log in". So a node that may lack a user answers `no_leader` instead.
 
+pub mod unverified_peers;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -1,15 +1,20 @@
 //! Translates the flags for TLS into one set of rules for clients and one for peers. A flag that can't take effect stops the start.
+//!
+//! `checks` judges certificates without a connection, for the takeover and its rehearsal.
+
+pub mod checks;
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raftkv_base::url::{Scheme, Url};
-use raftkv_net::{NodeTls, SplitTls};
+use raftkv_net::{CLIENT_RULES_VARIABLE, NodeTls, PeerUrlRules, SplitTls};
+use raftkv_shared::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};
 use raftkv_tls::{AllowedNames, Certificates, Counterpart, Protocols, TlsFiles, TlsMode, TlsRules};
 
 use super::flags::Flags;
 use super::{Setup, ciphers};
-use crate::certs::write_self_signed;
+use crate::certs::SelfSigned;
 
 /// X.509 has no date after the year 9999.
 const VALIDITY_YEARS_MAX: u64 = 7000;
@@ -61,11 +66,27 @@ const PEER_FLAGS: SideFlags = SideFlags {
     allowed_common_names: Some("peer-cert-allowed-cn"),
 };
 
+/// The place of a certificate that `--auto-tls` or `--peer-auto-tls` has to make.
+#[derive(Clone, Copy)]
+enum NewCertificates {
+    InDataDirectory,
+    InMemory,
+}
+
 pub fn load(flags: &Flags, data_dir: &Path) -> Result<EtcdTls, String> {
+    load_with(flags, data_dir, NewCertificates::InDataDirectory)
+}
+
+/// Like [`load`], with the same refusals. It changes no file.
+pub fn load_without_writing(flags: &Flags, data_dir: &Path) -> Result<EtcdTls, String> {
+    load_with(flags, data_dir, NewCertificates::InMemory)
+}
+
+fn load_with(flags: &Flags, data_dir: &Path, place: NewCertificates) -> Result<EtcdTls, String> {
     let protocols = ciphers::protocols(flags)?;
     let (clients, peers) = (client_rules(flags)?, peer_rules(flags)?);
     let load = |side: &SideFlags, (counterpart, mode)| {
-        side.load(flags, data_dir, counterpart, &protocols).map(|certificates| NodeTls { certificates, mode })
+        side.load(flags, data_dir, place, counterpart, &protocols).map(|certificates| NodeTls { certificates, mode })
     };
     Ok(EtcdTls {
         clients: clients.map(|rules| load(&CLIENT_FLAGS, rules)).transpose()?,
@@ -81,9 +102,28 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), Stri
         clients: tls.clients.clone(),
         plain_addresses: addresses(Scheme::Http),
         tls_addresses: addresses(Scheme::Https),
+        peer_url_rules: if is_on(CLIENT_RULES_VARIABLE)? {
+            PeerUrlRules::OfClients
+        } else {
+            PeerUrlRules::OfClientsAndPeers
+        },
+        unverified_peers: if is_on(TRUST_VARIABLE)? {
+            UnverifiedPeers::Trusted
+        } else {
+            UnverifiedPeers::OnLoopbackOrAbsent
+        },
     });
     setup.settings.warnings.extend(tls.peers.as_ref().and_then(|peers| about_peers(flags, peers)));
     Ok(())
+}
+
+/// An empty variable counts as unset.
+fn is_on(variable: &str) -> Result<bool, String> {
+    match std::env::var_os(variable).unwrap_or_default().to_string_lossy().trim() {
+        "on" => Ok(true),
+        "off" | "" => Ok(false),
+        _ => Err(format!("{variable} takes on or off")),
+    }
 }
 
 fn bound_address(url: &Url) -> Option<IpAddr> {
@@ -221,6 +261,7 @@ impl SideFlags {
         &self,
         flags: &Flags,
         data_dir: &Path,
+        place: NewCertificates,
         counterpart: Counterpart,
         protocols: &Protocols,
     ) -> Result<Certificates, String> {
@@ -232,27 +273,38 @@ impl SideFlags {
         if given.is_some() && flags.is_on(self.automatic) {
             log::warn!("--{} makes no certificate, because --{} names one", self.automatic, self.own[0]);
         }
-        let (certificate, key) = given.map_or_else(|| self.self_signed(flags, data_dir), Ok)?;
-        let mut files = TlsFiles::new(certificate, key, path(self.authority).unwrap_or_default());
+        let mut files = match given {
+            Some((certificate, key)) => TlsFiles::new(certificate, key, ""),
+            None => self.self_signed(flags, data_dir, place)?,
+        };
+        files.authority = path(self.authority).unwrap_or_default();
         files.revocations = path(self.revocations);
         Certificates::load(files.with_rules(rules)).map_err(|error| error.to_string())
     }
 
     /// An existing certificate stays, also one that etcd has made, because clients may trust exactly that certificate.
-    fn self_signed(&self, flags: &Flags, data_dir: &Path) -> Result<(PathBuf, PathBuf), String> {
+    fn self_signed(&self, flags: &Flags, data_dir: &Path, place: NewCertificates) -> Result<TlsFiles, String> {
         let years = flags.number("self-signed-cert-validity").unsigned_abs();
         if !(1..=VALIDITY_YEARS_MAX).contains(&years) {
             return Err(format!("--self-signed-cert-validity is {years}; use 1 to {VALIDITY_YEARS_MAX} years"));
         }
         let [certificate, key] = ["cert.pem", "key.pem"].map(|name| data_dir.join(self.folder).join(name));
-        if !(certificate.exists() && key.exists()) {
-            let urls = self.listeners.iter().flat_map(|name| flags.urls(name));
-            let host = |url: Url| if url.scheme.is_unix() { "localhost" } else { url.host() }.to_string();
-            write_self_signed(&certificate, &key, urls.map(host).collect(), years * 365)
-                .map_err(|error| format!("--{} can't make its certificate: {error}", self.automatic))?;
-            log::info!("--{} has made the certificate {}", self.automatic, certificate.display());
+        let files = TlsFiles::new(&certificate, &key, "");
+        if certificate.exists() && key.exists() {
+            return Ok(files);
         }
-        Ok((certificate, key))
+        let urls = self.listeners.iter().flat_map(|name| flags.urls(name));
+        let host = |url: Url| if url.scheme.is_unix() { "localhost" } else { url.host() }.to_string();
+        let failed = |error| format!("--{} can't make its certificate: {error}", self.automatic);
+        let made = SelfSigned::new(urls.map(host).collect(), years * 365).map_err(failed)?;
+        match place {
+            NewCertificates::InMemory => Ok(files.with_unwritten(made.certificate, made.key)),
+            NewCertificates::InDataDirectory => {
+                made.write(&certificate, &key).map_err(failed)?;
+                log::info!("--{} has made the certificate {}", self.automatic, certificate.display());
+                Ok(files)
+            }
+        }
     }
 }
 
@@ -298,6 +350,15 @@ mod tests {
             let error = load(&Flags::of(&words.join(" ")), folder.path()).err().unwrap_or_default();
             assert!(error.contains(expected), "{words:?}: {error}");
         }
+        assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_load_without_writing_makes_its_certificates_in_memory() {
+        let folder = tempfile::tempdir().unwrap();
+        let flags = Flags::of(&format!("{CLIENTS} {PEERS} --auto-tls --peer-auto-tls"));
+        let tls = load_without_writing(&flags, folder.path()).unwrap();
+        assert!([tls.clients, tls.peers].iter().flatten().all(|tls| tls.certificates.trust().names("127.0.0.1")));
         assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     }
 

@@ -1,5 +1,10 @@
 //! etcd's flags for TLS, and the admission of clients and peers at the peer port.
 
+mod kinds;
+mod peer_url;
+mod pki;
+mod revocations;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,6 +20,7 @@ use super::{Member, initial_cluster, start_all};
 use crate::common::RAFTKV;
 use crate::common::site::eventually;
 
+const CLIENT_RULES: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
 const BOTH_PURPOSES: &str = "serverAuth,clientAuth";
 
 /// An authority with RSA, like kubeadm's. All its certificates share one key, because a new key takes long.
@@ -158,13 +164,16 @@ fn assert_refuses_plain_clients(member: &Member) {
 }
 
 #[test]
-fn the_peer_port_applies_the_rules_of_the_client_urls_in_each_mix_of_plain_and_tls() {
+fn the_peer_port_can_apply_only_the_rules_of_the_client_urls_in_each_mix_of_plain_and_tls() {
     let (of_peers, of_clients) = (Authority::new(), Authority::new());
     let (peer, server, client) = (of_peers.server("peer"), of_clients.server("server"), of_clients.client("client"));
     for (peers, clients) in [(None, None), (Some(&*peer), None), (None, Some(&*server)), (Some(&*peer), Some(&*server))]
     {
         let mut members = cluster(["a", "b"].map(|name| member(name, peers, clients)));
         members[1].variable("RAFTKV_NODE_NET_THREADS", "2");
+        if peers.is_some() {
+            members.iter_mut().for_each(|member| _ = member.variable(CLIENT_RULES, "on"));
+        }
         start_all(&mut members);
         for member in &members {
             let put = raftkv(member, clients.and(Some(&client)), "put a 1");
@@ -291,7 +300,7 @@ fn a_plain_peer_is_refused_even_where_plain_clients_pass() {
     first.kill();
     first.peer_url = format!("https://{}", first.peer_address());
     first.flags.extend(member("a", Some(&authority.server("peer")), None).flags.clone());
-    first.spawn();
+    first.variable(CLIENT_RULES, "on").spawn();
     first.wait_for_log("has connected without TLS");
 }
 
