@@ -1,5 +1,7 @@
 //! Gives the takeover of etcd's data its settings, and says whether this node could run on these data.
 
+use std::sync::Once;
+
 use raftkv_base::address::is_loopback;
 use raftkv_base::mebibytes;
 use raftkv_disk::TakeoverDirectory;
@@ -11,6 +13,7 @@ use raftkv_takeover::{Requirements, TakeoverSettings, take_over};
 use super::Setup;
 use super::flags::Flags;
 use super::tls::EtcdTls;
+use super::tls::checks::check_links;
 
 /// Afterwards, the data directory holds a node's files or none.
 pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirectory, String> {
@@ -20,6 +23,7 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirect
     }
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
     let listens_with_tls = flags.urls("listen-peer-urls").iter().any(|url| url.scheme.has_tls());
+    let warned = Once::new();
     let takeover = TakeoverSettings {
         data_dir: &settings.data_dir,
         wal_dir: flags.path("wal-dir"),
@@ -29,12 +33,20 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirect
         dial_certificates: certificates,
         bind: &|| listen::bind_own_port(settings, more).map_err(|error| error.to_string()),
         check: &|required| {
-            checks::settings(settings).and(checks::more(more))?;
-            check_size(setup, required.data_bytes)?;
-            check_peers(flags, setup, required)
+            let warnings = check(flags, tls, setup, required)?;
+            warned.call_once(|| warnings.iter().for_each(|warning| log::warn!("takeover: {warning}")));
+            Ok(())
         },
     };
     take_over(&takeover).map_err(|error| error.to_string())
+}
+
+/// Says why the node could not run on etcd's data, or returns warnings. It binds no port, and writes no file.
+pub fn check(flags: &Flags, tls: &EtcdTls, setup: &Setup, required: &Requirements) -> Result<Vec<String>, String> {
+    checks::settings(&setup.settings).and(checks::more(&setup.more))?;
+    check_size(setup, required.data_bytes)?;
+    check_peers(flags, setup, required)?;
+    check_links(tls, &required.own_urls, &required.dialed_urls)
 }
 
 fn check_size(setup: &Setup, data_bytes: u64) -> Result<(), String> {
@@ -66,7 +78,8 @@ fn check_peers(flags: &Flags, setup: &Setup, required: &Requirements) -> Result<
         return Ok(());
     }
     let listen_urls = flags.urls("listen-peer-urls");
-    match listen_urls.iter().chain(&required.peer_urls).find(|url| !is_loopback(&url.address)) {
+    let mut urls = listen_urls.iter().chain(&required.own_urls).chain(&required.peer_urls);
+    match urls.find(|url| !is_loopback(&url.address)) {
         Some(url) => Err(format!(
             "authentication is on, and any process that reaches {url} could pose as a peer, and so as any user; {}",
             tls.unverified_peers.advice()

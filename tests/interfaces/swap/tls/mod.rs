@@ -1,5 +1,6 @@
 //! etcd's flags for TLS, and the admission of clients and peers at the peer port.
 
+mod before_fence;
 mod kinds;
 mod peer_url;
 mod pki;
