@@ -18,7 +18,7 @@ use crate::access::limits::SECRET_BYTES_MAX;
 use crate::limits::SHORT_READ_KEYS_MAX;
 use crate::redis::ScriptCall;
 use crate::routine::RoutineBounds;
-use crate::{Envelope, Instruction, Operation, Routine, WatchSetCall, WriteRun};
+use crate::{Envelope, Instruction, LeaseCommand, Operation, Routine, WatchSetCall, WriteRun};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -154,6 +154,19 @@ impl Request {
             | Request::Storage
             | Request::OfMember { .. }
             | Request::Report => row(AboutNode, Subject::NoKey, 0),
+        }
+    }
+
+    /// Whether the request ends a lease. Its keys may then disappear at any time until the answer, so a later write of the same
+    /// client must wait for that answer.
+    #[doc(hidden)]
+    #[inline]
+    pub fn ends_lease(&self) -> bool {
+        let write = if let Request::Once { write, .. } = self { write } else { self };
+        if let Request::Run(run) = write {
+            run.ends_lease()
+        } else {
+            matches!(write, Request::Lease(LeaseCommand::End(_)))
         }
     }
 

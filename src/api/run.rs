@@ -46,6 +46,7 @@ pub struct WriteRun {
     keys: usize,
     version: u32,
     grants_lease: bool,
+    ends_lease: bool,
 }
 
 impl WriteRun {
@@ -112,6 +113,7 @@ impl WriteRun {
         }
         self.numbered += usize::from(command.session != 0);
         self.grants_lease |= matches!(command.kind, CommandKind::Lease { command: LeaseCommand::Grant { .. }, .. });
+        self.ends_lease |= command.ended_lease().is_some();
         append_command(&command, &mut self.encoded);
         Ok(())
     }
@@ -180,6 +182,10 @@ impl WriteRun {
     /// Whether the leader must complete a command before it logs the run.
     pub fn grants_lease(&self) -> bool {
         self.grants_lease
+    }
+
+    pub fn ends_lease(&self) -> bool {
+        self.ends_lease
     }
 
     /// Shows each write to `visit`, until it fails. The simple writes need no allocation.

@@ -65,7 +65,8 @@ impl Client {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()) {
             let fits = write.describe().fits_session() && write.check().is_ok();
-            if !fits || run.push(write.clone().numbered(Some(id))).is_err() {
+            let must_wait = run.ends_lease() && !write.ends_lease();
+            if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
                 break;
             }
         }

@@ -13,7 +13,7 @@ use raftkv_base::limits::{
     REDIS_LEVEL, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES,
     TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
-use raftkv_base::{Revision, SessionId};
+use raftkv_base::{LeaseId, Revision, SessionId};
 use smallvec::{SmallVec, smallvec};
 
 use super::access::Caller;
@@ -180,6 +180,12 @@ impl Command {
 
     pub fn routine(&self) -> Option<&Routine> {
         if let CommandKind::Routine(routine) = &self.kind { Some(routine) } else { None }
+    }
+
+    /// The lease that the command ends.
+    #[inline]
+    pub fn ended_lease(&self) -> Option<LeaseId> {
+        if let CommandKind::Lease { command: LeaseCommand::End(id), .. } = self.kind { Some(id) } else { None }
     }
 
     /// The share of an entry's limit on keys that the command takes.

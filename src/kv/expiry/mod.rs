@@ -225,6 +225,12 @@ impl View<'_> {
         self.store.expiries.count(range)
     }
 
+    /// Whether the lease is over, and later pieces still have to delete some of its keys.
+    pub fn is_lease_ending(self, id: LeaseId) -> bool {
+        let Store { expiries, time_ms, .. } = self.store;
+        expiries.live_lease(id, *time_ms).is_err() && expiries.lease(id).is_some_and(|lease| lease.keys > 0)
+    }
+
     pub fn has_leases(self) -> bool {
         self.store.expiries.lease_count() > 0
     }

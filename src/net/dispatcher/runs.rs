@@ -31,6 +31,10 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     if let Request::Write(Operation::Put { key, value }) = &request {
         return Ok(join_simple(open, &SimpleWrite::Put { key, value }, || 0));
     }
+    // Its answer may take long, and the later writes of a run could not wait for it.
+    if request.ends_lease() {
+        return Err(request);
+    }
     if let Some(run) = open {
         let bytes_before = run.cost_bytes();
         match run.push(request) {

@@ -441,7 +441,7 @@ impl Replica {
         if let Some(level) = applied.level {
             self.cluster.levels_mut().on_applied(level);
         }
-        self.writes.answer_entry(&mut self.cluster, id, applied.results, effects);
+        self.writes.answer_entry(&mut self.cluster, id, applied.results, store.view(), effects);
     }
 
     /// The node is about to stop. If it leads, it hands over first, so that no client has to wait for an election timeout.

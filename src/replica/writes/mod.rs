@@ -7,9 +7,11 @@
 //! | `budget` | how far the data and the history may grow |
 //! | `copies` | how much the routines in the log may copy |
 //! | `pending` | answers the writes in the log when their entries are applied |
+//! | `lease_ends` | holds the answer to the end of a lease until its keys are gone |
 
 pub(crate) mod budget;
 mod copies;
+mod lease_ends;
 pub(crate) mod pending;
 pub(crate) mod proposal;
 pub(crate) mod proposer;

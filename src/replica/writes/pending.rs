@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use raftkv_api::{Answer, Error, Outcome, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{EntryId, LogIndex, Moment, Term};
-use raftkv_kv::CommandResult;
+use raftkv_base::{EntryId, LeaseId, LogIndex, Moment, Term};
+use raftkv_kv::{CommandResult, View};
 use raftkv_raft::Proposed;
 use raftkv_shared::events::ToNet;
 
 use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
+use crate::writes::lease_ends::LeaseEnds;
 use crate::writes::proposal::{Proposal, WriteKind};
 
 /// The writes of one request in a log entry.
@@ -30,14 +31,23 @@ pub struct PendingWrite {
     pub kind: WriteKind,
     /// Empty, or one element for each write of a run. A write with an error here has no command.
     pub refusals: Box<[Option<Error>]>,
+    /// The leases that the request ends, each with the place of its command in the request.
+    pub ended_leases: Vec<(usize, LeaseId)>,
     /// `None` after the answer `outcome_unknown`. The entry may still be applied.
     pub recipient: Option<Recipient>,
     pub deadline: Moment,
 }
 
 impl PendingWrite {
+    /// Whether a lease that the request has ended still has keys.
+    #[inline]
+    pub(super) fn awaits_keys(&self, view: View<'_>) -> bool {
+        self.ended_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
+    }
+
     /// Step 8: builds the answer from the results of the request's commands, which it takes off `results`.
-    fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
+    #[inline]
+    pub(super) fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
         match self.kind {
             WriteKind::Single => reply::of_command(results.next().expect("a request has a command")),
             WriteKind::List => reply::of_list(results.take(self.length)),
@@ -60,6 +70,7 @@ pub struct PendingWrites {
     /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
     /// take effect.
     replaced: BTreeMap<(LogIndex, Term, usize), PendingWrite>,
+    lease_ends: LeaseEnds,
     request_timeout: Duration,
 }
 
@@ -69,7 +80,7 @@ impl PendingWrites {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.writes.is_empty() && self.replaced.is_empty()
+        self.writes.is_empty() && self.replaced.is_empty() && self.lease_ends.is_idle()
     }
 
     /// The new entry `proposed` consists of `proposals`.
@@ -96,12 +107,14 @@ impl PendingWrites {
         Some((index, self.writes.iter().filter(|write| write.index == index).map(|write| write.length).sum()))
     }
 
-    /// Answers the writes in the applied entry `id`, and the writes that this entry supersedes.
+    /// Answers the writes in the applied entry `id`, and the writes that this entry completes or supersedes. `view` is the
+    /// state after the entry.
     pub fn answer_entry(
         &mut self,
         cluster: &mut ClusterState,
         id: EntryId,
         results: Vec<CommandResult>,
+        view: View<'_>,
         effects: &mut Effects,
     ) {
         let leader = cluster.leader();
@@ -114,10 +127,18 @@ impl PendingWrites {
                 results.next();
                 continue;
             };
-            if let Recipient::Peer { from, .. } = recipient {
-                effects.net.extend(cluster.raft_mut().commit_notice(from).map(|message| ToNet::Send { message }));
+            if write.awaits_keys(view) {
+                let own_results = results.by_ref().take(write.length).collect();
+                self.lease_ends.hold(write, own_results, view);
+                continue;
             }
-            effects.reply(recipient, Reply { result: write.answer(&mut results), leader: leader.clone() });
+            let reply = Reply { result: write.answer(&mut results), leader: leader.clone() };
+            reply_after_commit_notice(cluster, recipient, reply, effects);
+        }
+        if !self.lease_ends.is_idle() {
+            for (recipient, result) in self.lease_ends.take_complete(view) {
+                reply_after_commit_notice(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
+            }
         }
         if self.replaced.is_empty() {
             return;
@@ -173,8 +194,18 @@ impl PendingWrites {
         }
         let replaced = self.replaced.extract_if(.., |_, write| write.deadline <= now);
         expired.extend(replaced.filter_map(|(_, write)| write.recipient));
+        expired.extend(self.lease_ends.take_expired(now));
         expired
     }
+}
+
+/// The node that has forwarded a write can then apply it before its client reads there.
+#[inline(always)]
+fn reply_after_commit_notice(cluster: &mut ClusterState, recipient: Recipient, reply: Reply, effects: &mut Effects) {
+    if let Recipient::Peer { from, .. } = recipient {
+        effects.net.extend(cluster.raft_mut().commit_notice(from).map(|message| ToNet::Send { message }));
+    }
+    effects.reply(recipient, reply);
 }
 
 #[cfg(test)]

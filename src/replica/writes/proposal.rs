@@ -58,10 +58,10 @@ impl Proposal {
             let commands = SmallVec::from_buf([Command::of_write(write)]);
             return Proposal { term, recipient, kind: WriteKind::Single, commands, run: None, refusals };
         };
-        let grants_lease = run.grants_lease();
+        let changes_leases = run.grants_lease() || run.ends_lease();
         let mut proposal =
             Proposal { term, recipient, kind: WriteKind::Run, commands: SmallVec::new(), run: Some(run), refusals };
-        if grants_lease {
+        if changes_leases {
             proposal.decode();
         }
         proposal
@@ -88,7 +88,7 @@ impl Proposal {
         }
     }
 
-    /// Empty for a run that is not decoded. Such a run grants no lease, and copies no value.
+    /// Empty for a run that is not decoded. Such a run grants and ends no lease, and copies no value.
     pub fn commands(&self) -> &[Command] {
         &self.commands
     }
@@ -161,6 +161,12 @@ impl Proposal {
     pub fn into_pending(self, proposed: Proposed, place: usize, deadline: Moment) -> PendingWrite {
         let length = self.encoded_run().map_or(self.commands.len(), WriteRun::len);
         let Proposed { index, term } = proposed;
+        let mut ended_leases = Vec::new();
+        for (place, command) in self.commands.iter().enumerate() {
+            if let Some(lease) = command.ended_lease() {
+                ended_leases.push((place, lease));
+            }
+        }
         PendingWrite {
             index,
             term,
@@ -168,6 +174,7 @@ impl Proposal {
             length,
             kind: self.kind,
             refusals: self.refusals,
+            ended_leases,
             recipient: Some(self.recipient),
             deadline,
         }

@@ -12,6 +12,8 @@
 //!                                        +---- room ---- NextPart
 //! ```
 //!
+//! The end of a lease deletes its keys in several log entries. So later writes wait for its answer, unless they end leases too.
+//!
 //! Consecutive writes share one slot: see `run_slots`. All open requests belong to one user: see `user`.
 //! `ordering` decides when a request may go.
 //!
@@ -115,6 +117,8 @@ pub struct RequestQueue {
     /// Whether any node may answer the last dispatched reads. Reads in flight are all of one kind.
     reads_are_here: bool,
     writes_in_flight: usize,
+    /// Whether the last dispatched write [ends a lease](Request::ends_lease).
+    is_ending_lease: bool,
     /// Memory of the writes in flight.
     writing_bytes: usize,
     /// The bytes that the writes in flight may copy. Such writes delay all later writes, also the keep-alives of other
@@ -148,6 +152,7 @@ impl RequestQueue {
             reads_in_flight: 0,
             reads_are_here: false,
             writes_in_flight: 0,
+            is_ending_lease: false,
             writing_bytes: 0,
             copying_bytes: 0,
             promised_bytes: 0,

@@ -50,6 +50,7 @@ impl RequestQueue {
                 self.copying_bytes += copied_bytes;
                 if is_write {
                     self.writing_bytes += cost_bytes;
+                    self.is_ending_lease = request.ends_lease();
                 } else {
                     self.reads_are_here = *if_not_leading == IfNotLeading::Read;
                 }
@@ -86,9 +87,8 @@ impl RequestQueue {
         let largest_bytes = self.promised_bytes + request.describe().answer_bytes_max();
         if request.is_write() {
             // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
-            // A script runs on the applied state, so it must wait for the earlier writes too.
             return self.reads_in_flight == 0
-                && (self.writes_in_flight == 0 || !matches!(request, Request::Script(_)))
+                && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
                 && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
                 && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
                 && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
@@ -109,6 +109,15 @@ impl RequestQueue {
             Pacing::Strict => largest_bytes,
         };
         self.writes_in_flight == 0 && self.has_room_for(answers_bytes, memory)
+    }
+
+    fn may_follow_open_writes(&self, write: &Request) -> bool {
+        match write {
+            // A script runs on the applied state.
+            Request::Script(_) => false,
+            Request::Run(_) => !self.is_ending_lease,
+            _ => !self.is_ending_lease || write.ends_lease(),
+        }
     }
 
     /// Whether answers of this total size fit the connection's bound.

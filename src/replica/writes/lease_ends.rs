@@ -1,0 +1,60 @@
+//! Holds the answer to the end of a lease until the keys of that lease are gone. Pure; runs on the consensus thread.
+//!
+//! One entry deletes only a piece of a large lease, and the leader's entries for expiry delete the rest. The node that holds
+//! the answer only watches its own state, so it need not stay the leader.
+//!
+//! A refusal waits too. A client that repeats its request takes `lease_expired` for the proof that the keys are gone. At the
+//! deadline, both kinds of answers become `outcome_unknown`.
+
+use raftkv_api::Answer;
+use raftkv_base::Moment;
+use raftkv_kv::{CommandResult, View};
+
+use crate::effects::Recipient;
+use crate::writes::pending::PendingWrite;
+
+/// An applied write, with the result of each of its commands.
+#[derive(Debug)]
+struct HeldWrite {
+    /// Its `ended_leases` are those that had keys left after its entry.
+    write: PendingWrite,
+    results: Vec<CommandResult>,
+}
+
+#[derive(Debug, Default)]
+pub struct LeaseEnds {
+    held: Vec<HeldWrite>,
+}
+
+impl LeaseEnds {
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// `view` is the state after the entry of `write`.
+    pub fn hold(&mut self, mut write: PendingWrite, results: Vec<CommandResult>, view: View<'_>) {
+        write.ended_leases.retain(|(_, lease)| view.is_lease_ending(*lease));
+        self.held.push(HeldWrite { write, results });
+    }
+
+    /// Removes the writes whose leases have no keys in `view`, and builds their answers.
+    pub fn take_complete(&mut self, view: View<'_>) -> Vec<(Recipient, Answer)> {
+        let complete = self.held.extract_if(.., |held| !held.write.awaits_keys(view));
+        let answer = |HeldWrite { write, mut results }| {
+            // A read at the revision of the answer must find none of the keys.
+            for (place, _) in &write.ended_leases {
+                if let CommandResult::Lease { revision, .. } = &mut results[*place] {
+                    *revision = view.revision();
+                }
+            }
+            Some((write.recipient?, write.answer(results.into_iter())))
+        };
+        complete.filter_map(answer).collect()
+    }
+
+    /// Removes the recipients of the writes that have reached their deadline.
+    pub fn take_expired(&mut self, now: Moment) -> impl Iterator<Item = Recipient> {
+        self.held.extract_if(.., move |held| held.write.deadline <= now).filter_map(|held| held.write.recipient)
+    }
+}
