@@ -24,6 +24,9 @@ use super::redis::Resume;
 use super::survey::Survey;
 use super::{Comparison, KeyRange, Scan, ScanPage, Value};
 
+/// Most ids that fit into the answer to [`Instruction::Leases`].
+pub const LISTED_LEASES_MAX: usize = ROUTINE_ANSWER_BYTES_MAX / FOUND_OVERHEAD_BYTES;
+
 /// Each comment names the [`InstructionResult`], unless that is [`InstructionResult::Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Instruction {
@@ -103,7 +106,7 @@ pub enum Instruction {
         id: LeaseId,
         with_keys: bool,
     },
-    /// Returns the ids of all live leases.
+    /// Returns the ids of all live leases. Fails the routine if there are more than [`LISTED_LEASES_MAX`].
     Leases,
     /// Drops a bounded part of the history before this revision, after the routine.
     Trim(Revision),
@@ -435,6 +438,8 @@ pub struct RoutineBounds {
     pub copied_bytes: usize,
     /// Whether the data may grow.
     pub grows: bool,
+    /// New leases.
+    pub grants: usize,
     /// Its work has no bound, so it needs a log entry of its own.
     pub is_long: bool,
     /// It changes or describes users, roles or quotas.
@@ -466,7 +471,11 @@ impl RoutineBounds {
                 self.copied_bytes = (self.copied_bytes + VALUE_BYTES_MAX).min(ROUTINE_STORED_BYTES_MAX);
             }
             Put { .. } | Add { .. } | AddDecimal { .. } => (self.writes, self.grows) = (true, true),
-            Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
+            Delete(_) | DeleteRange(_) => self.writes = true,
+            Grant { .. } => {
+                self.writes = true;
+                self.grants += 1;
+            }
             Trim(_) => (self.writes, self.scans) = (true, true),
             Clear(_) | ExtendLeases { .. } => {
                 (self.writes, self.is_long) = (true, true);

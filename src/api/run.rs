@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raftkv_base::limits::{BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
 
 use crate::protobuf::{BorrowedWrite, LoggedCommand, append_command, read_commands, try_each_command};
-use crate::{Command, CommandKind, Handling, LeaseCommand, Request, Subject};
+use crate::{Command, CommandKind, Handling, Request, Subject};
 
 /// Most writes of a run. A run also fits into one log entry.
 pub const RUN_WRITES_MAX: usize = 256;
@@ -112,7 +112,7 @@ impl WriteRun {
             return Err(command.into_request());
         }
         self.numbered += usize::from(command.session != 0);
-        self.grants_lease |= matches!(command.kind, CommandKind::Lease { command: LeaseCommand::Grant { .. }, .. });
+        self.grants_lease |= command.grants() > 0;
         self.ends_lease |= command.ended_lease().is_some();
         append_command(&command, &mut self.encoded);
         Ok(())
@@ -179,7 +179,7 @@ impl WriteRun {
         self.numbered == self.writes
     }
 
-    /// Whether the leader must complete a command before it logs the run.
+    /// Whether the leader must judge or complete a grant before it logs the run.
     pub fn grants_lease(&self) -> bool {
         self.grants_lease
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{LEASES_MAX, TTL_MAX};
+use raftkv_base::limits::TTL_MAX;
 use raftkv_kv::{KeyExpiry, LeaseHead};
 
 use crate::schema::Lease;
@@ -38,11 +38,11 @@ impl EtcdLeases {
         EtcdLeases { cluster_time_ms, ttls_s: BTreeMap::new(), substitutes: BTreeMap::new(), last_substitute }
     }
 
-    /// `None`: no state has such a lease, or so many leases.
+    /// `None`: no state has such a lease.
     pub fn add(&mut self, lease: LeaseHead) -> Option<()> {
         let ttl_s = (self.cluster_time_ms < lease.deadline_ms).then(|| whole_seconds(lease.ttl_ms));
         let is_new = self.ttls_s.insert(lease.id, ttl_s).is_none();
-        (is_new && lease.id.0 != 0 && self.ttls_s.len() <= LEASES_MAX).then_some(())
+        (is_new && lease.id.0 != 0).then_some(())
     }
 
     /// The lease for a key with this expiry. Call this only after the last [`EtcdLeases::add`].

@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
+use raftkv_api::access::Caller;
 use raftkv_api::{
     ErrorCode, Instruction, InstructionResult, LeaseCommand, LeaseResult, Outcome, RUN_WRITES_MAX, Request,
 };
 use raftkv_base::limits::TTL_MAX;
 use raftkv_base::{LeaseId, Revision, whole_ms};
+use raftkv_kv::View;
 
+use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
 use crate::methods::request;
-use crate::state::when_applied;
+use crate::state::{SlicedRead, confirm, when_applied};
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run, wait};
 
@@ -114,9 +117,47 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> StepResult {
 
 pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
     let LeaseLeasesRequest {} = request(cx)?;
-    run(Instruction::Leases, |result, cx| {
-        let InstructionResult::Leases(ids) = result.returned else { return Err(CallError::unexpected()) };
-        let leases = ids.iter().map(|id| LeaseStatus { id: id.0.cast_signed() }).collect();
-        cx.finish(&LeaseLeasesResponse { header: cx.header(result.revision), leases })
+    ask(Instruction::Leases.into(), |answer, cx| match answer {
+        Ok(Outcome::Routine(result)) => {
+            let InstructionResult::Leases(ids) = &result.returned else { return Err(CallError::unexpected()) };
+            finish_list(result.revision, ids, cx)
+        }
+        Ok(_) => Err(CallError::unexpected()),
+        Err(error) if error.code == ErrorCode::ResultTooLarge => confirm(list_in_slices),
+        Err(error) => Err(error.into()),
     })
+}
+
+fn list_in_slices(revision: Revision, cx: &mut Context<'_>) -> StepResult {
+    let listing = LeaseListing { caller: cx.caller(), after: LeaseId(0), ids: Vec::new() };
+    listing.run(revision, cx, move |listing, cx| finish_list(revision, &listing?.ids, cx))
+}
+
+fn finish_list(revision: Revision, ids: &[LeaseId], cx: &mut Context<'_>) -> StepResult {
+    let leases = ids.iter().map(|id| LeaseStatus { id: id.0.cast_signed() }).collect();
+    cx.finish(&LeaseLeasesResponse { header: cx.header(revision), leases })
+}
+
+/// Lists more leases than one routine may return. It has each lease that is live from its first slice to its last one.
+struct LeaseListing {
+    caller: Caller,
+    after: LeaseId,
+    ids: Vec<LeaseId>,
+}
+
+impl SlicedRead for LeaseListing {
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Login
+    }
+
+    fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
+        let owner = view.authorizer(self.caller).listed_owner();
+        let Some(after) = view.list_leases(owner, self.after, &mut self.ids, visits) else { return Ok(true) };
+        self.after = after;
+        Ok(false)
+    }
+
+    fn gathered_bytes(&self) -> usize {
+        size_of_val(&self.ids[..])
+    }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::access::UserId;
 use raftkv_api::decimal::Decimal;
+use raftkv_api::routine::LISTED_LEASES_MAX;
 use raftkv_api::{
     Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, Record,
     Routine, RoutineCondition, RoutineResult, Scan,
 };
-use raftkv_auth::LeaseFacts;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     ETCD_LEVEL, FOUND_OVERHEAD_BYTES, LEAN_STORAGE_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
@@ -386,10 +386,10 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         Ok(InstructionResult::Page { page: Box::new(page), leases })
     }
 
+    /// Stops after the lease that passes the limit of the answer, so that the routine fails.
     fn leases(&self) -> InstructionResult {
         let expiries = &self.draft.stored.store.expiries;
-        let is_listed = |id: &LeaseId| self.listed_owner.is_none() || expiries.owner(*id) == self.listed_owner;
-        InstructionResult::Leases(expiries.leases_after(self.now_ms).filter(is_listed).collect())
+        InstructionResult::Leases(expiries.leases_after(self.now_ms, self.listed_owner, LISTED_LEASES_MAX + 1))
     }
 
     /// Stops after the key that passes the limit of the answer, so that the routine fails.
@@ -469,11 +469,11 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     }
 
     fn grant(&mut self, id: LeaseId, ttl_ms: u64) -> Result<InstructionResult, TransactionError> {
-        let expiries = &self.draft.stored.store.expiries;
-        if id.0 == 0 || expiries.lease(id).is_some() || self.grants.contains_key(&id) {
+        let store = self.draft.stored.store;
+        if id.0 == 0 || store.expiries.lease(id).is_some() || self.grants.contains_key(&id) {
             return Ok(InstructionResult::Number(0));
         }
-        if !expiries.has_room_for_lease(self.grants.len(), self.listed_owner) {
+        if !store.has_room_for_lease(self.grants.len(), self.listed_owner) {
             return Err(TransactionError::TooManyLeases);
         }
         self.grants.insert(id, ttl_ms);

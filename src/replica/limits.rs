@@ -15,6 +15,8 @@ pub const WATCH_SETS_DATA_PERCENT: u64 = 20;
 /// The leader counts the memory of each write only while the data are within this distance of their limit. All writes in
 /// the log that are not applied yet need less: `UNCOMMITTED_BYTES_MAX`, and ten times as much for the shortest keys.
 pub const DATA_NEAR_BYTES: u64 = 512 * 1024 * 1024;
+/// A full store still grants leases while they take less than this share of its limit, in percent, and are fewer than `LEASES_MAX`.
+pub const LEASES_RESERVE_PERCENT: u64 = 5;
 /// From this share of the budget for data on, `status` warns, in percent.
 pub const DATA_WARNING_PERCENT: u64 = 80;
 /// From this share of its memory limit on, a node hurries with its snapshot and defragments for small gains, in percent.

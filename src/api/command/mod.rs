@@ -182,6 +182,16 @@ impl Command {
         if let CommandKind::Routine(routine) = &self.kind { Some(routine) } else { None }
     }
 
+    /// The most leases that the command grants.
+    #[inline]
+    pub fn grants(&self) -> usize {
+        match &self.kind {
+            CommandKind::Lease { command: LeaseCommand::Grant { .. }, .. } => 1,
+            CommandKind::Routine(routine) => routine.demands().grants,
+            _ => 0,
+        }
+    }
+
     /// The lease that the command ends.
     #[inline]
     pub fn ended_lease(&self) -> Option<LeaseId> {

@@ -32,9 +32,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use raftkv_base::limits::{
-    FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX,
-};
+use raftkv_base::limits::{FOUND_OVERHEAD_BYTES, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX};
 use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::fields::{Fields, Message};
@@ -43,7 +41,7 @@ use crate::decimal::Decimal;
 use crate::packing::{Pack, Unpacker};
 use crate::past::{PastAnswer, PastQuery};
 use crate::redis::{Cursor, Resume};
-use crate::routine::ListPart;
+use crate::routine::{LISTED_LEASES_MAX, ListPart};
 use crate::{
     Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition,
     RoutineResult, SimpleWrite,
@@ -319,7 +317,7 @@ impl ElementBudget {
                 ttl_ms: from.number()?,
                 keys: self.list(from, Unpacker::bytes)?,
             },
-            8 => InstructionResult::Leases(from.list(LEASES_MAX, unpack_lease)?),
+            8 => InstructionResult::Leases(from.list(LISTED_LEASES_MAX, unpack_lease)?),
             9 if depth == 0 => InstructionResult::Access(from.report()?.into()),
             10 if depth == 0 => InstructionResult::Past(PastAnswer::unpack(from)?.into()),
             11 if depth == 0 => InstructionResult::Survey(crate::survey::Survey::unpack(from)?.into()),

@@ -23,7 +23,7 @@ use raftkv_api::access::UserId;
 use raftkv_api::views::{LeaseCommandView, LifetimeView};
 use raftkv_api::{KeyRange, LeaseCommand, LeaseResult, Lifetime, TimeLeft};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{EXPIRED_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, SCAN_VISITS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
 use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 
 use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, StoredLease};
@@ -113,7 +113,7 @@ impl Store {
     }
 
     fn grant(&mut self, ttl_ms: u64, after: SessionId) -> Result<LeaseId, TransactionError> {
-        if !self.expiries.has_room_for_lease(0, self.current_caller.listed_owner) {
+        if !self.has_room_for_lease(0, self.current_caller.listed_owner) {
             return Err(TransactionError::TooManyLeases);
         }
         // The leases of a restored backup have ids of another series.
@@ -121,6 +121,12 @@ impl Store {
         let id = ids.find(|id| self.expiries.lease(*id).is_none()).expect("the series has no end");
         self.begin_lease(id, ttl_ms);
         Ok(id)
+    }
+
+    /// From [`MANY_LEASES_LEVEL`] on, the leader refuses grants before the log. The limit follows from the memory, which differs
+    /// between the nodes.
+    pub(super) fn has_room_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
+        self.level >= MANY_LEASES_LEVEL || self.expiries.has_room_for_lease(pending, confined)
     }
 
     pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64) {
@@ -153,7 +159,9 @@ impl Store {
 
     /// Returns whether further leases may be left.
     pub(super) fn end_next_orphan(&mut self, OrphanCleanup { owner, after }: &mut OrphanCleanup) -> bool {
-        let Some(&StoredLease { head, keys, .. }) = self.expiries.owned_after(*owner, *after) else { return false };
+        let Some(&StoredLease { head, keys, .. }) = self.expiries.next_by_id(Some(*owner), *after) else {
+            return false;
+        };
         *after = head.id;
         self.hidden_work += 1;
         if keys == 0 {
@@ -232,7 +240,36 @@ impl View<'_> {
     }
 
     pub fn has_leases(self) -> bool {
-        self.store.expiries.lease_count() > 0
+        self.lease_count() > 0
+    }
+
+    /// With the leases that are over, and wait for their expiry.
+    pub fn lease_count(self) -> usize {
+        self.store.expiries.lease_count()
+    }
+
+    pub fn owned_lease_count(self, owner: UserId) -> usize {
+        self.store.expiries.owned_count(owner)
+    }
+
+    /// Appends the next live leases to `listed`, in the order of their ids, until `visits` reaches [`SCAN_VISITS_MAX`]. With an
+    /// `owner`, it lists only that user's leases. Returns the `after` for the next call, or `None` at the end.
+    pub fn list_leases(
+        self,
+        owner: Option<UserId>,
+        mut after: LeaseId,
+        listed: &mut Vec<LeaseId>,
+        visits: &mut usize,
+    ) -> Option<LeaseId> {
+        while *visits < SCAN_VISITS_MAX {
+            *visits += 1;
+            let head = self.store.expiries.next_by_id(owner, after)?.head;
+            if self.store.time_ms < head.deadline_ms {
+                listed.push(head.id);
+            }
+            after = head.id;
+        }
+        Some(after)
     }
 
     /// The remaining life of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.

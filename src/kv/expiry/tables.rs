@@ -121,15 +121,22 @@ impl Expiries {
         self.trees.leases.len()
     }
 
-    /// Whether the cluster takes one more lease after `pending` others. A `confined` user must leave room for other users.
+    pub fn owned_count(&self, owner: UserId) -> usize {
+        self.owned.get(&owner).map_or(0, BTreeSet::len)
+    }
+
+    /// Whether [`LEASES_MAX`] allows one more lease after `pending` others. A `confined` user must leave room for other users.
     pub fn has_room_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
         let free = LEASES_MAX.saturating_sub(self.lease_count() + pending);
-        let own = confined.map_or(0, |user| self.owned.get(&user).map_or(0, BTreeSet::len) + pending);
+        let own = confined.map_or(0, |user| self.owned_count(user) + pending);
         own < OWN_LEASES_PER_FREE * free
     }
 
-    /// The user's lease with the least id after `after`.
-    pub fn owned_after(&self, owner: UserId, after: LeaseId) -> Option<&StoredLease> {
+    /// The lease with the least id after `after`. With an `owner`, only that user's leases count.
+    pub fn next_by_id(&self, owner: Option<UserId>, after: LeaseId) -> Option<&StoredLease> {
+        let Some(owner) = owner else {
+            return self.trees.leases.iter_from(Bound::Excluded(&after.0.to_be_bytes()[..])).next();
+        };
         self.lease(*self.owned.get(&owner)?.range((Bound::Excluded(after), Bound::Unbounded)).next()?)
     }
 
@@ -137,9 +144,18 @@ impl Expiries {
         self.trees.leases.get(&id.0.to_be_bytes())
     }
 
-    /// The leases that last beyond `time_ms`, the earliest end first.
-    pub fn leases_after(&self, time_ms: u64) -> impl Iterator<Item = LeaseId> {
-        self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..).map(|(_, id)| *id)
+    /// At most `count_max` of the leases that last beyond `time_ms`, the earliest end first. With an `owner`, it visits only
+    /// that user's leases.
+    pub fn leases_after(&self, time_ms: u64, owner: Option<UserId>, count_max: usize) -> Vec<LeaseId> {
+        let Some(owner) = owner else {
+            let live = self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..);
+            return live.map(|(_, id)| *id).take(count_max).collect();
+        };
+        let owned = self.owned.get(&owner).into_iter().flatten();
+        let ends = owned.filter_map(|id| Some((self.lease(*id)?.head.deadline_ms, *id)));
+        let mut live = Vec::from_iter(ends.filter(|(deadline_ms, _)| *deadline_ms > time_ms).take(count_max));
+        live.sort_unstable();
+        live.into_iter().map(|(_, id)| id).collect()
     }
 
     /// The lease that follows this deadline and id in the order of deadlines.

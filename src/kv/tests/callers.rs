@@ -244,7 +244,7 @@ fn a_user_leaves_leases_for_the_others_and_its_removal_ends_those_without_keys()
     let of_bob = grant(&mut store, bob);
     change(&mut store, RemoveUser { user: "ann".into() });
     store.settle();
-    assert_eq!(Vec::from_iter(store.expiries.leases_after(0)), [with_key, of_bob]);
+    assert_eq!(store.expiries.leases_after(0, None, usize::MAX), [with_key, of_bob]);
 }
 
 #[test]

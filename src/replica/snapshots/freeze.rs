@@ -1,7 +1,7 @@
 //! Freezes the applied state for a snapshot or a backup.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{ETCD_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, LEASES_MAX, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_kv::{Frozen, SnapshotAbout, Store};
 use raftkv_raft::EntryId;
 
@@ -22,10 +22,10 @@ pub fn freeze_for_snapshot(cluster: &ClusterState, state: &StateMachine) -> Opti
 }
 
 /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
-/// or the cluster has had users.
+/// the cluster has too many leases, or it has had users.
 pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
     let mut frozen = freeze_with(cluster, state, Store::freeze_for_backup)?;
-    if !state.has_had_users() {
+    if !state.has_had_users() && state.store().view().lease_count() <= LEASES_MAX {
         let needed = if state.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
         frozen.about.level = frozen.about.level.min(needed);
     }

@@ -140,20 +140,25 @@ impl Proposal {
         }
     }
 
-    /// Calls `is_refused` for each of the client's requests, in order. Returns true if all are refused. Otherwise the refused
-    /// ones get `error` in the answer to their run.
-    pub fn refuse_if(&mut self, error: &Error, is_refused: &mut impl FnMut(&[Command]) -> bool) -> bool {
+    #[inline]
+    pub fn grants_lease(&self) -> bool {
+        self.commands.iter().any(|command| command.grants() > 0)
+    }
+
+    /// Calls `refusal_of` for each of the client's requests, in order. Returns a refusal if all are refused. Otherwise the
+    /// refused ones get their errors in the answer to their run.
+    pub fn judge(&mut self, mut refusal_of: impl FnMut(&[Command]) -> Option<Error>) -> Option<Error> {
         self.decode();
         if self.run.as_ref().is_none_or(|run| run.admission != RunAdmission::EachWrite) {
-            return is_refused(&self.commands);
+            return refusal_of(&self.commands);
         }
         let mut refusals = self.refusals.iter_mut().filter(|refusal| refusal.is_none());
         self.commands.retain(|command| {
             let refusal = refusals.next().expect("each command has its place");
-            *refusal = is_refused(std::slice::from_ref(command)).then(|| error.clone());
+            *refusal = refusal_of(std::slice::from_ref(command));
             refusal.is_none()
         });
-        self.commands.is_empty()
+        if self.commands.is_empty() { self.refusals.last().cloned().flatten() } else { None }
     }
 
     /// The commands are in the entry `proposed` now, from `place` on.

@@ -14,7 +14,10 @@
 
 use std::ops::ControlFlow;
 
-use raftkv_api::{CapacityLimit, Command, CommandKind, EntryTimes, Envelope, ErrorCode, LeaseCommand, Reply, Request};
+use raftkv_api::access::Caller;
+use raftkv_api::{
+    CapacityLimit, Command, CommandKind, EntryTimes, Envelope, Error, ErrorCode, Leader, LeaseCommand, Reply, Request,
+};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX,
@@ -88,9 +91,46 @@ impl Proposer {
         mut is_refused: impl FnMut(&[Command]) -> bool,
     ) {
         let error = refusal.result.as_ref().expect_err("a refusal has an error");
-        for proposal in self.queue.extract_if(.., |proposal| proposal.refuse_if(error, &mut is_refused)) {
-            effects.reply(proposal.recipient(), refusal.clone());
-        }
+        self.remove_refused(&refusal.leader, effects, |proposal| {
+            proposal.judge(|commands| is_refused(commands).then(|| error.clone()))
+        });
+    }
+
+    #[inline]
+    pub fn has_grants(&self) -> bool {
+        self.queue.iter().any(Proposal::grants_lease)
+    }
+
+    /// Calls `admit` with the caller of each request that grants leases, and with their number.
+    pub fn judge_grants(
+        &mut self,
+        leader: &Option<Leader>,
+        effects: &mut Effects,
+        mut admit: impl FnMut(Caller, u64) -> Result<(), Error>,
+    ) {
+        self.remove_refused(leader, effects, |proposal| {
+            if !proposal.grants_lease() {
+                return None;
+            }
+            let caller = proposal.recipient().caller();
+            proposal.judge(|commands| match commands.iter().map(Command::grants).sum::<usize>() {
+                0 => None,
+                grants => admit(caller, grants as u64).err(),
+            })
+        });
+    }
+
+    fn remove_refused(
+        &mut self,
+        leader: &Option<Leader>,
+        effects: &mut Effects,
+        mut refusal_of: impl FnMut(&mut Proposal) -> Option<Error>,
+    ) {
+        self.queue.retain_mut(|proposal| {
+            let Some(error) = refusal_of(proposal) else { return true };
+            effects.reply(proposal.recipient(), Reply { result: Err(error), leader: leader.clone() });
+            false
+        });
     }
 
     /// The commands of all writes. It decodes the runs.
@@ -241,7 +281,6 @@ fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, refu
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftkv_api::access::Caller;
     use raftkv_api::protobuf::decode_envelope;
     use raftkv_api::{Action, KeyRange, Operation, WriteId};
     use raftkv_base::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, WRITES_MAX};

@@ -20,10 +20,12 @@
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 //!
 //! `history` gives the history the room that the data leave. With a `quota`, the history stays, and counts like the data.
+//! `leases` judges the grants of leases.
 
 mod alarm;
 pub(crate) mod growth;
 pub(crate) mod history;
+mod leases;
 mod quota;
 
 use std::collections::BTreeMap;
@@ -45,6 +47,7 @@ use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
 use crate::writes::budget::history::HistoryRoom;
+use crate::writes::budget::leases::{LeaseAdmission, LeaseRoom};
 use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
 use crate::writes::proposer::Proposer;
 
@@ -92,12 +95,20 @@ pub struct DataBudget {
     /// A member has no memory for any put.
     is_exhausted: bool,
     reserved: Reserved,
+    leases: LeaseAdmission,
     alarm: SpaceAlarm,
     history: HistoryRoom,
     /// `None`: the history gives way to the data.
     quota_bytes: Option<u64>,
     /// Each write has to be counted against the quota.
     is_quota_near: bool,
+}
+
+/// The most by which the admitted writes of a turn may enlarge the data.
+#[derive(Clone, Copy, Debug)]
+pub struct AdmittedGrowth {
+    keys_bytes: u64,
+    leases_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,9 +240,52 @@ impl DataBudget {
         self.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
     }
 
-    /// Answers `no_space` to the writes of this turn for which there is no memory. Returns the most by which the others
-    /// may enlarge the data.
+    /// Answers `no_space` to the writes of this turn for which there is no memory.
     pub fn refuse_growth(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> AdmittedGrowth {
+        let keys_bytes = self.refuse_puts(cluster, state, proposer, now, effects);
+        let mut admitted = AdmittedGrowth { keys_bytes, leases_bytes: 0 };
+        if proposer.has_grants() {
+            self.reserved.release(state.applied());
+            let room = self.lease_room(state, keys_bytes);
+            let mut leases = std::mem::take(&mut self.leases);
+            let why_full = || self.why_no_lease(cluster, state, now);
+            admitted.leases_bytes = leases.judge(cluster, state, room, proposer, effects, &why_full);
+            self.leases = leases;
+        }
+        admitted
+    }
+
+    /// The room that is left after the puts of this turn have taken `keys_bytes`.
+    fn lease_room(&self, state: &StateMachine, keys_bytes: u64) -> LeaseRoom {
+        let memory_bytes = self.smallest.map_or(u64::MAX, |smallest| smallest.bytes);
+        let room_bytes = if self.has_memory() {
+            self.quota_room_bytes(state).unwrap_or_else(|| memory_bytes.saturating_sub(state.data_bytes()))
+        } else {
+            0
+        };
+        LeaseRoom {
+            limit_bytes: memory_bytes.min(self.quota_bytes.unwrap_or(u64::MAX)),
+            free_bytes: room_bytes.saturating_sub(self.reserved.bytes + keys_bytes),
+        }
+    }
+
+    fn why_no_lease(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
+        let why = match self.quota_balance(state).filter(|_| self.has_memory()) {
+            Some(balance) => format!("{}; nothing was done; {}", balance.described(), balance.way_out()),
+            None => self.why_no_memory(cluster, state, now),
+        };
+        why + "; ending leases makes room too"
+    }
+
+    /// Returns the most by which the puts that are left may enlarge the data.
+    fn refuse_puts(
         &mut self,
         cluster: &ClusterState,
         state: &StateMachine,
@@ -272,7 +326,7 @@ impl DataBudget {
         room.reserved - self.reserved.bytes
     }
 
-    /// Like [`DataBudget::refuse_growth`], for the data and the history together.
+    /// Like [`DataBudget::refuse_puts`], for the data and the history together.
     fn refuse_beyond_quota(
         &mut self,
         cluster: &ClusterState,
@@ -311,9 +365,10 @@ impl DataBudget {
         taken_bytes
     }
 
-    /// The entries up to `last` may enlarge the data by `bytes`.
-    pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
-        self.reserved.add(last, bytes);
+    /// The entries up to `last` hold the admitted writes.
+    pub fn reserve(&mut self, last: LogIndex, growth: AdmittedGrowth) {
+        self.reserved.add(last, growth.keys_bytes + growth.leases_bytes);
+        self.leases.reserve(last, growth.leases_bytes);
     }
 
     fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {

@@ -1,0 +1,111 @@
+//! How many leases the leader grants. Pure.
+//!
+//! A lease counts as data, so it needs room like a key. But a full store still grants a few leases, because a client often needs
+//! one before it may clean up. Each refusal is `no_space`: clients take `too_many_leases` for the logged result of their write,
+//! and an earlier attempt of that write may have succeeded.
+//!
+//! Below [`MANY_LEASES_LEVEL`], the state machine has a fixed limit instead.
+
+use raftkv_api::access::limits::OWN_LEASES_PER_FREE;
+use raftkv_api::{Error, ErrorCode};
+use raftkv_base::LogIndex;
+use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
+
+use crate::cluster::ClusterState;
+use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::effects::Effects;
+use crate::limits::LEASES_RESERVE_PERCENT;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::growth::Reserved;
+use crate::writes::proposer::Proposer;
+
+pub const LEASE_BYTES: u64 = EXPIRY_OVERHEAD_BYTES as u64;
+
+/// The memory that new leases may take.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseRoom {
+    /// The limit on the data.
+    pub limit_bytes: u64,
+    /// The part of it that neither the data nor the admitted writes take.
+    pub free_bytes: u64,
+}
+
+impl LeaseRoom {
+    /// The number of further leases that fit after the `existing` ones.
+    fn free_leases(self, existing: u64) -> u64 {
+        let assured = (self.limit_bytes / 100 * LEASES_RESERVE_PERCENT / LEASE_BYTES).min(LEASES_MAX as u64);
+        (self.free_bytes / LEASE_BYTES).max(assured.saturating_sub(existing))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct LeaseAdmission {
+    /// The memory of the grants in the log that are not applied yet.
+    unapplied: Reserved,
+}
+
+impl LeaseAdmission {
+    /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of room.
+    pub fn judge(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        room: LeaseRoom,
+        proposer: &mut Proposer,
+        effects: &mut Effects,
+        why_full: &dyn Fn() -> String,
+    ) -> u64 {
+        self.unapplied.release(state.applied());
+        let unapplied = self.unapplied.bytes / LEASE_BYTES;
+        let existing = state.store().view().lease_count() as u64 + unapplied;
+        let free = room.free_leases(existing);
+        let has_fixed_limit = level_in_log(cluster) < MANY_LEASES_LEVEL;
+        let mut admitted = 0;
+        proposer.judge_grants(&cluster.leader(), effects, |caller, grants| {
+            let earlier = admitted + grants - 1;
+            if has_fixed_limit {
+                check_fixed_limit(cluster, existing + earlier)?;
+            } else if earlier >= free {
+                let message = format!("there is no room for more than {} leases: {}", existing + admitted, why_full());
+                return Err(Error::new(ErrorCode::NoSpace, message));
+            } else {
+                let store = state.store();
+                if let Some(user) = store.view().authorizer(caller).listed_owner() {
+                    // The owners of the unapplied grants are not known here, so all of them count.
+                    check_share(store.view().owned_lease_count(user) as u64 + unapplied + earlier, free - earlier)?;
+                }
+            }
+            admitted += grants;
+            Ok(())
+        });
+        admitted * LEASE_BYTES
+    }
+
+    /// The entries up to `last` may grant leases of this size.
+    pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
+        self.unapplied.add(last, bytes);
+    }
+}
+
+/// Names the members that keep the limit low. The state machine enforces the limit in any case.
+fn check_fixed_limit(cluster: &ClusterState, existing: u64) -> Result<(), Error> {
+    if existing >= LEASES_MAX as u64
+        && let Some(why) = why_below_level(cluster, MANY_LEASES_LEVEL)
+    {
+        let message = format!("more than {LEASES_MAX} leases need this version on all members: {why}");
+        return Err(Error::new(ErrorCode::UpgradeNeeded, message));
+    }
+    Ok(())
+}
+
+/// A user other than root must leave room for the other users.
+fn check_share(owned: u64, free: u64) -> Result<(), Error> {
+    if owned < free.saturating_mul(OWN_LEASES_PER_FREE as u64) {
+        return Ok(());
+    }
+    let message = format!(
+        "this user has {owned} leases, which is its share of the room for leases; nothing was done; end leases, let keys \
+         share a lease, or give each key a time to live"
+    );
+    Err(Error::new(ErrorCode::NoSpace, message))
+}
