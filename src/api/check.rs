@@ -146,6 +146,10 @@ pub fn check_numbered_routine(routine: &Routine) -> Result<(), Error> {
             "a session can't keep the result of a list's delete; use no session",
         ));
     }
+    if demands.compares_in_slices {
+        let message = "a session can't keep the result of a comparison in slices; use no session";
+        return Err(Error::new(ErrorCode::BadArguments, message));
+    }
     if demands.answer_bytes + demands.parts * FOUND_OVERHEAD_BYTES > TRANSACTION_ANSWER_BYTES_MAX {
         let message = format!(
             "the command may read more than the {TRANSACTION_ANSWER_BYTES_MAX} bytes that a session keeps; read one key at \

@@ -9,10 +9,11 @@
 
 use bytes::Bytes;
 use raftkv_base::limits::{
-    ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX,
-    ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES, LABELS_ENVELOPE_VERSION,
-    OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION,
-    ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+    ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, COMPARISONS_ENVELOPE_VERSION,
+    ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
+    LABELS_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION,
+    REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    VALUE_BYTES_MAX,
 };
 use raftkv_base::{LeaseId, NodeId, Revision};
 
@@ -159,6 +160,9 @@ pub enum Instruction {
     /// Takes one part of a list of keys. The last part deletes all keys of the list, and returns their number. A part returns
     /// nothing if the store has dropped the earlier parts. It must be the whole routine, and needs `KEY_LISTS_LEVEL`.
     DeleteList(Box<ListPart>),
+    /// Lets the [`RoutineCondition::Each`] of all branches visit `COMPARED_KEYS_MAX` keys together. The node decides them before
+    /// it runs the routine, and may need several turns for that. It needs `COMPARISONS_LEVEL`.
+    CompareInSlices,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -391,7 +395,7 @@ impl Instruction {
             NoteUrl { url, .. } => visit(Operand::Key(url)),
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
             HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
-            ChangeAccess(_) | DescribeAccess(_) | BeginScript => {}
+            ChangeAccess(_) | DescribeAccess(_) | BeginScript | CompareInSlices => {}
         }
     }
 }
@@ -442,6 +446,8 @@ pub struct RoutineBounds {
     pub grants: usize,
     /// Its work has no bound, so it needs a log entry of its own.
     pub is_long: bool,
+    /// It has [`Instruction::CompareInSlices`].
+    pub compares_in_slices: bool,
     /// It changes or describes users, roles or quotas.
     pub is_about_access: bool,
     /// The lowest version of an envelope with its instructions and sizes. 0: any version with routines will do.
@@ -516,6 +522,12 @@ impl RoutineBounds {
                 self.is_long = true;
                 self.parts += part.keys.len();
                 self.require(KEY_LISTS_ENVELOPE_VERSION);
+            }
+            CompareInSlices => {
+                self.writes = true;
+                self.is_long = true;
+                self.compares_in_slices = true;
+                self.require(COMPARISONS_ENVELOPE_VERSION);
             }
             Refuse(_) | Length(_) | CountKeys => {}
         }

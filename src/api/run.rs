@@ -79,9 +79,10 @@ impl WriteRun {
             Subject::NoKey => *request != Request::OpenSession,
             Subject::Routine(routine) => {
                 let demands = routine.demands();
-                // The result of a list is complete only at the end of its entry.
-                let stands_alone =
-                    demands.is_about_access || matches!(routine.root(), crate::Instruction::DeleteList(_));
+                // The result of a list or of a long comparison is complete only at the end of its entry.
+                let stands_alone = demands.is_about_access
+                    || demands.compares_in_slices
+                    || matches!(routine.root(), crate::Instruction::DeleteList(_));
                 demands.copied_bytes == 0 && !stands_alone && demands.parts <= ROUTINE_PARTS_MAX
             }
             _ => false,

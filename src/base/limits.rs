@@ -59,7 +59,7 @@ pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 /// Version of an envelope with a routine that compares large ranges.
 pub const COMPARISONS_ENVELOPE_VERSION: u32 = 13;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = KEY_LISTS_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = COMPARISONS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
 pub const PEER_PROTOCOL_LEVEL: u32 = 16;

@@ -2,7 +2,8 @@
 //!
 //! Such a command has its result at once, and leaves a *backlog*. The store is *unsettled* until [`Store::settle_some`] has
 //! worked the backlog off. An unsettled store shows a part of a revision, so nobody may read, digest or freeze it. The size of
-//! the slices has no effect on the settled state. Only the delete of a list learns its result with the last slice.
+//! the slices has no effect on the settled state. The delete of a list, and a routine that compares in slices, learn their
+//! results only with the last slice.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,6 +11,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Order, Record};
 
+use super::comparisons::PendingRoutine;
 use super::expiry::tables::KeyExpiry;
 use super::expiry::{Extension, OrphanCleanup};
 use super::key_lists::ListDeletion;
@@ -25,6 +27,7 @@ const STEP_KEYS: usize = 32;
 #[derive(Debug)]
 pub(super) enum Backlog {
     Changes(PendingChanges),
+    Comparisons(PendingRoutine),
     Deletion(ListDeletion),
     Extension(Extension),
     Measurement(Measurement),
@@ -74,8 +77,12 @@ impl Store {
                 return;
             }
         }
-        if let (Backlog::Deletion(deletion), Some(CommandResult::Routine(Ok(result)))) = (&*backlog, result) {
-            result.returned = deletion.result();
+        match (*backlog, result) {
+            (Backlog::Deletion(deletion), Some(CommandResult::Routine(Ok(result)))) => {
+                result.returned = deletion.result()
+            }
+            (Backlog::Comparisons(PendingRoutine { result: Some(own), .. }), Some(result)) => *result = own,
+            _ => {}
         }
     }
 
@@ -104,6 +111,7 @@ impl Store {
     fn step(&mut self, backlog: &mut Backlog) -> bool {
         match backlog {
             Backlog::Changes(pending) => self.step_changes(pending),
+            Backlog::Comparisons(pending) => self.compare_next_keys(pending),
             Backlog::Deletion(deletion) => self.delete_next_key(deletion),
             Backlog::Extension(extension) => self.extend_next_lease(extension),
             Backlog::Measurement(measurement) => self.measure_next_keys(measurement),

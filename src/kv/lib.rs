@@ -18,6 +18,7 @@
 //! | `access`, `quotas` | the callers of commands; the use of quotas |
 //! | `partial_apply` | stops in the middle of an entry, for a restore |
 //! | `backlog` | finishes a long command in slices |
+//! | `comparisons` | compares the keys of large ranges in slices |
 //! | `key_lists` | deletes a list of keys that comes in several entries |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
 //! | `history`, `changes`, `retention` | the past versions of keys, and their compression; the pages of watches; compactions and holds |
@@ -43,6 +44,7 @@ mod backlog;
 mod backup_item;
 mod builder;
 mod changes;
+mod comparisons;
 mod cursors;
 mod defragmentation;
 mod digest;
@@ -80,6 +82,7 @@ mod view;
 pub use auxiliary::{AuxiliaryCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use backup_item::BackupItem;
 pub use builder::{BadRecord, RecordBatch, StoreBuilder};
+pub use comparisons::SlicedComparisons;
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;
 pub use expiry::tables::{KeyExpiry, LeaseHead};

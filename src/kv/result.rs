@@ -175,6 +175,7 @@ fn pack_routine_error<'o>(out: &'o mut Vec<u8>, error: &RoutineError) -> &'o mut
         RoutineError::ReadsTooMuch => out.tag(21),
         RoutineError::StoresTooMuch => out.tag(22),
         RoutineError::ScriptLimit { .. } => unreachable!("no session runs a script"),
+        RoutineError::ComparesTooMuch => unreachable!("no session compares in slices"),
         RoutineError::Revision(RevisionError::Future { asked, current }) => {
             out.tag(23).number(asked.0).number(current.0)
         }

@@ -20,6 +20,7 @@ use raftkv_base::limits::{
 };
 use raftkv_base::{LeaseId, NodeId, Revision, whole_ms};
 
+use super::comparisons::{empty_range_meets, meets};
 use super::draft::Draft;
 use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
@@ -27,6 +28,7 @@ use super::retention::{DELETE_HOLD_S, READS_HOLD_S};
 use super::script::{hash_of_key, hash_of_names};
 use super::single_key::redis_sum;
 use super::store::Store;
+use super::stored::Version;
 use super::view::{RevisionError, View};
 
 // A page decides whether a logged routine fails, so its limits are format constants here.
@@ -43,6 +45,8 @@ pub enum RoutineError {
     Refused(Bytes),
     ReadsTooMuch,
     StoresTooMuch,
+    /// Its comparisons in slices have passed their limit.
+    ComparesTooMuch,
     /// A script has passed a limit on its keys. No logged routine has this error.
     ScriptLimit {
         counted: &'static str,
@@ -259,7 +263,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             ExtendLeases { now_ms } => self.defer(DeferredEffect::ExtendLeases { now_ms: *now_ms }),
             NoteUrl { node, url } => self.defer(DeferredEffect::NoteUrl(*node, url.clone())),
             Count(range) => number(draft.count(range)?),
-            RequireRead(_) | BeginScript => InstructionResult::Done,
+            RequireRead(_) | BeginScript | CompareInSlices => InstructionResult::Done,
             Publish { channel, message } => self.defer(DeferredEffect::Publish(channel.clone(), message.clone())),
             ScanOn { scan, from } => draft.scan_on(scan, from)?,
             DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
@@ -333,14 +337,14 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     fn each_meets(&mut self, range: &KeyRange, how: Comparison, attribute: &Attribute) -> Result<bool, RoutineError> {
         let stored = self.draft.stored;
         let records = stored.store.records.iter_from(Bound::Included(&range.start));
-        let mut verdict = meets(stored, None, how, attribute);
+        let mut verdict = empty_range_meets(how, attribute);
         for record in records.take_while(|record| range.contains(record.key())) {
-            if let Attribute::Value(value) = attribute {
-                self.draft.worked_bytes += value.len().min(record.value().len());
-            }
+            let (is_met, bytes) =
+                meets(stored, Version::current(record), how, attribute, &mut 0).map_err(RoutineError::Revision)?;
+            self.draft.worked_bytes += bytes;
             self.draft.visit(1)?;
             self.check_limits()?;
-            verdict = meets(stored, Some(record), how, attribute);
+            verdict = is_met;
             if !verdict {
                 break;
             }
@@ -479,17 +483,4 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         self.grants.insert(id, ttl_ms);
         Ok(InstructionResult::Number(1))
     }
-}
-
-fn meets(stored: View<'_>, record: Option<&Record>, how: Comparison, attribute: &Attribute) -> bool {
-    let (own, claimed) = match attribute {
-        Attribute::Value(value) => return record.is_some_and(|record| how.accepts(record.value().cmp(value))),
-        Attribute::Version(number) => (record.map(Record::version), number),
-        Attribute::Created(number) => (record.map(|record| record.create_revision().0), number),
-        Attribute::Modified(number) => (record.map(|record| record.mod_revision().0), number),
-        Attribute::Lease(id) => {
-            (record.and_then(|record| Some(stored.lease_of(record.key(), record.mod_revision())?.0)), id)
-        }
-    };
-    how.accepts(own.unwrap_or(0).cast_signed().cmp(claimed))
 }

@@ -194,7 +194,7 @@ impl Home {
             Publish { channel, .. } => self.enter_key(channel),
             CountKeys => *instruction = Count(KeyRange::prefix(&self.0)),
             Refuse(_) | Grant { .. } | Lease { .. } | Leases | Trim(_) | HoldHistory | RequireRevision(_) => {}
-            Compact(_) | BeginRevisions | ExtendLeases { .. } | NoteUrl { .. } => {}
+            Compact(_) | BeginRevisions | CompareInSlices | ExtendLeases { .. } | NoteUrl { .. } => {}
             ChangeAccess(_) | DescribeAccess(_) | BeginScript => {}
         }
     }

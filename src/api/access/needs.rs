@@ -320,7 +320,7 @@ impl Needs for Instruction {
             // The list has only the caller's own leases.
             Leases => meet(need("list leases", Right::Login)),
 
-            Refuse(_) | HoldHistory | RequireRevision(_) | BeginRevisions => {
+            Refuse(_) | HoldHistory | RequireRevision(_) | BeginRevisions | CompareInSlices => {
                 meet(need("run a transaction", Right::Login))
             }
             Trim(_) | Compact(_) => meet(power("compact the history", Privilege::Compact)),

@@ -16,6 +16,7 @@
 //!              | 32 begin script |      | 33 publish | channel | message |      | 34 scan on | scan | key |
 //!              | 35 scan on | scan | cursor |      | 36 past | query |        | 37 survey | prefix |
 //!              | 38 delete list | id of the list | number of the part | is the last one, one byte | list of keys |
+//!              | 39 compare in slices |
 //! end          | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
@@ -167,6 +168,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
             out.tag(38).number(part.list).number(part.number).tag(part.is_last.into());
             out.list(&part.keys, |out, key| out.sized(key))
         }
+        CompareInSlices => out.tag(39),
     }
 }
 
@@ -287,6 +289,7 @@ impl ElementBudget {
                 is_last: from.flag()?,
                 keys: self.list(from, Unpacker::bytes)?,
             })),
+            39 => CompareInSlices,
             _ => return None,
         })
     }

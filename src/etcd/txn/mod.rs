@@ -3,23 +3,30 @@
 //! The reads, and the replaced versions for `prev_kv`, come from the history afterwards. No key is written twice, so each key
 //! that a read meets has its version of either the revision before or the new one.
 //!
+//! Only the state shows how many keys a comparison visits. So a transaction first runs within the usual limits, which let it share
+//! a log entry and suit older members. If it exceeds them, it has changed nothing, and runs again with comparisons in slices.
+//!
 //! | file | content |
 //! |---|---|
 //! | `plan` | checks the operations |
 //! | `compare_and_swap` | translates Kubernetes' update into a conditional put |
 //! | `routine` | translates every other plan into a routine |
+//! | `comparisons` | decides the large comparisons of a transaction that only reads |
 //! | `outcome` | finds the reads of the branches that have run, and builds the answer |
 
 mod compare_and_swap;
+mod comparisons;
 mod outcome;
 mod plan;
 mod routine;
 
 use bytes::Bytes;
-use raftkv_api::{ErrorCode, ListingRestarts, Operation, Outcome, Request};
+use raftkv_api::{Error, ErrorCode, ListingRestarts, Operation, Outcome, Request, RoutineResult};
 use raftkv_base::Revision;
-use raftkv_kv::{RoutineError, View};
+use raftkv_kv::View;
+use raftkv_shared::reads::routine_error;
 
+use self::comparisons::ComparingRead;
 use self::outcome::TxnReport;
 use self::plan::TxnPlan;
 use self::routine::InstructionSet;
@@ -30,7 +37,7 @@ use crate::messages::etcdserverpb::PutRequest;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::methods::only_message;
 use crate::range::require_key;
-use crate::state::{SlicedRead, read_once, when_applied};
+use crate::state::{SlicedRead, confirm, read_once, when_applied};
 use crate::status::CallError;
 use crate::step::{Answer, Context, HandlerStep, StepResult, ask, decode};
 
@@ -101,15 +108,49 @@ impl TxnCall {
         let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
         // No condition depends on the cluster time.
         let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
-        read_once(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
-            Ok(result) => {
-                let report = TxnReport::of_routine(self.plan.root(), result, cx.home())?;
-                self.respond(report, cx)
-            }
-            Err(RoutineError::Revision(error)) => Err(error.into()),
-            // Consensus writes the error message for an exceeded limit.
-            Err(_) => self.submit(),
+        let needed = cx.node.known_revision().max(Revision(1));
+        read_once(needed, needs, cx, compare, move |result, cx| match result.map_err(routine_error) {
+            Ok(result) => self.respond_to_read(result, cx),
+            Err(error) if self.may_compare_more(&error) => self.read_in_slices(needed, cx),
+            Err(error) => Err(error.into()),
         })
+    }
+
+    /// Whether comparisons in slices may avoid this refusal.
+    fn may_compare_more(&self, refusal: &Error) -> bool {
+        matches!(refusal.code, ErrorCode::TooManyKeys | ErrorCode::TransactionTooLarge)
+            && self.level != InstructionSet::LargeComparisons
+            && self.plan.compares_range()
+    }
+
+    fn compare_in_slices(self) -> StepResult {
+        let request = routine::translate(&self.plan, self.level);
+        request.check()?;
+        if request.is_write() {
+            return TxnCall { level: InstructionSet::LargeComparisons, ..self }.submit();
+        }
+        confirm(|revision, cx| self.read_in_slices(revision, cx))
+    }
+
+    /// Runs a transaction without writes on a state that has the revision `needed`.
+    fn read_in_slices(mut self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+        let Request::Routine(routine) = routine::translate(&self.plan, self.level) else {
+            return Err(CallError::unexpected());
+        };
+        let read = ComparingRead::new(routine, ReadNeeds::Ranges(self.plan.all_reads()));
+        read.run(needed, cx, move |read, cx| match read {
+            Ok(read) => self.respond_to_read(read.into_result()?, cx),
+            Err(status) if status.is_compacted() => {
+                self.restarts.try_another()?;
+                self.read_in_slices(needed, cx)
+            }
+            Err(status) => Err(status),
+        })
+    }
+
+    fn respond_to_read(self, result: RoutineResult, cx: &mut Context<'_>) -> StepResult {
+        let report = TxnReport::of_routine(self.plan.root(), result, cx.home())?;
+        self.respond(report, cx)
     }
 
     fn submit(self) -> StepResult {
@@ -126,6 +167,7 @@ impl TxnCall {
             Err(error) if error.code == ErrorCode::UpgradeNeeded && self.level == InstructionSet::Current => {
                 return TxnCall { level: InstructionSet::Older, ..self }.submit();
             }
+            Err(error) if self.may_compare_more(&error) => return self.compare_in_slices(),
             Err(error) => return Err(error.into()),
         };
         when_applied(report.revision(), cx, |(), cx| self.respond(report, cx))

@@ -69,11 +69,22 @@ impl TxnPlan {
 
     /// The keys of all conditions and operations, if the transaction has only serializable reads.
     pub fn serializable_reads(&self) -> Option<Vec<KeyRange>> {
-        let (true, TxnOperation::Txn { conditions, .. }) = (self.is_serializable, &self.root) else { return None };
+        self.is_serializable.then(|| self.all_reads())
+    }
+
+    /// The keys that the conditions and the operations of all branches read.
+    pub fn all_reads(&self) -> Vec<KeyRange> {
         let mut reads = Vec::new();
         self.root.list_reads(&mut reads);
-        reads.extend(conditions.iter().map(|compare| compare.range.clone()));
-        Some(reads)
+        self.root.list_compared(&mut reads);
+        reads
+    }
+
+    /// Whether any branch has a condition on more than one key.
+    pub fn compares_range(&self) -> bool {
+        let mut compared = Vec::new();
+        self.root.list_compared(&mut compared);
+        compared.iter().any(|range| range.only_key().is_none())
     }
 
     pub fn root(&self) -> &TxnOperation {
@@ -251,6 +262,13 @@ impl TxnOperation {
             TxnOperation::Txn { success, failure, .. } => {
                 success.iter().chain(failure).for_each(|inner| inner.list_reads(reads));
             }
+        }
+    }
+
+    fn list_compared(&self, compared: &mut Vec<KeyRange>) {
+        if let TxnOperation::Txn { conditions, success, failure } = self {
+            compared.extend(conditions.iter().map(|compare| compare.range.clone()));
+            success.iter().chain(failure).for_each(|inner| inner.list_compared(compared));
         }
     }
 

@@ -12,6 +12,8 @@ use crate::range::read::ReadAt;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InstructionSet {
     Current,
+    /// Like `Current`, for a write whose comparisons exceed the limits of a transaction. It gets a log entry of its own.
+    LargeComparisons,
     /// A member runs a version before `ETCD_LEVEL`. A delete has a limit then, and the history has no holds.
     Older,
 }
@@ -19,14 +21,14 @@ pub(super) enum InstructionSet {
 /// The routine returns a branch. For a Put or a DeleteRange, the first result in the branch belongs to the operation.
 pub(super) fn translate(plan: &TxnPlan, level: InstructionSet) -> Request {
     let root = plan.root().instruction(level).expect("the root is no range");
-    let hold =
-        (level == InstructionSet::Current && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
+    let hold = (level != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
     // The needs of a branch count even if the other branch runs.
     let rights = plan.later_reads().iter().cloned().map(Instruction::RequireRead);
     match root {
         Instruction::If { conditions, mut then, mut otherwise } if matches!(plan.root(), TxnOperation::Txn { .. }) => {
             then.extend(hold.clone());
             then.extend(rights);
+            then.extend((level == InstructionSet::LargeComparisons).then_some(Instruction::CompareInSlices));
             otherwise.extend(hold);
             Instruction::If { conditions, then, otherwise }.into()
         }
@@ -64,18 +66,18 @@ impl TxnOperation {
     fn instruction(&self, level: InstructionSet) -> Option<Instruction> {
         Some(match self {
             TxnOperation::Range(read) => match (read.instant(), level) {
-                (ReadAt::Named(revision), InstructionSet::Current) => Instruction::RequireRevision(*revision),
                 (ReadAt::Named(revision), InstructionSet::Older) => {
                     let nothing = raftkv_api::Scan::count(KeyRange::between("", ""));
                     Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
                 }
+                (ReadAt::Named(revision), _) => Instruction::RequireRevision(*revision),
                 _ => return None,
             },
             TxnOperation::Put(put) => put_instruction(put),
             TxnOperation::Delete { range, .. } => match (range.only_key(), level) {
                 (Some(key), _) => Instruction::Delete(key.clone()),
-                (None, InstructionSet::Current) => Instruction::Clear(range.clone()),
                 (None, InstructionSet::Older) => Instruction::DeleteRange(range.clone()),
+                (None, _) => Instruction::Clear(range.clone()),
             },
             TxnOperation::Txn { conditions, success, failure } => {
                 let branch = |operations: &[TxnOperation]| {

@@ -281,6 +281,7 @@ impl Store {
                 Ok(result) => CommandResult::Lease { revision: self.revision, result },
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
             },
+            CommandKind::Routine(routine) if routine.demands().compares_in_slices => self.begin_comparisons(routine),
             CommandKind::Routine(routine) => {
                 CommandResult::Routine(self.run_routine(routine).map(Box::new).map_err(Box::new))
             }

@@ -12,6 +12,7 @@ use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
 use raftkv_shared::events::{FromNet, ToNet};
 
+use crate::access::auditing::AuditedCommands;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::maybe_raise_level;
 use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
@@ -25,6 +26,7 @@ use crate::replica::Replica;
 use crate::reply;
 use crate::script_work::ScriptResult;
 use crate::snapshots::catching_up::LogGrowth;
+use crate::state_machine::UnsettledEntry;
 use crate::time::refilling::history_block_note;
 use crate::watches::signal_watch_engines;
 use crate::writes::budget::MemoryUse;
@@ -370,8 +372,8 @@ impl Replica {
                 break;
             }
             if !self.state.is_settled() {
-                if let Some((id, applied)) = self.state.settle_some(&mut locked.store) {
-                    self.on_applied(now, &locked.store, id, applied, effects);
+                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(&mut locked.store) {
+                    self.on_applied(now, &locked.store, id, applied, audited, effects);
                 }
                 continue;
             }
@@ -394,12 +396,9 @@ impl Replica {
         let audited = self.auditor.audited_commands(&self.state, store.view(), entry);
         let is_awaited = self.writes.awaits(entry.index) || audited.is_some();
         let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
-        if let (Some(audited), Ok(applied)) = (audited, &applied) {
-            audited.report(&applied.results, &mut effects.audit);
-        }
         match applied {
-            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, effects),
-            Ok(applied) => self.state.suspend_entry(entry.id(), applied),
+            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, audited, effects),
+            Ok(applied) => self.state.suspend_entry(UnsettledEntry { id: entry.id(), applied, audited }),
             Err(error) => effects.fatal = Some(error),
         }
     }
@@ -411,8 +410,12 @@ impl Replica {
         store: &Store,
         id: EntryId,
         mut applied: AppliedEntry,
+        audited: Option<AuditedCommands>,
         effects: &mut Effects,
     ) {
+        if let Some(audited) = audited {
+            audited.report(&applied.results, &mut effects.audit);
+        }
         if self.state.shared().redis.has_subscribers() {
             notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
         }

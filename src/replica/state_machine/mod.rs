@@ -18,16 +18,18 @@ use raftkv_shared::SharedState;
 use raftkv_shared::users::UsersState;
 use raftkv_shared::watch_index::{WatchMode, WatchStatus};
 
+use crate::access::auditing::AuditedCommands;
 use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::effects::Effects;
 use crate::state_machine::replay::StartupReplay;
 
 /// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.
-#[derive(Debug)]
-struct UnsettledEntry {
-    id: EntryId,
-    applied: AppliedEntry,
+pub struct UnsettledEntry {
+    pub id: EntryId,
+    pub applied: AppliedEntry,
+    /// The audit log needs the final results.
+    pub audited: Option<AuditedCommands>,
 }
 
 /// The figures of the state after the last applied entry. The status shows them while the store is unsettled.
@@ -127,14 +129,14 @@ impl StateMachine {
     }
 
     /// Keeps the results of a partly applied entry until the store is settled.
-    pub fn suspend_entry(&mut self, id: EntryId, applied: AppliedEntry) {
-        self.unsettled = Some(Box::new(UnsettledEntry { id, applied }));
+    pub fn suspend_entry(&mut self, entry: UnsettledEntry) {
+        self.unsettled = Some(Box::new(entry));
     }
 
     /// Continues the partly applied entry, and returns the entry once it is complete.
-    pub fn settle_some(&mut self, store: &mut Store) -> Option<(EntryId, AppliedEntry)> {
+    pub fn settle_some(&mut self, store: &mut Store) -> Option<UnsettledEntry> {
         store.settle_some_of(self.unsettled.as_mut().and_then(|entry| entry.applied.results.last_mut()));
-        self.unsettled.take_if(|_| store.is_settled()).map(|entry| (entry.id, entry.applied))
+        self.unsettled.take_if(|_| store.is_settled()).map(|entry| *entry)
     }
 
     /// Completes the partly applied entry and drops its results, because the node stops.

@@ -20,8 +20,8 @@ use raftkv_api::{
 };
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX,
-    TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
+    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{LogIndex, Moment, SessionId, Space, Term};
 use raftkv_raft::ProposeRefused;
@@ -176,6 +176,7 @@ impl Proposer {
             let features = match usable {
                 ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
                 TRANSACTIONS_LEVEL => "leases and expiry",
+                _ if needed >= COMPARISONS_LEVEL => "writes that compare more than 4096 keys or 64 MiB",
                 _ if needed >= KEY_LISTS_LEVEL => "deletes of more than 4096 named keys",
                 _ if needed >= REDIS_LEVEL => "Redis's scripts, databases, channels and prefix",
                 _ if needed >= ACCESS_LEVEL => "users, roles and quotas",

@@ -2,8 +2,8 @@
 
 use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult};
 use raftkv_base::limits::{
-    LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+    COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
+    ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
 };
 use raftkv_base::mebibytes;
 use raftkv_kv::{RevisionError, RoutineError, TransactionError};
@@ -28,6 +28,14 @@ pub fn routine_error(error: RoutineError) -> Error {
         RoutineError::ScriptLimit { counted, limit } => Error::new(
             ErrorCode::TooManyKeys,
             format!("the script has more than {limit} {counted}, which is the limit; nothing was changed; split it"),
+        ),
+        RoutineError::ComparesTooMuch => Error::new(
+            ErrorCode::TooManyKeys,
+            format!(
+                "the comparisons would visit more than {COMPARED_KEYS_MAX} keys, which is the limit; each \
+                 {COMPARED_BYTES_PER_KEY} compared bytes count as one more key; nothing was changed; use fewer comparisons, or \
+                 smaller ranges"
+            ),
         ),
         RoutineError::ReadsTooMuch => beyond(ErrorCode::ResultTooLarge, "read", ROUTINE_ANSWER_BYTES_MAX),
         RoutineError::StoresTooMuch => beyond(ErrorCode::TransactionTooLarge, "store", ROUTINE_STORED_BYTES_MAX),

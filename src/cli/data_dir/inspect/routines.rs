@@ -56,6 +56,7 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         HoldHistory => "(hold the history for some seconds)".into(),
         RequireRevision(revision) => format!("(require the history of revision {revision})"),
         Compact(revision) => format!("(compact the history before revision {revision})"),
+        CompareInSlices => "(compare large ranges in slices)".into(),
         BeginRevisions => "(begin at revision 1)".into(),
         ExtendLeases { .. } => "(extend the leases after an outage)".into(),
         NoteUrl { node, url } => format!("(node {node} has the HTTP port {})", word(url)),
