@@ -62,7 +62,7 @@ pub const COMPARISONS_ENVELOPE_VERSION: u32 = 13;
 pub const ENVELOPE_VERSION_MAX: u32 = COMPARISONS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 16;
+pub const PEER_PROTOCOL_LEVEL: u32 = 17;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;

@@ -124,10 +124,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 16", 1);
+    cluster.await_log(1, "feature level 17", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 14 ("), "{identity}");
+    assert!(identity.contains("\nformat: 15 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -475,6 +475,23 @@ fn directories_of_format_13_open_with_their_history_files_and_a_reused_segment()
         for (revision, version) in (FIRST..).zip([1, 2, 3, 3, 4, 5, 6, 7]) {
             let found = cluster.client().get_at("doc", Revision(revision)).unwrap().expect("the key has existed");
             assert_eq!(&found.value[..], format!("version {version}{}", ", the same text".repeat(70)).as_bytes());
+        }
+    });
+}
+
+/// Three of etcd's transactions have compared 40 keys 105 times. Each has two entries: one that was refused for its 4,200 keys, and
+/// one that compares in slices. Each node has taken a snapshot before the first transaction, and one after it.
+#[test]
+fn directories_of_format_15_open_with_their_large_comparisons() {
+    let nodes =
+        [(1, include_str!("../golden/format-15/node1.txt")), (3, include_str!("../golden/format-15/node3.txt"))];
+    open_from_either_snapshot(nodes, [5, 7], |cluster| {
+        for (key, value, revision) in [("first", "held", 3), ("second", "failed", 4), ("third", "held", 5)] {
+            let found = cluster.client().get(key).unwrap().expect("a branch has put the key");
+            assert_eq!(
+                (&found.value[..], found.mod_revision, found.version),
+                (value.as_bytes(), Revision(revision), 1)
+            );
         }
     });
 }

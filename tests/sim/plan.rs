@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    LEAN_STORAGE_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
+    COMPARISONS_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
     TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
@@ -332,7 +332,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
-            _ if self.has_users || self.has_expiry => LEAN_STORAGE_LEVEL,
+            _ if self.has_users || self.has_expiry => COMPARISONS_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
             None => SNAPSHOTS_LEVEL,
@@ -503,9 +503,9 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     let is_old = |at: usize, random: &mut Random| is_mixed && at < plan.founders() && random.below(2) == 0;
     let behind = |at: usize| match at + plan.nodes {
         // The old program has no users.
-        _ if plan.has_users => 5,
+        _ if plan.has_users => 7,
         // All features from expiry on share their plans, so an old program may lack any number of them.
-        place if plan.has_expiry => [9, 8, 7, 6, 4, 1, 2][place % 7],
+        place if plan.has_expiry => [11, 10, 9, 8, 6, 3, 4, 1][place % 8],
         _ => 1,
     };
     (0..plan.nodes).map(|at| plan.level() - behind(at) * u32::from(is_old(at, random))).collect()

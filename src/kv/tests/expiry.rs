@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::{LeaseCommand, LeaseResult, Lifetime};
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX};
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, MANY_LEASES_LEVEL};
 
 use super::*;
 use crate::TransactionError;
@@ -78,12 +78,16 @@ fn a_lease_that_has_lost_some_keys_stays_ended() {
 }
 
 #[test]
-fn the_number_of_leases_is_bounded() {
+fn the_number_of_leases_is_bounded_until_the_level_of_many_leases() {
     let store = &mut store();
+    store.on_level(MANY_LEASES_LEVEL - 1);
     let ids: Vec<_> = (0..LEASES_MAX).map(|_| lease_with_keys(store, 1000, "", 0)).collect();
     assert_eq!(run(store, LeaseCommand::Grant { ttl: Duration::from_secs(1) }), Err(TransactionError::TooManyLeases));
     run(store, LeaseCommand::End(ids[0])).unwrap();
     assert!(lease_with_keys(store, 1000, "", 0) > ids[LEASES_MAX - 1]);
+    store.on_level(MANY_LEASES_LEVEL);
+    lease_with_keys(store, 1000, "", 0);
+    assert_eq!(store.view().lease_count(), LEASES_MAX + 1);
 }
 
 #[test]

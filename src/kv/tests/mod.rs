@@ -2,6 +2,7 @@
 
 mod callers;
 mod changes;
+mod comparisons;
 mod compression;
 mod cursors;
 mod etcd;

@@ -7,6 +7,7 @@ mod former_leader;
 mod history_room;
 mod images;
 mod installing;
+mod leases;
 mod lost_history;
 mod members;
 mod placement;

@@ -1,11 +1,11 @@
 //! An agent that raises a shared counter like a client of Redis: it reads, and then writes if the key is unchanged.
 //!
 //! Its routines also change the keys of the tenants, which may expire. Its lists of keys have one part. It leaves some of them
-//! unfinished, so that snapshots hold staged parts.
+//! unfinished, so that snapshots hold staged parts. Some routines compare the tenants' keys in slices.
 
 use bytes::Bytes;
 use raftkv_api::routine::ListPart;
-use raftkv_api::{Instruction, InstructionResult, Outcome, Request, RoutineCondition};
+use raftkv_api::{Attribute, Comparison, Instruction, InstructionResult, KeyRange, Outcome, Request, RoutineCondition};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;
@@ -37,6 +37,11 @@ impl Behaviour for Counter {
             _ => Instruction::Splice { key, offset: None, bytes: "x".into() },
         };
         let tag = Instruction::Get(format!("{TAG_PREFIX}agent-{}", world.asked).into());
+        if world.asked.is_multiple_of(7) {
+            let range = KeyRange::between(format!("e{}", world.random.below(8)), "e8");
+            let are_young = RoutineCondition::Each { range, how: Comparison::Less, attribute: Attribute::Version(3) };
+            return Instruction::when(vec![are_young], vec![other, tag, Instruction::CompareInSlices]).into();
+        }
         Instruction::when(vec![condition], vec![other, Instruction::Add { key: COUNTER, amount: 1 }, tag]).into()
     }
 

@@ -1,10 +1,10 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
 use raftkv_base::limits::{
-    ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION,
-    ETCD_LEVEL, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, KEY_LISTS_ENVELOPE_VERSION, KEY_LISTS_LEVEL,
-    MEMBER_CHANGES_LEVEL, REDIS_ENVELOPE_VERSION, REDIS_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL,
-    TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
+    ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, COMPARISONS_ENVELOPE_VERSION, COMPARISONS_LEVEL,
+    ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL,
+    KEY_LISTS_ENVELOPE_VERSION, KEY_LISTS_LEVEL, MEMBER_CHANGES_LEVEL, REDIS_ENVELOPE_VERSION, REDIS_LEVEL,
+    ROUTINES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
 };
 use raftkv_base::{Entry, EntryKind, Members, NodeId};
 
@@ -14,7 +14,7 @@ use super::{Verdict, ensure};
 pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
         EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
-        EntryKind::Commands if level < KEY_LISTS_LEVEL => level_of_envelope(entry),
+        EntryKind::Commands if level < COMPARISONS_LEVEL => level_of_envelope(entry),
         // Older programs can read the entry if it names no joining nodes.
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
             MEMBER_CHANGES_LEVEL
@@ -38,7 +38,8 @@ fn level_of_envelope(entry: &Entry) -> u32 {
         EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
         ETCD_ENVELOPE_VERSION => ETCD_LEVEL,
         CALLERS_ENVELOPE_VERSION | ACCESS_ENVELOPE_VERSION => ACCESS_LEVEL,
-        KEY_LISTS_ENVELOPE_VERSION.. => KEY_LISTS_LEVEL,
+        COMPARISONS_ENVELOPE_VERSION.. => COMPARISONS_LEVEL,
+        KEY_LISTS_ENVELOPE_VERSION => KEY_LISTS_LEVEL,
         REDIS_ENVELOPE_VERSION..KEY_LISTS_ENVELOPE_VERSION => REDIS_LEVEL,
         _ => ROUTINES_LEVEL,
     }

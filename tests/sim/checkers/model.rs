@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use raftkv_api::{
-    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Expiry, Found, Instruction,
+    Action, ActionResult, Attribute, Change, Comparison, Condition, ErrorCode, Expected, Expiry, Found, Instruction,
     InstructionFault, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Operation, Order, Outcome, Request,
     RoutineCondition, RoutineResult, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
     Written,
@@ -239,6 +239,11 @@ impl WorkingCopy {
                 let held = conditions.iter().all(|condition| match condition {
                     RoutineCondition::Absent(key) => !self.state.contains_key(key),
                     RoutineCondition::Unchanged { key, since } => self.state[key].mod_revision <= *since,
+                    // No client sends it after a change in the same routine, or with a claim that an empty range fails.
+                    RoutineCondition::Each { range, how, attribute: Attribute::Version(claimed) } => {
+                        let mut in_range = self.state.iter().filter(|(key, _)| is_in(range, key));
+                        in_range.all(|(_, found)| compare(found.version.cast_signed(), *how, *claimed))
+                    }
                     other => unreachable!("no client sends {other:?}"),
                 });
                 InstructionResult::Branch {
@@ -260,7 +265,9 @@ impl WorkingCopy {
             Instruction::DeleteList(part) if part.is_last => {
                 InstructionResult::Number(self.delete(|key| part.keys.contains(key)) as i64)
             }
-            Instruction::HoldHistory | Instruction::DeleteList(_) => InstructionResult::Done,
+            Instruction::HoldHistory | Instruction::CompareInSlices | Instruction::DeleteList(_) => {
+                InstructionResult::Done
+            }
             Instruction::Add { key, amount } => self
                 .add(key, *amount)
                 .map_or(InstructionResult::Fault(InstructionFault::NoInteger), InstructionResult::Number),

@@ -1,0 +1,157 @@
+//! When the end of a lease is answered, and how many leases a leader grants.
+
+use raftkv_api::protobuf::encode_envelope;
+use raftkv_api::{Command, CommandKind, Envelope, Expiry, Instruction, LeaseCommand, LeaseResult, WriteId, WriteRun};
+use raftkv_base::LeaseId;
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
+
+use super::*;
+use crate::RetentionPolicy;
+
+const LEASE: LeaseId = LeaseId(7);
+const END: Request = Request::Lease(LeaseCommand::End(LEASE));
+const GRANT: Request = Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(600) });
+
+fn grants(ids: impl Iterator<Item = u64>) -> Request {
+    Instruction::all(ids.map(|id| Instruction::Grant { id: LeaseId(id), ttl_ms: 600_000 }).collect()).into()
+}
+
+/// Commits entries until a client gets an answer. Returns the answers of that turn.
+fn await_answers(rig: &mut Rig) -> Vec<Reply> {
+    for _ in 0..20 {
+        let answers = Vec::from_iter(replies(&commit(rig)).into_iter().map(|(_, reply)| reply.clone()));
+        if !answers.is_empty() {
+            return answers;
+        }
+        rig.tick();
+    }
+    panic!("no answer has come");
+}
+
+fn call(rig: &mut Rig, write: Request) -> Reply {
+    let refusal = replies(&rig.ask(write)).first().map(|(_, reply)| Reply::clone(reply));
+    refusal.unwrap_or_else(|| await_answers(rig).remove(0))
+}
+
+/// Its [`LEASE`] needs this many entries to lose its keys.
+fn leader_with_lease(pieces: usize) -> Rig {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    call(&mut rig, grants([LEASE.0].into_iter())).result.unwrap();
+    let put =
+        |key: usize| Instruction::Put { key: key.to_string().into(), value: "".into(), end: Expiry::Lease(LEASE) };
+    for keys in Vec::from_iter(0..(pieces - 1) * EXPIRED_KEYS_MAX + 1).chunks(EXPIRED_KEYS_MAX) {
+        call(&mut rig, Instruction::all(keys.iter().copied().map(put).collect()).into()).result.unwrap();
+    }
+    rig
+}
+
+fn ended_now(rig: &Rig, keys: usize) -> Outcome {
+    assert!(rig.replica.store().view().is_empty(), "the lease still has keys");
+    Outcome::Lease { revision: rig.replica.store().view().revision(), result: LeaseResult::Ended { keys: keys as u64 } }
+}
+
+#[test]
+fn the_end_of_a_lease_and_its_retry_and_a_second_end_are_answered_after_the_last_key() {
+    let mut rig = leader_with_lease(3);
+    let Ok(Outcome::Session { id: session, .. }) = call(&mut rig, Request::OpenSession).result else {
+        panic!("a session opens")
+    };
+    let numbered = END.numbered(Some(WriteId { session, number: 1, confirmed: 0 }));
+    let mut run = WriteRun::default();
+    run.push(END).unwrap();
+    for request in [numbered.clone(), numbered, Request::Run(Box::new(run))] {
+        rig.ask(request);
+    }
+    let [first, retry, second] = &await_answers(&mut rig)[..] else { panic!("all three are answered together") };
+    assert_eq!((first.result.clone(), first), (Ok(ended_now(&rig, 2 * EXPIRED_KEYS_MAX + 1)), retry));
+    let Ok(Outcome::Run(results)) = &second.result else { panic!("{second:?}") };
+    assert_eq!(results[0].as_ref().unwrap_err().code, ErrorCode::LeaseExpired);
+}
+
+#[test]
+fn other_writes_are_answered_while_the_end_of_a_lease_waits() {
+    let mut rig = leader_with_lease(2);
+    rig.ask(END);
+    assert!(matches!(call(&mut rig, put()).result, Ok(Outcome::Put { .. })));
+}
+
+#[test]
+fn a_former_leader_answers_the_end_of_a_lease_when_its_successor_has_deleted_the_keys() {
+    let mut rig = leader_with_lease(2);
+    rig.ask(END);
+    assert!(replies(&commit(&mut rig)).is_empty());
+    let last = rig.replica.view().commit.0;
+    let expire = Command::from(CommandKind::Expire);
+    let data = encode_envelope(&Envelope { version: expire.version(), commands: vec![expire], ..Envelope::default() });
+    assert!(replies(&rig.append(3, 3, (last, 2), vec![noop(last + 1, 3)], last + 1)).is_empty());
+    let done = rig.append(3, 3, (last + 1, 3), vec![entry(last + 2, 3, EntryKind::Commands, data)], last + 2);
+    assert_eq!(replies(&done)[0].1.result, Ok(ended_now(&rig, EXPIRED_KEYS_MAX + 1)));
+}
+
+#[test]
+fn the_end_of_a_lease_whose_keys_stay_too_long_has_an_unknown_outcome() {
+    let mut rig = leader_with_lease(3);
+    rig.ask(END);
+    rig.ask(END);
+    assert!(replies(&commit(&mut rig)).is_empty());
+    rig.now = rig.now + Duration::from_secs(6);
+    let codes = Vec::from_iter(replies(&rig.tick()).iter().map(|(_, reply)| code(reply)));
+    assert_eq!(codes, [Some(ErrorCode::OutcomeUnknown); 2]);
+}
+
+/// A leader whose limit on the data, or else whose quota, holds 1,000 leases.
+fn small_leader(has_quota: bool) -> Rig {
+    let bytes = Some(1000 * EXPIRY_OVERHEAD_BYTES as u64);
+    let mut rig = leader_at(MANY_LEASES_LEVEL);
+    rig.replica = if has_quota {
+        rig.replica.retaining(Some(RetentionPolicy { quota_bytes: bytes, auto_compaction: None }))
+    } else {
+        rig.replica.limited(bytes)
+    };
+    rig.tick();
+    rig
+}
+
+#[test]
+fn a_lease_without_room_is_refused_before_the_log() {
+    for mut rig in [false, true].map(small_leader) {
+        // These grants count although they are not applied yet.
+        assert!(replies(&rig.ask(grants(1..=1000))).is_empty());
+        let mut run = WriteRun::default();
+        run.push(Instruction::Grant { id: LeaseId(2000), ttl_ms: 1000 }.into()).unwrap();
+        for grant in [GRANT, grants(2000..2001), Request::Run(Box::new(run))] {
+            let refused = rig.ask(grant);
+            let error = replies(&refused)[0].1.result.clone().unwrap_err();
+            assert!(error.code == ErrorCode::NoSpace && error.message.contains("more than 1000 leases"), "{error}");
+            assert!(refused.raft.persists.is_empty());
+        }
+        await_answers(&mut rig)[0].result.as_ref().unwrap();
+        call(&mut rig, Request::Lease(LeaseCommand::Keep(LEASE))).result.unwrap();
+        call(&mut rig, END).result.unwrap();
+        assert_eq!([(); 2].map(|()| code(&call(&mut rig, GRANT))), [None, Some(ErrorCode::NoSpace)]);
+    }
+}
+
+#[test]
+fn a_full_store_still_grants_a_few_leases() {
+    let mut rig = small_leader(false);
+    let fill = |key: usize| Request::Write(Operation::Put { key: key.to_string().into(), value: vec![0; 1000].into() });
+    assert!((0..1000).any(|key| call(&mut rig, fill(key)).result.is_err()));
+    assert_eq!((0..1000).take_while(|_| call(&mut rig, GRANT).result.is_ok()).count(), 50);
+}
+
+#[test]
+fn a_cluster_with_an_older_member_keeps_the_fixed_limit_and_names_that_member() {
+    let mut rig = leader_at(MANY_LEASES_LEVEL - 1);
+    for first in (0..LEASES_MAX as u64).step_by(10_000) {
+        call(&mut rig, grants(first + 1..=first + 10_000)).result.unwrap();
+    }
+    for write in [GRANT, Instruction::CompareInSlices.into()] {
+        let error = call(&mut rig, write).result.unwrap_err();
+        assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
+    }
+    rig.on_net(link_up_with(5, MANY_LEASES_LEVEL, 0));
+    rig.tick();
+    call(&mut rig, GRANT).result.unwrap();
+    assert_eq!(rig.replica.store().view().lease_count(), LEASES_MAX + 1);
+}
