@@ -10,17 +10,35 @@
 //!
 //! A load balancer may send the name of its pool as `Host`. So the probes take any `Host`, and give no details to a request with a foreign `Host`.
 //!
-//! The rules of a listener can admit fewer or more hosts, and the pages of chosen sites (CORS).
+//! The rules of a listener can admit fewer or more hosts, and the pages of chosen sites (CORS). etcd's clients reach a node under
+//! names that it can't know, such as the short name of a Service. So a node that runs as etcd takes any `Host` on etcd's paths, if
+//! the request has no `Origin`. A foreign page can send only `GET` and `HEAD` without that header, and these reach no keys there.
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_base::guard::{Guard, holds};
 
+use super::page;
 use super::port::Site;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::rules::HostRule;
+
+#[derive(Clone, Copy)]
+enum RefusalKind {
+    ForeignHost,
+    UnlistedHost,
+    ForeignOrigin,
+    MissingWriteHeader,
+}
+
+/// One flag for each [`RefusalKind`] that the log has shown. Many clients hide the answer from their operator. Any web page can
+/// cause refusals, so the log shows only the first one of each kind.
+#[derive(Debug, Default)]
+pub struct LoggedRefusals([AtomicBool; 4]);
 
 /// Browsers always send the header. Clients of HTTP/1.0 need not.
 fn authority_of(request: &HttpRequest) -> &str {
@@ -47,20 +65,40 @@ pub fn share_with(origin: &str, response: HttpResponse) -> HttpResponse {
         .with("Access-Control-Allow-Headers", "accept, content-type, authorization")
 }
 
-fn foreign_host(host: &str, site: &Site) -> HttpError {
+#[cold]
+fn refuse(kind: RefusalKind, request: &HttpRequest, site: &Site) -> HttpError {
+    let host = host_of(authority_of(request));
     let option = site.rules.hosts_option;
-    if site.rules.hosts == HostRule::Listed {
-        return HttpError::new(421, "forbidden", format!("{host:.255} is no name of this node; add it to {option}"));
+    let (status, why) = match kind {
+        RefusalKind::ForeignHost => {
+            (403, format!("{host:.255} is no name of this node; use its IP address, or start it with {option} NAME"))
+        }
+        RefusalKind::UnlistedHost => (421, format!("{host:.255} is no name of this node; add it to {option}")),
+        RefusalKind::ForeignOrigin => (403, "the pages of other sites can't use this port".to_string()),
+        RefusalKind::MissingWriteHeader => {
+            (403, "a write needs the header X-Raftkv, which no web form can send: add -H 'X-Raftkv: 1'".to_string())
+        }
+    };
+    if !site.logged_refusals.0[kind as usize].swap(true, Relaxed) {
+        let origin = request.header("origin").map_or(String::new(), |origin| format!(" from {origin:.255}"));
+        // The path is left out, because it may name a key.
+        log::warn!("http: a request{origin} is refused: {why} (further refusals of this kind are not logged)");
     }
-    let why = format!("{host:.255} is no name of this node; use its IP address, or start it with {option} NAME");
-    HttpError::new(403, "forbidden", why)
+    HttpError::new(status, "forbidden", why)
+}
+
+fn takes_any_host(request: &HttpRequest, site: &Site) -> bool {
+    let is_for_page = || request.path.starts_with("/v1/") || page::has_file(&request.path);
+    site.rules.is_public(request)
+        || (site.rules.hosts == HostRule::OwnForPages && request.header("origin").is_none() && !is_for_page())
 }
 
 pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
-    let forbidden = |message: &str| Err(HttpError::new(403, "forbidden", message));
     let authority = authority_of(request);
-    if !has_own_host(request, site) && !site.rules.is_public(request) && holds(Guard::HostChecked) {
-        return Err(foreign_host(host_of(authority), site));
+    if !has_own_host(request, site) && !takes_any_host(request, site) && holds(Guard::HostChecked) {
+        let has_list = site.rules.hosts == HostRule::Listed;
+        let kind = if has_list { RefusalKind::UnlistedHost } else { RefusalKind::ForeignHost };
+        return Err(refuse(kind, request, site));
     }
     let is_same =
         |origin: &str| origin.split_once("://").is_some_and(|(_, other)| other.eq_ignore_ascii_case(authority));
@@ -69,11 +107,11 @@ pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let is_own_page =
         request.header("origin").is_none_or(is_same) && request.header("sec-fetch-site").is_none_or(is_direct);
     if !is_own_page && allowed_origin(request, site).is_none() && holds(Guard::OriginChecked) {
-        return forbidden("the pages of other sites can't use this port");
+        return Err(refuse(RefusalKind::ForeignOrigin, request, site));
     }
     let needs_header = !request.only_reads() && request.path.starts_with("/v1/");
     if needs_header && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
-        return forbidden("a write needs the header X-Raftkv, which no web form can send: add -H 'X-Raftkv: 1'");
+        return Err(refuse(RefusalKind::MissingWriteHeader, request, site));
     }
     Ok(())
 }
@@ -89,7 +127,7 @@ fn is_own(host: &str, site: &Site) -> bool {
     match site.rules.hosts {
         HostRule::Any => true,
         HostRule::Listed => is_listed(),
-        HostRule::Own => {
+        HostRule::Own | HostRule::OwnForPages => {
             host.parse::<IpAddr>().is_ok()
                 || host.eq_ignore_ascii_case("localhost")
                 || is_listed()

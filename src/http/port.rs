@@ -16,6 +16,7 @@ use raftkv_tls::{Certificates, TlsMode};
 
 use super::activity::{ActivitySamples, spawn_sampler};
 use super::connection::HttpConnection;
+use super::origin::LoggedRefusals;
 use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
@@ -82,6 +83,7 @@ pub struct Site {
     pub uploading_connections: Arc<AtomicUsize>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
+    pub logged_refusals: Arc<LoggedRefusals>,
 }
 
 impl Site {

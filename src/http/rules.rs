@@ -24,6 +24,8 @@ pub enum Services {
 pub enum HostRule {
     /// Each IP address, `localhost`, and the names in the certificate.
     Own,
+    /// Like `Own` for the page, for `/v1/` and for a request with `Origin`. Other requests may have any `Host`.
+    OwnForPages,
     /// No others.
     Listed,
     Any,
@@ -179,6 +181,21 @@ mod tests {
             assert_eq!(["GET /readyz", "GET /metrics"].map(|target| status(&rules, target, headers[2])), [200; 2]);
         }
         assert_eq!(status(&ListenerRules::default(), "GET /metrics", "Host: other.test"), 403);
+    }
+
+    #[test]
+    fn only_a_request_for_etcds_paths_without_an_origin_may_have_a_foreign_host() {
+        let rules = ListenerRules { hosts: HostRule::OwnForPages, ..strict() };
+        let targets = ["POST /v3/kv/range", "POST /v3beta/kv/range", "GET /version", "GET /v1/keys", "GET /"];
+        for (headers, expected) in [
+            ("Host: other.test", [200, 200, 200, 403, 403]),
+            ("Host: other.test\r\nOrigin: http://other.test", [403; 5]),
+            ("Host: other.test\r\nOrigin: null", [403; 5]),
+            ("Host: other.test\r\nSec-Fetch-Site: cross-site", [403; 5]),
+            ("Host: db1\r\nOrigin: http://db1", [200; 5]),
+        ] {
+            assert_eq!(targets.map(|target| status(&rules, target, headers)), expected, "{headers}");
+        }
     }
 
     #[test]
