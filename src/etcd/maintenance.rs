@@ -39,14 +39,23 @@ fn with_storage(then: impl Continuation<StoredData>) -> StepResult {
     Ok(HandlerStep::AskAsNode(Request::Storage, Box::new(on_answer)))
 }
 
+fn active_alarms(cx: &Context<'_>) -> impl Iterator<Item = AlarmType> + use<> {
+    [(cx.node.is_full(), AlarmType::Nospace), (cx.node.is_diverged(), AlarmType::Corrupt)]
+        .into_iter()
+        .filter_map(|(is_active, alarm)| is_active.then_some(alarm))
+}
+
 /// Only a user who may monitor learns the size of the data.
+///
+/// Installers take any entry of `errors` for a failed member. So that list has only etcd's entries, and none of the node's problems.
 pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let may_monitor = cx.enforce(&ReadNeeds::Privilege("read the figures of the storage", Privilege::Monitor)).is_ok();
     let report = move |stored: StoredData| {
         ask(Request::Status, move |answer, cx| {
             let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
             let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
-            let alarm = cx.node.is_full().then(|| format!("memberID:{} alarm:NOSPACE ", status.id));
+            let alarms =
+                active_alarms(cx).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));
             let quota = cx.node.quota().usage().filter(|_| may_monitor);
             let usage =
                 quota.unwrap_or(QuotaUsage { used_bytes: stored.data_bytes, limit_bytes: stored.data_bytes_max });
@@ -60,7 +69,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
                 raft_index: status.commit.0,
                 raft_term: status.term.0,
                 raft_applied_index: status.applied.0,
-                errors: leaderless.into_iter().chain(alarm).chain(status.problems).collect(),
+                errors: leaderless.into_iter().chain(alarms).collect(),
                 db_size_in_use: size,
                 is_learner: cx.node.members().is_listed_as_learner(status.id),
                 ..StatusResponse::default()
@@ -93,10 +102,9 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
         let alarm = AlarmMember { member_id: asked.member_id, alarm: asked.alarm };
         return await_disarm(alarm, cx.node.now() + DISARM_TIME_MAX, cx);
     }
-    let alarms = [(cx.node.is_full(), AlarmType::Nospace), (cx.node.is_diverged(), AlarmType::Corrupt)]
-        .into_iter()
-        .filter(|(is_active, _)| *is_active && asked.action == AlarmAction::Get as i32)
-        .map(|(_, alarm)| AlarmMember { member_id: cx.node.header().member_id, alarm: alarm.into() })
+    let alarms = active_alarms(cx)
+        .filter(|_| asked.action == AlarmAction::Get as i32)
+        .map(|alarm| AlarmMember { member_id: cx.node.header().member_id, alarm: alarm.into() })
         .collect();
     cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
 }

@@ -1,5 +1,7 @@
 //! The answers of a node without a leader.
 
+use std::time::Duration;
+
 use super::node::Follower;
 use super::{put, serializable_count};
 use crate::messages::etcdserverpb::compare::CompareTarget;
@@ -54,4 +56,18 @@ fn a_node_reports_its_status_only_if_it_knows_its_revision() {
     let refusal = restarted.begin(STATUS, &()).end.unwrap().unwrap_err();
     assert_eq!(refusal.code, Code::Unavailable);
     assert!(refusal.cause.contains("does not know its revision"), "{refusal:?}");
+}
+
+#[test]
+fn the_errors_of_a_status_are_a_missing_leader_and_alarms_but_no_other_problem() {
+    let mut node = Follower::new();
+    put(&mut node, "a");
+    assert_eq!(node.call::<StatusResponse>(STATUS, &()).errors, [""; 0]);
+    node.is_readable = false;
+    assert_eq!(node.call::<StatusResponse>(STATUS, &()).errors, ["memberID:1 alarm:CORRUPT "]);
+    node.leaderless_since = Some(node.now);
+    let mut caller = node.begin(STATUS, &());
+    node.pass(Duration::from_secs(60), &mut caller);
+    let status: StatusResponse = caller.receive().unwrap();
+    assert_eq!(status.errors, ["etcdserver: no leader", "memberID:1 alarm:CORRUPT "]);
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Buf;
 use prost::Message;
 use raftkv_api::access::{AccessMode, Identity, Secret};
-use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Outcome, Request, access};
+use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Leader, Outcome, Request, Status, access};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{Members, Moment, NodeId, Revision};
+use raftkv_base::{ClusterId, Members, Moment, NodeId, Revision, Role};
 use raftkv_kv::{CommandResult, Store, View};
 use raftkv_shared::call_limits::CallLimits;
 use raftkv_shared::quota::SharedQuota;
@@ -139,6 +139,29 @@ impl Follower {
         self.unapplied.push(command);
     }
 
+    fn status(&self) -> Status {
+        let id = |number| NodeId::new(number).unwrap();
+        Status {
+            id: id(1),
+            cluster: "test".to_string(),
+            role: Role::Follower,
+            term: Default::default(),
+            leader: self.leaderless_since.is_none().then(|| Leader { id: id(2), address: "leader.test:1".into() }),
+            commit: Default::default(),
+            applied: Default::default(),
+            last: Default::default(),
+            revision: self.own.view().revision(),
+            keys: 0,
+            digest: 0,
+            peers: Vec::new(),
+            problems: vec!["its certificate expires soon".to_string()],
+            scrub: Default::default(),
+            version: String::new(),
+            uptime: Duration::ZERO,
+            holds_lease: false,
+        }
+    }
+
     fn catch_up(&mut self) {
         for command in self.unapplied.drain(..) {
             self.own.apply(&command);
@@ -204,7 +227,7 @@ impl CallHost for Follower {
     }
 
     fn members(&self) -> Arc<Members> {
-        unimplemented!("no test lists the members")
+        Arc::new(Members::of(ClusterId(1), Vec::new()))
     }
 
     fn url_of(&self, _: NodeId) -> Option<String> {
@@ -332,6 +355,9 @@ impl CallHost for Follower {
         if let Request::Changes(_) = request {
             self.poll = Some(request);
             return None;
+        }
+        if request == Request::Status {
+            return Some(Ok(Outcome::Status(Box::new(self.status()))));
         }
         if self.leaderless_since.is_some() {
             return Some(Err(Error::new(ErrorCode::NoLeader, "there is no leader")));
