@@ -4,35 +4,28 @@
 //! |---|---|---|
 //! | new | the request; a stream of requests begins at once | any, as the handler decides |
 //! | waiting | what it waits for | any, as the handler decides |
-//! | asking | all answers | the same; backing off, if the node has done nothing for a transient reason |
+//! | asking | all answers | the same; backing off, after a transient error (see `patience`) |
 //! | asking | no answer in time, counted from the end of the wait for the scheduler | ended |
 //! | backing off | the end of a pause | asking, with the same requests |
 //! | any | [`Call::cancel`], or the client's deadline | ended |
 //!
-//! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC retries during an election and during
-//! an overload, unless its client asks for a leader.
-//!
 //! A call of gRPC that is canceled, or past its deadline, withdraws the requests that still wait for the scheduler.
-
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Moment;
-use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_shared::events::CLEAN_UP_PART;
 
 use crate::host::CallHost;
 use crate::methods::{self, CallShape, Method};
+use crate::patience::{is_transient, retry_time};
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
 
 /// A handler goes on only while the output holds less.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
-/// How long a call repeats a request that the node has refused for a transient reason. etcd waits about as long.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most steps of a call in one run.
 const RUN_STEPS_MAX: usize = 8;
 
@@ -210,8 +203,7 @@ impl Call {
                 pending.since = now;
             }
         }
-        let has_lost_leader = self.exchange.options.requires_leader
-            && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
+        let has_lost_leader = self.exchange.options.requires_leader && node.has_lost_leader();
         match &mut self.state {
             CallState::Asking(pending) if pending.open > 0 && now >= pending.deadline => {
                 self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
@@ -429,7 +421,7 @@ impl Call {
         }
     }
 
-    /// The requests without an answer have had no effect.
+    /// The requests without an answer have had no effect, or are keep-alives.
     #[cold]
     fn back_off(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
         if let Some(deadline) = &mut self.deadline {
@@ -441,23 +433,22 @@ impl Call {
         self.state = CallState::BackingOff { pending, is_due: false };
     }
 
-    /// Returns whether a request has lost its answer. These errors say that the node has done nothing.
+    /// Returns whether a request has lost its answer, and must be sent again.
     #[cold]
     fn reset_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
-        let CallOptions { dialect, requires_leader } = self.exchange.options;
-        let may_retry = node.now().since(pending.since) < RETRY_TIME_MAX;
-        let is_transient = |code| match code {
-            ErrorCode::NoLeader | ErrorCode::NotLeader => may_retry && !requires_leader,
-            ErrorCode::Busy => may_retry,
-            // The scheduler may have seen the deadline pass after the start of this turn.
-            ErrorCode::Timeout => self.is_expired(node.sample_clock()),
-            _ => false,
+        let options = self.exchange.options;
+        let may_retry = node.now().since(pending.since) < retry_time(node);
+        // The scheduler may have seen the deadline pass after the start of this turn.
+        let was_dropped = |code| {
+            code == ErrorCode::Timeout && options.dialect == Dialect::Grpc && self.is_expired(node.sample_clock())
+        };
+        let must_repeat = |code, request: &Request| {
+            was_dropped(code) || (may_retry && is_transient(code, request, self.method.shape(), options, node))
         };
         let mut needs_retry = false;
         for SentRequest { request, answer } in &mut pending.parts {
             if let Some(Err(error)) = answer
-                && is_transient(error.code)
-                && dialect == Dialect::Grpc
+                && must_repeat(error.code, request)
                 && request.describe().wait().is_none()
             {
                 *answer = None;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raftkv_api::{
     ChangeRefusal, Error, ErrorCode, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, Request,
@@ -18,12 +17,11 @@ use crate::messages::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse,
 };
 use crate::methods::request;
+use crate::patience::retry_time;
 use crate::state::confirm;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, wait};
 
-/// A change waits this long for earlier changes, and for the proof of its own outcome.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(3);
 const ROOT_OPERATION: &str = "change the members or the leader";
 
 fn member(id: NodeId, address: &str, profile: Option<&MemberProfile>, is_learner: bool, cx: &Context<'_>) -> Member {
@@ -125,12 +123,13 @@ fn refusal_of_change(error: Error) -> CallError {
 
 /// Goes on with the members after the change.
 fn change(change: MemberChange, cx: &Context<'_>, then: impl Continuation<Vec<Member>>) -> StepResult {
-    ChangeCall { change, deadline: cx.node.now() + CHANGE_PATIENCE, then: Box::new(then) }.send()
+    ChangeCall { change, deadline: cx.node.now() + retry_time(cx.node), then: Box::new(then) }.send()
 }
 
 /// A call that changes the members. etcd's clients repeat no such call, so the node waits for them.
 struct ChangeCall {
     change: MemberChange,
+    /// The end of the wait for earlier changes, and for the proof of its own outcome.
     deadline: Moment,
     then: Then<Vec<Member>>,
 }

@@ -29,6 +29,9 @@ pub trait CallHost {
     /// The URL of a member's HTTP port, from its last handshake. Empty: it has no such port.
     fn url_of(&self, member: NodeId) -> Option<String>;
     fn leaderless_since(&self) -> Option<Moment>;
+    /// Whether the node has had no leader for longer than an election takes.
+    fn has_lost_leader(&self) -> bool;
+    fn election_timeout(&self) -> Duration;
     /// The node answers each request within this time, unless it hangs.
     fn answers_within(&self) -> Duration;
     /// The highest noted revision, or 0. It includes each write that this port has acknowledged.

@@ -14,6 +14,7 @@
 //! | file | content |
 //! |---|---|
 //! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
+//! | `patience` | how long a call waits for a leader, and which requests it repeats |
 //! | `host`, `inbox` | the node, as a call sees it; the client's unread messages |
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
 //! | `status`, `encoding`, `answer` | errors; the frequent parts of answers; messages that are written in pieces |
@@ -39,6 +40,7 @@ mod lease;
 mod maintenance;
 pub mod messages;
 mod methods;
+mod patience;
 mod queue;
 mod range;
 mod reflection;

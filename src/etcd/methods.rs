@@ -234,7 +234,7 @@ fn prepare_store(&MethodRow { needs, handler, .. }: &MethodRow, cx: &mut Context
     if !has_leader && needs == Precondition::Store && cx.node.is_removed() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
     }
-    if needs == Precondition::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
+    if needs == Precondition::Store && cx.call.options.requires_leader && !has_leader {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
     let needs_store = needs == Precondition::Store || needs == Precondition::Header;

@@ -9,10 +9,11 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::host::CallHost;
+use crate::patience::retry_time;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 
-/// How long a call waits for a node that lacks its data, or works on a long command.
+/// How long a call waits for a node that lacks its data, or works on a long command. A long election timeout extends it.
 const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
 /// The most memory that one call gathers for its answer: the references to about four million keys.
 const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -120,7 +121,7 @@ impl<R: SlicedRead> Slices<R> {
             self.stalled_since = Some(now);
             return confirmation(|_, cx| self.resume(cx, then));
         };
-        if now.since(since) >= STATE_AWAITED_MAX {
+        if now.since(since) >= STATE_AWAITED_MAX.max(retry_time(cx.node)) {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
             return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
         }

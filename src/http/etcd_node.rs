@@ -104,6 +104,14 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().status.leaderless_since()
     }
 
+    fn has_lost_leader(&self) -> bool {
+        self.leaderless_since().is_some() && self.context.shared().status.conditions.has(NodeCondition::LeaderLost)
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.context.shared().status.election_timeout()
+    }
+
     fn answers_within(&self) -> Duration {
         self.site.node_timeout
     }

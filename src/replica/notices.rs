@@ -1,7 +1,6 @@
 //! Finds the notices for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
 
 use bytes::Bytes;
-use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
 use raftkv_kv::apply::AppliedEntry;
@@ -9,6 +8,7 @@ use raftkv_redis::{Notice, switch_messages};
 use raftkv_shared::events::ToNet;
 
 use crate::cluster::ClusterState;
+use crate::cluster::availability::has_lost_leader;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 
@@ -62,7 +62,7 @@ pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Momen
         effects.net.push(ToNet::ExchangeCounts);
     }
     // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
-    if cluster.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX) {
+    if has_lost_leader(cluster, now) {
         notify_of_gap(state, effects);
     }
 }

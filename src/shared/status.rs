@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftkv_api::ContinuousBackup;
 use raftkv_api::fitness::ProcessLoad;
-use raftkv_base::{Moment, Term};
+use raftkv_base::{Moment, Term, whole_ms};
 
 use crate::quota::SharedQuota;
 use crate::users::PublishedUsersState;
@@ -22,6 +22,8 @@ pub struct NodeStatus {
     is_stopping: AtomicBool,
     /// The time in nanoseconds since which this node knows no leader, or 0.
     leaderless_since: AtomicU64,
+    /// The shortest election timeout, in milliseconds.
+    election_timeout_ms: AtomicU64,
     /// The cluster time, in whole seconds.
     cluster_second: AtomicU64,
     /// The time of the last poll of a continuous backup, and its lag then.
@@ -90,6 +92,14 @@ impl NodeStatus {
         Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
     }
 
+    pub fn publish_election_timeout(&self, timeout: Duration) {
+        self.election_timeout_ms.store(whole_ms(timeout), Ordering::Relaxed);
+    }
+
+    pub fn election_timeout(&self) -> Duration {
+        Duration::from_millis(self.election_timeout_ms.load(Ordering::Relaxed))
+    }
+
     pub fn publish_process_load(&self, load: ProcessLoad) {
         *self.process_load.lock() = load;
     }
@@ -115,6 +125,8 @@ pub enum NodeCondition {
     Full,
     /// The node's state differs from the majority's.
     Diverged,
+    /// The node has had no leader for longer than an election takes.
+    LeaderLost,
     /// The node has had no leader for some seconds.
     Isolated,
     /// The cluster has removed the node.
@@ -125,7 +137,7 @@ pub enum NodeCondition {
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 5]);
+pub struct NodeConditions([AtomicBool; 6]);
 
 impl NodeConditions {
     #[inline]

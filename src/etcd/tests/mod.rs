@@ -4,6 +4,7 @@ mod leaderless;
 mod limits;
 mod node;
 mod overload;
+mod patience;
 mod resuming;
 mod txn;
 

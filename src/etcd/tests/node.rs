@@ -31,6 +31,10 @@ pub struct Follower {
     pub last_write: Option<Request>,
     pub now: Moment,
     pub leaderless_since: Option<Moment>,
+    pub has_lost_leader: bool,
+    pub election_timeout: Duration,
+    /// The next requests fail with these errors, the last one first.
+    pub failures: Vec<ErrorCode>,
     pub is_readable: bool,
     /// Writes get their results, but confirmations time out.
     pub is_stalled: bool,
@@ -69,6 +73,9 @@ impl Follower {
             last_write: None,
             now,
             leaderless_since: None,
+            has_lost_leader: false,
+            election_timeout: Duration::from_millis(150),
+            failures: Vec::new(),
             is_readable: true,
             is_stalled: false,
             lost_before: Revision::ZERO,
@@ -83,7 +90,10 @@ impl Follower {
 
     /// Begins a call, and runs it until it waits.
     pub fn begin(&mut self, path: &str, request: &impl Message) -> Caller {
-        let options = CallOptions { dialect: Dialect::Grpc, requires_leader: false };
+        self.begin_with(CallOptions { dialect: Dialect::Grpc, requires_leader: false }, path, request)
+    }
+
+    pub fn begin_with(&mut self, options: CallOptions, path: &str, request: &impl Message) -> Caller {
         let mut caller = Caller { call: Call::new(Method::at(path.as_bytes()).unwrap(), options, None), end: None };
         self.send(&mut caller, request);
         caller
@@ -238,6 +248,14 @@ impl CallHost for Follower {
         self.leaderless_since
     }
 
+    fn has_lost_leader(&self) -> bool {
+        self.has_lost_leader
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.election_timeout
+    }
+
     fn answers_within(&self) -> Duration {
         Duration::from_secs(1)
     }
@@ -358,6 +376,9 @@ impl CallHost for Follower {
         }
         if request == Request::Status {
             return Some(Ok(Outcome::Status(Box::new(self.status()))));
+        }
+        if let Some(code) = self.failures.pop() {
+            return Some(Err(Error::new(code, "the test has planned this failure")));
         }
         if self.leaderless_since.is_some() {
             return Some(Err(Error::new(ErrorCode::NoLeader, "there is no leader")));

@@ -82,7 +82,7 @@ fn a_contender_of_the_gateway_withdraws_its_queued_put_at_its_cancel_or_deadline
 
 #[test]
 fn the_time_for_retries_begins_after_the_wait_for_the_scheduler() {
-    for (refused_after_s, is_retried) in [(4, true), (5, false)] {
+    for (refused_after_s, is_retried) in [(6, true), (7, false)] {
         let (mut node, mut caller) = queue_put(Dialect::Grpc);
         assert_eq!(sweep_after(TIMEOUT / 2, &mut node, &mut caller), None);
         node.queued.clear();

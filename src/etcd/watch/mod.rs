@@ -32,6 +32,7 @@ use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::patience::retry_time;
 use crate::range::selected_in;
 use crate::state::{Signal, await_set, confirmation, confirmed_revision};
 use crate::status::CallError;
@@ -43,7 +44,7 @@ use crate::step::{
 const NO_WATCH: i64 = -1;
 /// An idle stream checks at least this often that its node still applies the log.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// The stream ends if it can't read the state of its node for this time.
+/// The stream ends if it can't read the state of its node for this time. A long election timeout extends it.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// Most messages of the client that one step takes.
 const STEP_MESSAGES_MAX: usize = 1024;
@@ -153,7 +154,7 @@ impl WatchStream {
         then: impl FnOnce(Box<Self>, &mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
         let now = cx.node.now();
-        if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX {
+        if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX.max(retry_time(cx.node)) {
             return Err(CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node"));
         }
         wait(WakeOn::Pause, |cx| then(self, cx))

@@ -1,7 +1,5 @@
 //! Explains why this node can't serve a client, and whether waiting helps. No function here changes any state.
 
-use std::time::Duration;
-
 use raftkv_api::Reply;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Space, SpaceShortage, counted};
@@ -23,12 +21,17 @@ pub fn is_stuck(cluster: &ClusterState) -> bool {
 /// Whether a leader will soon be known, as far as this node can tell. Longer waits have other causes than an election,
 /// and the client should hear of them.
 pub fn expects_leader(cluster: &ClusterState, now: Moment) -> bool {
-    let leaderless = cluster.leaderless_since().map_or(Duration::ZERO, |since| now.since(since));
-    leaderless < LEADER_AWAITED_MAX
+    cluster.leaderless_time(now) < LEADER_AWAITED_MAX
         && cluster.raft().role() != Role::Uncounted
         && !cluster.awaits_a_cluster()
         && !is_stuck(cluster)
         && !cluster.lacks_snapshot()
+}
+
+/// Whether this node has had no leader for longer than an election takes. Streams outlast a shorter time. As in etcd, the limit
+/// allows for two split votes.
+pub fn has_lost_leader(cluster: &ClusterState, now: Moment) -> bool {
+    cluster.leaderless_time(now) >= ELECTION_TAKES_MAX.max(3 * cluster.raft().election_timeout_min())
 }
 
 pub fn can_confirm_login(cluster: &ClusterState) -> bool {
@@ -152,7 +155,6 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
     let needed = if view.last == LogIndex::ZERO { members } else { members / 2 + 1 };
     // If this node's vote does not count, or counts only together with all others, every other node is needed.
     let is_short_of_votes = members - missing < needed || (cluster.raft().is_suspect() && missing > 0);
-    let leaderless = cluster.leaderless_since().map_or(Duration::ZERO, |since| now.since(since));
     let way_out = match view.role {
         _ if cluster.awaits_a_cluster() => "ask a node of that cluster".to_string(),
         Role::Uncounted => "ask another node".to_string(),
@@ -160,10 +162,10 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
         _ if why_no_campaign(cluster).is_some() => {
             "if the other disks are full too, there is no leader until there is room".to_string()
         }
-        _ if leaderless >= ELECTION_TAKES_MAX => format!(
+        _ if has_lost_leader(cluster, now) => format!(
             "there has been none for {} s, which is longer than an election takes: raftkv status shows the \
              cause, such as a full or damaged disk",
-            leaderless.as_secs()
+            cluster.leaderless_time(now).as_secs()
         ),
         _ => "an election takes part of a second, try again".to_string(),
     };

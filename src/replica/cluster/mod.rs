@@ -176,6 +176,11 @@ impl ClusterState {
         self.leaderless_since
     }
 
+    /// How long this node has known no leader.
+    pub fn leaderless_time(&self, now: Moment) -> Duration {
+        self.leaderless_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
     /// Runs with each tick.
     pub fn update_leaderless_since(&mut self, now: Moment) {
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));

@@ -126,6 +126,7 @@ impl Replica {
         let forwarder = Forwarder::new(config.raft.seed, request_timeout);
         let cluster = ClusterState::new(config.raft, recovered, config.level, now);
         config.shared.served.write().me = Some(cluster.me());
+        config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
         let mut replica = Replica {
             state: StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start)),
             placement: LeaderPlacement::new(cluster.id()),

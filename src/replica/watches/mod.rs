@@ -4,16 +4,13 @@
 
 pub(crate) mod watched_entries;
 
-use std::time::Duration;
-
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::Moment;
-use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_shared::events::ToNet;
 use raftkv_shared::watch_index::{WatchMode, WatchStatus};
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{no_leader_reply, why_no_member};
+use crate::cluster::availability::{has_lost_leader, no_leader_reply, why_no_member};
 use crate::effects::Effects;
 use crate::reply;
 use crate::state_machine::StateMachine;
@@ -28,7 +25,7 @@ pub fn signal_watch_engines(
     effects: &mut Effects,
 ) {
     let expects_changes =
-        !state.shared().status.is_stopping() && why_no_member(cluster).is_none() && !is_leaderless(cluster, now);
+        !state.shared().status.is_stopping() && why_no_member(cluster).is_none() && !has_lost_leader(cluster, now);
     let mode = if cluster.raft().diverged().is_some() || (state.is_replaying() && !expects_changes) {
         WatchMode::Unreadable
     } else if state.is_replaying() {
@@ -48,7 +45,7 @@ pub fn refusal_of_poll(cluster: &ClusterState, state: &StateMachine, now: Moment
     if let Some(why) = why_no_member(cluster) {
         return Some(Reply::refused(ErrorCode::NoLeader, why, None));
     }
-    if is_leaderless(cluster, now) {
+    if has_lost_leader(cluster, now) {
         return Some(no_leader_reply(cluster, now));
     }
     if state.is_replaying() {
@@ -56,9 +53,4 @@ pub fn refusal_of_poll(cluster: &ClusterState, state: &StateMachine, now: Moment
         return Some(Reply::refused(ErrorCode::NoLeader, message, cluster.leader()));
     }
     cluster.raft().diverged().map(|_| reply::read_of_wrong_state(cluster.id(), cluster.leader()))
-}
-
-/// A watch outlasts an ordinary election.
-fn is_leaderless(cluster: &ClusterState, now: Moment) -> bool {
-    cluster.leaderless_since().map_or(Duration::ZERO, |since| now.since(since)) >= ELECTION_TAKES_MAX
 }
