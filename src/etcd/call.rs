@@ -138,7 +138,7 @@ impl Call {
         }
     }
 
-    /// From this time on, the call sends no request to the node. It ends at the next sweep, at the latest.
+    /// From this time of the node's clock on, the call sends no request to the node. It ends at the next sweep, at the latest.
     pub fn set_deadline(&mut self, at: Moment) {
         self.deadline = Some(ClientDeadline { at, possible_writes: 0 });
     }
@@ -190,7 +190,7 @@ impl Call {
     /// Ends the call after its deadline, or if the node hangs, or lacks the leader that the client requires.
     pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
-        if self.is_expired(now) && (self.withdraw(node) || !self.is_joining_queue()) {
+        if self.is_expired(node.clock_at_turn()) && (self.withdraw(node) || !self.is_joining_queue()) {
             return self.fail(node, self.deadline_status());
         }
         if let CallState::Asking(pending) = &mut self.state
@@ -322,7 +322,7 @@ impl Call {
     }
 
     fn begin(&mut self, node: &mut dyn CallHost) {
-        if self.deadline.is_some() && self.is_expired(node.now()) {
+        if self.deadline.is_some() && self.is_expired(node.clock_at_turn()) {
             return self.end(Err(self.deadline_status()), node);
         }
         let method = self.method;
@@ -385,7 +385,7 @@ impl Call {
     /// Asks the requests that have no answer.
     fn send(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         let now = node.now();
-        if self.is_expired(now) {
+        if self.is_expired(node.clock_at_turn()) {
             return self.end(Err(self.deadline_status()), node);
         }
         let mut drop_at = None;

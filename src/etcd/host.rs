@@ -16,8 +16,11 @@ use crate::messages::etcdserverpb::ResponseHeader;
 
 /// The node, as one call sees it.
 pub trait CallHost {
-    /// The start of this turn.
+    /// The start of this turn, for the timers of a call. This time stands still while the process is stopped.
     fn now(&self) -> Moment;
+    /// The start of this turn on the node's clock. That clock counts pauses, as the deadline of a client does.
+    fn clock_at_turn(&self) -> Moment;
+    /// The present time on the node's clock.
     fn sample_clock(&self) -> Moment;
     /// The time of day.
     fn unix_ms(&self) -> u64;

@@ -17,7 +17,7 @@ use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_http2::PREFACE;
-use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
+use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, PortState, RequestContext};
 use raftkv_shared::status::NodeCondition;
 use raftkv_wire::input::take_with;
 
@@ -42,8 +42,10 @@ pub struct HttpConnection {
     input_ended: bool,
     state: HttpState,
     exchange: HttpExchange,
-    /// The time of the next step, unless an event comes first.
+    /// The running time of the next step, unless an event comes first.
     until: Moment,
+    /// The time of the last answer, on the node's clock.
+    answered_at: Moment,
     /// The next step needs no further event.
     may_step: bool,
     /// Numbers the requests, so that a late answer never reaches the next request. 0 before the first request.
@@ -74,6 +76,7 @@ impl HttpConnection {
             state: HttpState::Reading,
             exchange: HttpExchange::default(),
             until: now + HTTP_DEADLINE,
+            answered_at: Moment::ZERO,
             may_step: false,
             call: 0,
             is_last: false,
@@ -100,13 +103,13 @@ impl HttpConnection {
             HttpState::Idle | HttpState::Reading => self.read_request(out, context),
             HttpState::Throttled(time_left) => {
                 self.state = HttpState::Reading;
-                self.until = context.port.now + time_left;
+                self.until = context.port.running_time() + time_left;
                 self.read_request(out, context);
             }
             HttpState::Answering if self.input_ended && self.exchange.waits_for_others() => self.on_close(context),
             HttpState::Answering => {
                 let progress = self.with_exchange(context, |exchange, node| exchange.step(out, node));
-                self.on_progress(progress, out, context.port.now);
+                self.on_progress(progress, out, &context.port);
             }
             HttpState::Finished | HttpState::Broken(_) => self.may_step = false,
         }
@@ -119,7 +122,7 @@ impl HttpConnection {
             self.input = BytesMut::new();
         }
         let Some(taken) = taken.transpose() else {
-            self.await_request(out, context.port.now);
+            self.await_request(out, context.port.running_time());
             return self.admit_body(context);
         };
         let request = taken.as_ref().ok();
@@ -129,7 +132,7 @@ impl HttpConnection {
         self.call = self.call.checked_add(1).unwrap_or(1);
         self.state = HttpState::Answering;
         let progress = self.with_exchange(context, |exchange, node| exchange.begin(taken, out, node));
-        self.on_progress(progress, out, context.port.now);
+        self.on_progress(progress, out, &context.port);
     }
 
     fn await_request(&mut self, out: &mut BytesMut, now: Moment) {
@@ -158,29 +161,30 @@ impl HttpConnection {
         if has_memory(&context.port) {
             self.input.reserve(bytes - self.input.len());
         } else {
-            self.state = HttpState::Throttled(self.until.since(context.port.now));
-            self.until = context.port.now + PAUSE;
+            self.state = HttpState::Throttled(self.until.since(context.port.running_time()));
+            self.until = context.port.running_time() + PAUSE;
         }
     }
 
-    fn on_progress(&mut self, progress: HttpProgress, out: &mut BytesMut, now: Moment) {
+    fn on_progress(&mut self, progress: HttpProgress, out: &mut BytesMut, port: &PortState) {
         match progress {
             HttpProgress::Works => {}
             HttpProgress::Waits(until) => {
                 self.until = until;
                 self.may_step = false;
             }
-            HttpProgress::Responds(response) => self.respond(response, out, now),
+            HttpProgress::Responds(response) => self.respond(response, out, port),
             // Without its last chunk, the client sees that an aborted answer is incomplete.
             HttpProgress::Streamed | HttpProgress::Aborted => self.state = HttpState::Finished,
         }
     }
 
-    fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, now: Moment) {
+    fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, port: &PortState) {
         let response = if self.is_last { response.with("Connection", "close") } else { response };
         response.write_head(out);
         out.extend(response.body.filter(|_| self.wants_body));
-        self.until = now + HTTP_IDLE_DEADLINE;
+        self.until = port.running_time() + HTTP_IDLE_DEADLINE;
+        self.answered_at = port.now;
         self.may_step = !self.input.is_empty() || self.input_ended;
         self.state = if self.is_last { HttpState::Finished } else { HttpState::Idle };
     }
@@ -249,9 +253,7 @@ impl MultiplexedProtocol for HttpConnection {
 
     fn phase(&self) -> ConnectionPhase {
         match self.state {
-            HttpState::Idle if self.input.is_empty() => {
-                ConnectionPhase::Idle { since: self.until - HTTP_IDLE_DEADLINE }
-            }
+            HttpState::Idle if self.input.is_empty() => ConnectionPhase::Idle { since: self.answered_at },
             HttpState::Finished => ConnectionPhase::Finished,
             HttpState::Broken(reason) => ConnectionPhase::Broken(reason),
             _ if self.exchange.has_watch() => ConnectionPhase::LongLived,

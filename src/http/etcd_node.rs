@@ -66,6 +66,10 @@ fn is_same_token(one: &Secret, other: &Secret) -> bool {
 
 impl CallHost for EtcdNode<'_, '_> {
     fn now(&self) -> Moment {
+        self.context.port.running_time()
+    }
+
+    fn clock_at_turn(&self) -> Moment {
         self.context.port.now
     }
 

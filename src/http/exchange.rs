@@ -141,10 +141,10 @@ impl HttpExchange {
             ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
             ExchangeState::AwaitingRoom(request, then) => self.ask(*request, then, node),
             asking @ ExchangeState::Asking { .. } if self.was_queued => {
-                self.until = node.context.port.now + node.site.node_timeout;
+                self.until = node.context.port.running_time() + node.site.node_timeout;
                 self.await_answer(asking, node)
             }
-            ExchangeState::Asking { then, if_lost } if node.context.port.now >= self.until => {
+            ExchangeState::Asking { then, if_lost } if node.context.port.running_time() >= self.until => {
                 self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
@@ -185,7 +185,10 @@ impl HttpExchange {
     /// No event reports that a request leaves the scheduler, so the exchange looks again.
     fn await_answer(&mut self, asking: ExchangeState, node: &EtcdNode<'_, '_>) -> HttpProgress {
         self.was_queued = node.context.is_queued(node.call);
-        self.wait_in(asking, if self.was_queued { node.context.port.now + SWEEP_INTERVAL } else { self.until })
+        self.wait_in(
+            asking,
+            if self.was_queued { node.context.port.running_time() + SWEEP_INTERVAL } else { self.until },
+        )
     }
 
     fn take_answer(&mut self, answer: Answer, then: Continuation) -> HttpProgress {
@@ -223,7 +226,7 @@ impl HttpExchange {
                 HttpProgress::Works
             }
             HttpStep::Ask(request, then) => {
-                self.until = node.context.port.now + node.site.node_timeout;
+                self.until = node.context.port.running_time() + node.site.node_timeout;
                 match self.user.enter(request) {
                     Ok(request) => self.ask(request, then, node),
                     Err(refusal) => self.take_answer(Err(refusal), then),
@@ -241,7 +244,7 @@ impl HttpExchange {
     /// as values and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         let EtcdNode { site, context, call, .. } = node;
-        let now = context.port.now;
+        let now = context.port.running_time();
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
         // The waiting requests take memory too. Without a write in progress, they could wait for each other.
         let is_only = site.promised_bytes.load(Relaxed) == 0;
@@ -279,9 +282,9 @@ impl HttpExchange {
     ) -> HttpProgress {
         let port = &node.context.port;
         if self.promised_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
-            self.until = self.until.min(port.now + MEMORY_AWAITED_MAX);
-            if port.now < self.until {
-                return self.wait_in(ExchangeState::Answered(answer, then), port.now + PAUSE);
+            self.until = self.until.min(port.running_time() + MEMORY_AWAITED_MAX);
+            if port.running_time() < self.until {
+                return self.wait_in(ExchangeState::Answered(answer, then), port.running_time() + PAUSE);
             }
         }
         self.release_promise(node.site);

@@ -98,7 +98,7 @@ pub fn has_memory(port: &PortState) -> bool {
     port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
-/// The protocol of a connection that was accepted at `now`.
+/// The protocol of a connection that was accepted at the running time `now`.
 pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProtocol> {
     Box::new(HttpConnection::new(Arc::clone(site), now))
 }

@@ -261,6 +261,13 @@ impl PendingReads {
         unanswered
     }
 
+    /// Moves the deadlines of all waiting reads.
+    pub fn postpone(&mut self, time: Duration) {
+        for batch in self.unconfirmed.values_mut().chain(self.confirmed.values_mut().flatten()) {
+            batch.deadline = batch.deadline + time;
+        }
+    }
+
     /// Refuses the reads whose deadline is `cutoff` or earlier.
     pub fn expire(&mut self, cluster: &ClusterState, now: Moment, cutoff: Moment, effects: &mut Effects) {
         let is_late = |batch: &ReadIndexBatch| batch.deadline <= cutoff;

@@ -345,6 +345,10 @@ impl CallHost for Follower {
         true
     }
 
+    fn clock_at_turn(&self) -> Moment {
+        self.now
+    }
+
     fn sample_clock(&self) -> Moment {
         self.now
     }

@@ -252,8 +252,8 @@ impl MultiplexedProtocol for Http2Connection {
         if self.end.is_some() || self.withholds_settings {
             return;
         }
-        let now = context.port.now;
-        self.active_at = now;
+        let now = context.port.running_time();
+        self.active_at = context.port.now;
         self.cancel_closed(context);
         let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);
         if must_leave && !self.streams.has_gone_away() {

@@ -254,13 +254,13 @@ impl PlainStream {
             HttpProgress::Works => {}
             HttpProgress::Waits(until) => {
                 self.wakes_at = Some(until);
-                turn.must_pause = until <= turn.node.context.port.now + PAUSE;
+                turn.must_pause = until <= turn.node.context.port.running_time() + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
                 self.phase = if self.input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
-                self.wakes_at = Some(turn.node.context.port.now + LINGER_MAX);
+                self.wakes_at = Some(turn.node.context.port.running_time() + LINGER_MAX);
             }
             HttpProgress::Streamed => self.phase = PlainPhase::Answered,
             HttpProgress::Aborted => {

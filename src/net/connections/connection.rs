@@ -322,6 +322,19 @@ impl OpenConnection {
         }
     }
 
+    /// Gives the other side more time for its incomplete request, and for reading its answers.
+    pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
+        if let Some((_, since)) = &mut self.unit {
+            *since += pause;
+        }
+        if let Some((_, by)) = &mut self.backlog.due {
+            *by += pause;
+        }
+        if let ConnectionRole::Lingering { until, .. } = &mut self.role {
+            *until += pause;
+        }
+    }
+
     /// False for the usual connection between two requests. [`OpenConnection::next_check`] then finds nothing.
     #[inline]
     pub(super) fn may_need_check(&self) -> bool {

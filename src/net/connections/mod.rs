@@ -7,13 +7,17 @@
 //! | `socket`, `transport` | the socket; TLS on it |
 //! | `work_queues` | the connections with work to do, peers first |
 //! | `memory_budget` | the memory that connections share |
+//! | `pauses` | detects the time for which the process was stopped |
 //!
 //! A heap has an entry for the next deadline of each connection (`OpenConnection::armed`). If the deadline moves
 //! later, the entry stays. When it is due, the loop adds an entry for the new deadline. So a connection that makes
 //! progress does not add an entry in every turn.
+//!
+//! A pause of the process postpones the deadlines (`pauses`).
 
 pub(crate) mod connection;
 mod memory_budget;
+pub(crate) mod pauses;
 pub(crate) mod socket;
 pub(crate) mod transport;
 pub(crate) mod work_queues;
@@ -34,6 +38,7 @@ use raftkv_shared::fair_queue::Flow;
 
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::memory_budget::MemoryBudget;
+use crate::connections::pauses::{SLEEP_MAX, pause_in};
 use crate::connections::work_queues::{QueueKind, WorkQueues};
 use crate::listening::ConnectionPool;
 use crate::port::{PortCounts, PortHandles};
@@ -113,7 +118,22 @@ impl ConnectionTable {
     }
 
     pub fn begin_turn(&mut self, now: Instant) {
+        if !self.deadlines.is_empty()
+            && let Some(pause) = pause_in(now.saturating_duration_since(self.now))
+        {
+            self.postpone_deadlines(pause);
+        }
         self.now = now;
+    }
+
+    /// The entries of the heap stay, as for any deadline that moves later.
+    #[cold]
+    fn postpone_deadlines(&mut self, pause: Duration) {
+        for Reverse((by, id)) in &self.deadlines {
+            if let Some(connection) = self.slots.get_mut(*id).filter(|connection| connection.armed == Some(*by)) {
+                connection.postpone_deadlines(pause);
+            }
+        }
     }
 
     /// The start of this turn.
@@ -410,7 +430,8 @@ impl ConnectionTable {
     /// The next time at which the table has work without an event.
     #[inline]
     pub fn deadline(&self) -> Option<Instant> {
-        earliest(self.deadlines.peek().map(|Reverse((by, _))| *by), self.memory.deadline(self.now, &self.limits))
+        let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
+        earliest(of_connections, self.memory.deadline(self.now, &self.limits))
     }
 
     /// The next connection whose deadline has passed. Touches the multiplexed connections whose timers are due.

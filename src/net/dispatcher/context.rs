@@ -1,6 +1,7 @@
 //! The dispatcher, as the protocol of one multiplexed connection sees it. Pure.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Request};
@@ -24,6 +25,8 @@ use crate::{CallTag, Dispatcher, UnreadAnswer};
 pub struct PortState {
     /// The start of this turn.
     pub now: Moment,
+    /// The total time for which this loop has stood still, mostly because the process was stopped.
+    pub paused: Duration,
     /// The client lacks the required certificate.
     pub lacks_certificate: bool,
     /// The memory of all connections of the port.
@@ -32,6 +35,15 @@ pub struct PortState {
     pub long_lived_connections: usize,
     /// The node is about to stop. Clients should send their next requests elsewhere.
     pub is_draining: bool,
+}
+
+impl PortState {
+    /// The start of this turn, on a clock that stands still during a pause. A protocol uses it for its timers, so that a pause makes
+    /// neither a client look slow nor the node hung. It is comparable only within one loop.
+    #[inline]
+    pub fn running_time(&self) -> Moment {
+        self.now - self.paused
+    }
 }
 
 /// The other side of a connection.

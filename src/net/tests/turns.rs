@@ -352,3 +352,19 @@ fn a_small_answer_passes_the_large_answers_that_earlier_turns_have_left() {
     node.net.turn().unwrap();
     assert_eq!(light.arrived(), 2);
 }
+
+#[test]
+fn a_pause_of_the_process_uses_up_no_time_for_an_incomplete_request() {
+    let frame_deadline = Duration::from_secs(2);
+    let mut stepped = Stepped::start(NetLimits { frame_deadline, ..NetLimits::default() });
+    let mut client = Client::connect(stepped.address);
+    client.write("GET a\nGET");
+    stepped.next_request();
+    // The loop takes no turn, as in a stopped process.
+    thread::sleep(frame_deadline);
+    stepped.turn_with_heartbeat(1);
+    assert_eq!(stepped.net.counters().closed(CloseReason::TooSlow), 0);
+    while stepped.net.counters().closed(CloseReason::TooSlow) == 0 {
+        stepped.net.turn().unwrap();
+    }
+}

@@ -47,6 +47,8 @@ pub struct ClusterState {
     levels: Levels,
     /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
     leaderless_since: Option<Moment>,
+    /// The part of the time since then for which the process was stopped.
+    leaderless_pauses: Duration,
     /// Why this node serves no data, and what the operator can do: see [`wrong_cluster`].
     wrong_cluster: Option<String>,
     /// Why this node's disk can't take the next log entries.
@@ -70,6 +72,7 @@ impl ClusterState {
             peers,
             levels: Levels::new(level),
             leaderless_since: None,
+            leaderless_pauses: Duration::ZERO,
             wrong_cluster: None,
             shortage: None,
             stopping: Stopping::No,
@@ -176,14 +179,23 @@ impl ClusterState {
         self.leaderless_since
     }
 
-    /// How long this node has known no leader.
+    /// How long this node has run without a leader. A stopped process can't hear one, so that time does not count.
     pub fn leaderless_time(&self, now: Moment) -> Duration {
-        self.leaderless_since.map_or(Duration::ZERO, |since| now.since(since))
+        self.leaderless_since.map_or(Duration::ZERO, |since| now.since(since).saturating_sub(self.leaderless_pauses))
+    }
+
+    pub fn on_pause(&mut self, pause: Duration) {
+        if self.leaderless_since.is_some() {
+            self.leaderless_pauses += pause;
+        }
     }
 
     /// Runs with each tick.
     pub fn update_leaderless_since(&mut self, now: Moment) {
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
+        if self.leaderless_since.is_none() {
+            self.leaderless_pauses = Duration::ZERO;
+        }
     }
 
     pub fn on_link_down(&mut self, now: Moment, peer: NodeId, why: String, effects: &mut Effects) {

@@ -228,6 +228,13 @@ impl Replica {
         self
     }
 
+    /// The process was stopped for this time. Watches end after a long time without a leader, and after a read that times out. A
+    /// pause must cause neither. Leases and elections still count it, because the other nodes may have gone on.
+    pub fn on_pause(&mut self, pause: Duration) {
+        self.cluster.on_pause(pause);
+        self.reads.postpone(pause);
+    }
+
     // ---- the schedule of the next turn ----------------------------------------------------------------------
 
     /// Whether this node follows, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller

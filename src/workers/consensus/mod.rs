@@ -41,6 +41,9 @@ use super::logging::journal::OperatorLog;
 use crate::event_sink::{Channels, EventSink};
 use crate::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX};
 
+/// A tick that is this late shows that the process was stopped.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
 /// The inbox of the consensus thread.
 #[derive(Debug)]
 pub enum ConsensusEvent {
@@ -224,6 +227,9 @@ impl Consensus {
         }
         let now = clock();
         let has_tick = now >= self.tick_at;
+        if has_tick && now.since(self.tick_at) >= PAUSE_MIN {
+            self.replica.on_pause(now.since(self.tick_at));
+        }
         if has_tick && let Some((detector, _)) = &mut self.observers {
             detector.on_tick(now, self.tick_at, requests_left > 0, &self.replica, &mut self.effects.net);
         }

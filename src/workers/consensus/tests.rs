@@ -6,8 +6,9 @@ use raftkv_api::{IfNotLeading, Operation, Request};
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
 use raftkv_base::{EntryKind, LogIndex, Term};
 use raftkv_raft::{Check, Fetch, Message};
-use raftkv_replica::testing::{CLIENT, Rig, entry, get, instance, node, put, put_entry};
+use raftkv_replica::testing::{CLIENT, Rig, config, entry, get, instance, node, put, put_entry};
 use raftkv_shared::events::Origin;
+use raftkv_shared::status::NodeCondition;
 
 use super::*;
 use crate::background::BackgroundEvent;
@@ -199,4 +200,47 @@ fn a_leader_paces_no_read_of_the_log_that_a_voter_or_a_repair_may_need() {
     assert!(is_paced(&[2, 3, 4, 5], 1, 2));
     assert!(!is_paced(&[2, 3, 4], 1, 2), "node 5 lacks the entries");
     assert!(!is_paced(&[2, 3, 4, 5], 1, 1), "a repair may need the entry");
+}
+
+/// Returns the time for which a follower must run without its leader until it ends its streams. A `pause` comes first.
+fn time_to_lose_leader(election_timeout: Duration, pause: Duration) -> Duration {
+    let shared = Arc::<SharedState>::default();
+    let mut config = config(1, Arc::clone(&shared));
+    config.raft.election_timeout_min = election_timeout;
+    config.raft.election_timeout_max = 2 * election_timeout;
+    let (start, tick) = (Moment::ZERO + Duration::from_secs(1), Duration::from_millis(100));
+    let replica = Replica::new(config, Default::default(), start);
+    let mut consensus = Consensus::new(replica, PeerCredit::default(), tick, start);
+    applied_after(&mut consensus, start + tick, None);
+    let mut running = Duration::ZERO;
+    while !shared.status.conditions.has(NodeCondition::LeaderLost) {
+        running += tick;
+        applied_after(&mut consensus, start + tick + pause + running, None);
+    }
+    running
+}
+
+#[test]
+fn a_leader_is_lost_after_three_election_timeouts_in_which_the_process_has_run() {
+    for pause in [Duration::ZERO, Duration::from_secs(60)] {
+        assert_eq!(time_to_lose_leader(Duration::from_millis(150), pause).as_secs(), 2);
+        assert_eq!(time_to_lose_leader(Duration::from_secs(5), pause).as_secs(), 15);
+    }
+}
+
+#[test]
+fn a_confirmed_read_does_not_time_out_during_a_pause() {
+    let (mut consensus, now) = follower();
+    let origin = Origin::single(CLIENT, 0);
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    let mut sent = Sent::default();
+    consensus.turn(|| now, std::iter::once(ConsensusEvent::FromNet(read)), &mut sent);
+    let token = sent.net.iter().find_map(|event| match event {
+        ToNet::Send { message: Message { body: Body::ReadIndex { token, .. }, .. } } => Some(*token),
+        _ => None,
+    });
+    let confirmation = from_peer(2, Body::ReadIndexReply { token: token.unwrap(), index: LogIndex(1) });
+    consensus.turn(|| now + Duration::from_secs(60), std::iter::once(confirmation), &mut sent);
+    let is_answered = |event: &ToNet| matches!(event, ToNet::Reply { reply, .. } if reply.result.is_ok());
+    assert!(sent.net.iter().any(is_answered), "{:?}", sent.net);
 }

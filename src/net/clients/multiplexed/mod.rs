@@ -20,6 +20,7 @@ use raftkv_shared::events::ConnectionId;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::pauses::pause_in;
 use crate::connections::socket::Socket;
 use crate::dispatcher::write_pattern::WritePattern;
 use crate::listening::{ConnectionPool, ListenerSettings, MONITORING_BUFFERED_BYTES_MAX};
@@ -36,7 +37,7 @@ const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 /// It keeps none while the buffers of the port hold more. Otherwise thousands of quiet connections would fill the budget.
 const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
-/// Makes the protocol of a connection that the listener with this index has accepted at this time.
+/// Makes the protocol of a connection that the listener with this index has accepted at this running time.
 pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
 
 pub struct MultiplexedSettings {
@@ -56,6 +57,8 @@ pub struct MultiplexedPort {
     /// The start of this turn, on the node's clock and on the loop's.
     now: Moment,
     turn_began: Instant,
+    /// See [`PortState::paused`].
+    paused: Duration,
     is_draining: bool,
     drains_until: Option<Instant>,
     /// Each loop of the port calls it once.
@@ -165,6 +168,7 @@ impl MultiplexedPort {
             clock: port.clock,
             now: (port.clock)(),
             turn_began: Instant::now(),
+            paused: Duration::ZERO,
             is_draining: false,
             drains_until: None,
             after_drain,
@@ -177,7 +181,7 @@ impl MultiplexedPort {
 
     pub fn open(&self, listener: usize) -> MultiplexedClient {
         MultiplexedClient {
-            protocol: (self.open)(listener, self.now),
+            protocol: (self.open)(listener, self.now - self.paused),
             output: BytesMut::new(),
             written_bytes: 0,
             wake: None,
@@ -192,7 +196,10 @@ impl MultiplexedPort {
     }
 
     pub fn begin_turn(&mut self, now: Instant) {
-        self.now = (self.clock)();
+        let previous = std::mem::replace(&mut self.now, (self.clock)());
+        if let Some(pause) = pause_in(self.now.since(previous)) {
+            self.paused += pause;
+        }
         self.turn_began = now;
     }
 
@@ -258,6 +265,7 @@ impl MultiplexedPort {
         let ConnectionRole::Multiplexed(client) = &mut connection.role else { return };
         let state = PortState {
             now: self.now,
+            paused: self.paused,
             lacks_certificate: connection.transport.lacks_certificate(),
             buffered_bytes,
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
@@ -284,7 +292,7 @@ impl MultiplexedPort {
         }
         let wakes_at = client.protocol.wakes_at();
         if wakes_at != client.wake.map(|(at, _)| at) {
-            client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(self.now)));
+            client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(state.running_time())));
         }
     }
 

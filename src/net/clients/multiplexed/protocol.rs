@@ -31,7 +31,7 @@ pub trait MultiplexedProtocol: Send {
 
     /// Whether [`MultiplexedProtocol::advance`] would do something now.
     fn has_work(&self) -> bool;
-    /// The time at which [`MultiplexedProtocol::advance`] has work without a further event.
+    /// The [running time](crate::PortState::running_time) at which [`MultiplexedProtocol::advance`] has work without a further event.
     fn wakes_at(&self) -> Option<Moment>;
     fn wants_input(&self) -> bool;
     fn held_bytes(&self) -> usize;
