@@ -115,9 +115,10 @@ pub enum Request {
     #[doc(hidden)]
     WholeImage,
     /// Like [`Request::Image`], but the chunks together are a snapshot in etcd's format. The first chunks are empty. The snapshot
-    /// records the Unix time `taken_ms` and the name of the cluster.
+    /// records the Unix time `taken_ms` and the name of the cluster. With `may_be_stale`, the node gives its applied state without a
+    /// leader's confirmation. Only the HTTP port sets that field, so frames lack it.
     #[doc(hidden)]
-    EtcdImage { taken_ms: u64, cluster_name: String },
+    EtcdImage { taken_ms: u64, cluster_name: String, may_be_stale: bool },
     /// Reads the committed log of the node that gets this request.
     #[doc(hidden)]
     Log(Box<LogPoll>),

@@ -93,7 +93,7 @@ view! {
         HashPassword(password: Secret),
         Script(call: Arc<ScriptCall>),
         WholeImage,
-        EtcdImage { taken_ms: u64, cluster_name: String },
+        EtcdImage { taken_ms: u64, cluster_name: String, may_be_stale: bool },
         Log(poll: LogPoll),
         OfMember { node: NodeId, question: MemberQuestion },
     }

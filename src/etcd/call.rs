@@ -21,6 +21,7 @@ use raftkv_shared::events::CLEAN_UP_PART;
 use crate::host::CallHost;
 use crate::methods::{self, CallShape, Method};
 use crate::patience::{is_transient, retry_time};
+use crate::snapshot;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
 
@@ -375,11 +376,28 @@ impl Call {
             // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }
-        let report =
-            |status: CallError| self.method.report(crate::access::explain_refusal(status, &self.exchange, node));
-        self.state = CallState::Ended(Some(status.map_err(report)));
+        self.state = CallState::Ended(Some(status.map_err(|status| self.report(status, node))));
         self.exchange.inbox.clear();
         self.exchange.gathered_bytes = 0;
+    }
+
+    /// The error in the form that the client gets.
+    #[cold]
+    fn report(&self, status: CallError, node: &dyn CallHost) -> CallError {
+        let status = self.method.report(crate::access::explain_refusal(status, &self.exchange, node));
+        if self.works_without_leader() && status.lacks_leader() { snapshot::refusal(&status.cause) } else { status }
+    }
+
+    /// Whether the handler goes on after the wait for a leader has failed.
+    fn works_without_leader(&self) -> bool {
+        self.method.is_snapshot() && !self.exchange.options.requires_leader
+    }
+
+    /// A call that works without a leader keeps half of its client's time for that work.
+    fn has_time_to_retry(&self, since: Moment, node: &dyn CallHost) -> bool {
+        let waited = node.now().since(since);
+        let deadline = self.deadline.as_ref().filter(|_| self.works_without_leader());
+        waited < retry_time(node) && deadline.is_none_or(|deadline| waited < deadline.at.since(node.clock_at_turn()))
     }
 
     /// Asks the requests that have no answer.
@@ -437,7 +455,7 @@ impl Call {
     #[cold]
     fn reset_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
         let options = self.exchange.options;
-        let may_retry = node.now().since(pending.since) < retry_time(node);
+        let may_retry = self.has_time_to_retry(pending.since, node);
         // The scheduler may have seen the deadline pass after the start of this turn.
         let was_dropped = |code| {
             code == ErrorCode::Timeout && options.dialect == Dialect::Grpc && self.is_expired(node.sample_clock())

@@ -48,7 +48,7 @@ impl CallShape {
 
 /// The condition that must hold before the handler runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Precondition {
+pub(crate) enum Precondition {
     /// The store has a revision. If the client requires a leader, the node knows one.
     Store,
     /// The node knows its revision for the header. The store has a revision if there is a leader who can give it one.
@@ -61,7 +61,7 @@ enum Precondition {
 /// The login that a call needs before its handler runs. The node also authorizes each request and each read of the handler.
 #[derive(Clone, Copy)]
 enum LoginCheck {
-    /// The call has no user, so a token that has ended does no harm.
+    /// The call has no user yet, so a token that has ended does no harm.
     Open,
     /// The handler's first request or read refuses an unauthenticated client.
     Handler,
@@ -125,7 +125,8 @@ const METHODS: &[MethodRow] = {
         row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, Header, Login, maintenance::defragment),
         row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, Header, Login, maintenance::hash),
         row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, Header, Login, maintenance::hash_kv),
-        row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Store, Handler, snapshot::snapshot),
+        // The handler waits for a leader before it looks for its user and its store.
+        row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Nothing, Open, snapshot::snapshot),
         row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, Header, Handler, auth::status),
         row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, Open, auth::authenticate),
         row("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], Unary, Store, Handler, auth::enable),
@@ -189,6 +190,10 @@ impl Method {
         self.0
     }
 
+    pub(crate) fn is_snapshot(self) -> bool {
+        self.path() == "/etcdserverpb.Maintenance/Snapshot"
+    }
+
     pub fn path(self) -> &'static str {
         METHODS[self.0].path
     }
@@ -220,16 +225,21 @@ impl Method {
 /// The first step of each call.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     let row = &METHODS[method.0];
+    let prepare = move |(), cx: &mut Context<'_>| prepare_store(row.needs, row.handler, cx);
     match row.login_check {
-        LoginCheck::Open => prepare_store(row, cx),
-        _ if cx.call.token.is_none() && !cx.has_users() => prepare_store(row, cx),
-        LoginCheck::Handler => identify(cx, |(), cx| prepare_store(row, cx)),
-        LoginCheck::Login => identify(cx, |(), cx| require_login(cx, |(), cx| prepare_store(row, cx))),
+        LoginCheck::Open => prepare((), cx),
+        _ if cx.call.token.is_none() && !cx.has_users() => prepare((), cx),
+        LoginCheck::Handler => identify(cx, prepare),
+        LoginCheck::Login => identify(cx, move |(), cx| require_login(cx, prepare)),
     }
 }
 
 /// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
-fn prepare_store(&MethodRow { needs, handler, .. }: &MethodRow, cx: &mut Context<'_>) -> StepResult {
+pub(crate) fn prepare_store(
+    needs: Precondition,
+    handler: fn(&mut Context<'_>) -> StepResult,
+    cx: &mut Context<'_>,
+) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
     if !has_leader && needs == Precondition::Store && cx.node.is_removed() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));

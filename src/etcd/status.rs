@@ -59,6 +59,10 @@ impl CallError {
         self.cause.starts_with(ErrorCode::LoginRequired.as_str())
     }
 
+    pub(crate) fn lacks_leader(&self) -> bool {
+        self.cause.starts_with(ErrorCode::NoLeader.as_str())
+    }
+
     /// Clients log in again after this sentence.
     pub(crate) fn about_token(self) -> CallError {
         CallError { cause: self.cause, ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token") }

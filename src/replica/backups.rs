@@ -3,6 +3,9 @@
 //! A backup must include every write that was acknowledged before its request. So the request first waits like a read, and a node
 //! that is cut off can't claim that the backup is complete. The state is that of this node, so no other node can answer in its place.
 //!
+//! Only etcd's method Snapshot also takes a *stale* image, which no leader has confirmed. etcd's runbooks begin the recovery of a lost
+//! quorum with it.
+//!
 //! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
 
 use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
@@ -11,6 +14,7 @@ use raftkv_base::limits::FETCH_BYTES_MAX;
 
 use crate::access::auditing::Auditor;
 use crate::cluster::ClusterState;
+use crate::cluster::availability::why_no_member;
 use crate::effects::Recipient;
 use crate::jobs::{FrozenState, ImageFormat, ImageStart, NodeRequest};
 use crate::log_pages::{LogRead, blank_signing_keys, checksum_of_first};
@@ -49,6 +53,32 @@ pub fn begin_image(
         Some(why) => Reply::refused(ErrorCode::NoSnapshot, why, cluster.leader()),
         None => reply::busy("the cluster is still agreeing on the format of images", cluster.leader()),
     })
+}
+
+/// Why the applied state is no fit result for a client that accepts a stale image. The state may then lack far more than the last
+/// writes, or be wrong.
+pub fn why_no_stale_image(cluster: &ClusterState, state: &StateMachine) -> Option<String> {
+    let id = cluster.id();
+    if let Some(why) = why_no_image(cluster).filter(|_| !state.is_replaying()).or_else(|| why_no_member(cluster)) {
+        return Some(why);
+    }
+    if cluster.raft().is_suspect() {
+        return Some(format!("the log of node {id} is damaged, and its repair needs the other nodes"));
+    }
+    state.is_replaying().then(|| {
+        format!(
+            "node {id} has not caught up with a leader since its start, so its state may lack writes that its disk has"
+        )
+    })
+}
+
+pub fn warn_of_stale_image(cluster: &ClusterState, state: &StateMachine) {
+    log::warn!(
+        "a client saves a snapshot without a quorum: it has the state of node {} at revision {}, may lack acknowledged \
+         writes, and does not count as the last backup",
+        cluster.id(),
+        state.revision()
+    );
 }
 
 pub fn read_log_page(

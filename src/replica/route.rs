@@ -47,7 +47,7 @@ pub enum ReadRoute<'a> {
 pub enum BackupRoute<'a> {
     Image { prefix: &'a Bytes },
     WholeImage,
-    EtcdImage { taken_ms: u64, cluster_name: &'a str },
+    EtcdImage { taken_ms: u64, cluster_name: &'a str, may_be_stale: bool },
     Log(&'a LogPoll),
 }
 
@@ -103,8 +103,12 @@ impl Route<'_> {
             RequestView::WatchSet(_) => Route::Read(ReadRoute::WatchSet),
             RequestView::Login(credentials) => Route::Read(ReadRoute::Login(credentials)),
             RequestView::Image { prefix } => Route::Read(ReadRoute::Backup(BackupRoute::Image { prefix })),
-            RequestView::EtcdImage { taken_ms, cluster_name } => {
-                Route::Read(ReadRoute::Backup(BackupRoute::EtcdImage { taken_ms: *taken_ms, cluster_name }))
+            RequestView::EtcdImage { taken_ms, cluster_name, may_be_stale } => {
+                Route::Read(ReadRoute::Backup(BackupRoute::EtcdImage {
+                    taken_ms: *taken_ms,
+                    cluster_name,
+                    may_be_stale: *may_be_stale,
+                }))
             }
             RequestView::WholeImage => Route::Read(ReadRoute::Backup(BackupRoute::WholeImage)),
             RequestView::Log(poll) => Route::Read(ReadRoute::Backup(BackupRoute::Log(poll))),

@@ -88,7 +88,7 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::OfMember { node, question } => {
             Op::OfMember(proto::AskMember { node: node.get(), question: *question as u32 })
         }
-        Request::EtcdImage { taken_ms, cluster_name } => {
+        Request::EtcdImage { taken_ms, cluster_name, may_be_stale: _ } => {
             Op::EtcdImage(proto::AskEtcdImage { taken_ms: *taken_ms, cluster_name: cluster_name.clone() })
         }
         Request::WholeImage => Op::WholeImage(proto::AskWholeImage {}),
@@ -218,7 +218,9 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
             node: NodeId::new(node)?,
             question: crate::MemberQuestion::ALL.into_iter().find(|known| *known as u32 == question)?,
         },
-        Op::EtcdImage(proto::AskEtcdImage { taken_ms, cluster_name }) => Request::EtcdImage { taken_ms, cluster_name },
+        Op::EtcdImage(proto::AskEtcdImage { taken_ms, cluster_name }) => {
+            Request::EtcdImage { taken_ms, cluster_name, may_be_stale: false }
+        }
         Op::WholeImage(proto::AskWholeImage {}) => Request::WholeImage,
         Op::Log(poll) => Request::Log(Box::new(super::log::poll_from_proto(poll))),
         Op::Storage(proto::AskStorage {}) => Request::Storage,

@@ -17,7 +17,7 @@ use raftkv_base::{Moment, NodeId, Role, Step, Term};
 use raftkv_shared::events::{Origin, ReplyAddress};
 
 use crate::access::ArrivalRefusal;
-use crate::backups::{BackupStep, begin_image, read_log_page};
+use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{ImageFormat, NodeRequest};
@@ -110,6 +110,9 @@ impl Replica {
             }
 
             (Route::Script(_), None) if !self.scripts.are_on() => refuse_script(&self.cluster, recipient, effects),
+            (Route::Read(ReadRoute::Backup(route @ BackupRoute::EtcdImage { may_be_stale: true, .. })), None) => {
+                self.serve_stale_image(now, recipient, &request, route, effects)
+            }
             (Route::Read(ReadRoute::Backup(_)), None) => self.admit_backup(now, recipient, request, effects),
             (Route::Read(ReadRoute::Changes | ReadRoute::WatchSet), None) => {
                 self.admit_watch(now, recipient, request, effects)
@@ -174,6 +177,24 @@ impl Replica {
             return self.serve_confirmed(now, recipient, &request, effects);
         }
         self.admit(now, recipient, request, now + self.request_timeout, effects);
+    }
+
+    /// No confirmed read follows, so the rights are checked here, by the rules that this node has applied.
+    fn serve_stale_image(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        request: &Request,
+        route: BackupRoute<'_>,
+        effects: &mut Effects,
+    ) {
+        if let Some(why) = why_no_stale_image(&self.cluster, &self.state) {
+            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.cluster.leader()));
+        }
+        match self.access.enforce(&self.state, recipient, request) {
+            Ok(()) => self.serve_backup(now, recipient, route, effects),
+            Err(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
+        }
     }
 
     /// A waiting poll comes here only if its watch engine can't serve it. It is then refused, or answered like a read.
@@ -444,7 +465,7 @@ impl Replica {
         let step = match route {
             BackupRoute::Image { prefix } => begin(ImageFormat::Chunks { prefix: prefix.clone() }, freeze_for_image),
             BackupRoute::WholeImage => begin(ImageFormat::Chunks { prefix: Bytes::new() }, freeze_for_log),
-            BackupRoute::EtcdImage { taken_ms, cluster_name } => {
+            BackupRoute::EtcdImage { taken_ms, cluster_name, .. } => {
                 begin(ImageFormat::Etcd { taken_ms, cluster_name: cluster_name.to_string() }, freeze_for_image)
             }
             BackupRoute::Log(poll) => {
@@ -454,6 +475,9 @@ impl Replica {
         match step {
             BackupStep::Reply(reply) => effects.reply(recipient, reply),
             BackupStep::AskBackground(request) => {
+                if matches!(route, BackupRoute::EtcdImage { may_be_stale: true, .. }) {
+                    warn_of_stale_image(&self.cluster, &self.state);
+                }
                 self.node_requests.ask_background(recipient, request, now + self.request_timeout, effects)
             }
         }

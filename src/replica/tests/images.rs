@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::{ErrorCode, ImageChunk, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Term};
-use raftkv_raft::{Body, DiskEvent};
+use raftkv_raft::{Body, DiskEvent, MissingEntry};
 use raftkv_shared::events::{FromNet, ToNet};
 
 use super::snapshot_requests::following;
@@ -134,4 +134,31 @@ fn requests_about_a_node_itself_are_not_answered_for_another_one() {
 fn an_image_names_no_level_above_that_of_routines() {
     let rig = super::leader_at(raftkv_base::limits::PEER_PROTOCOL_LEVEL);
     assert_eq!(rig.replica.freeze_for_image().unwrap().about.level, 8);
+}
+
+fn ask_for_stale(rig: &mut Rig) -> Effects {
+    rig.ask(Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: true })
+}
+
+#[test]
+fn a_stale_image_has_the_applied_state_and_waits_for_no_leader() {
+    let asked = ask_for_stale(&mut following());
+    assert_eq!((begun(&asked).map(|(_, last)| last), read_index_token(&asked)), (Some(LogIndex(4)), None));
+}
+
+#[test]
+fn no_stale_image_is_made_before_catching_up_during_a_repair_or_of_a_wrong_state() {
+    let mut wrong = following();
+    wrong.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
+    let mut repaired = following();
+    let lost = MissingEntry { index: LogIndex(4), term: Term(2), checksum: None };
+    repaired.on_disk(DiskEvent::Damaged { missing: vec![lost] });
+    for (mut rig, reason) in [
+        (Rig::start(1), "has not caught up with a leader since its start"),
+        (repaired, "its repair needs the other nodes"),
+        (wrong, "differs from the majority's"),
+    ] {
+        let (code, why) = refusal(&ask_for_stale(&mut rig));
+        assert!(code == ErrorCode::NoSnapshot && why.contains(reason), "{why}");
+    }
 }

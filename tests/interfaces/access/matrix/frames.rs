@@ -65,7 +65,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("backup", Request::Image { prefix: A }),
         ("backup", Request::ImageChunk { image: 1, chunk: 0 }),
         ("backup", Request::WholeImage),
-        ("backup", Request::EtcdImage { taken_ms: 0, cluster_name: String::new() }),
+        ("backup", Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false }),
         ("monitor read:p/", Instruction::Survey("p/".into()).into()),
         ("monitor", Request::OfMember { node: id(leader), question: raftkv::api::MemberQuestion::Status }),
         ("backup", Request::Log(Box::default())),
