@@ -8,6 +8,7 @@ use raftkv_api::{Answer, CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
 use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::counters::WatchCounters;
 use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::watch_index::WatchIndex;
 
@@ -70,6 +71,7 @@ pub trait CallHost {
     /// Makes the node answer the waiting poll of this call now.
     fn end_wait(&mut self);
     fn watch_index(&self) -> WatchIndex;
+    fn watch_counters(&self) -> Arc<WatchCounters>;
 
     /// The number of changes of users and roles that this node has applied. The methods below use the same rules, which may lag.
     fn access_changes(&self) -> u64;

@@ -12,6 +12,7 @@ use raftkv_etcd::{Answer, CallHost, ReadNeeds};
 use raftkv_kv::View;
 use raftkv_net::{CallTag, RequestContext};
 use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::counters::WatchCounters;
 use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::status::NodeCondition;
 use raftkv_shared::watch_index::WatchIndex;
@@ -193,6 +194,10 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn watch_index(&self) -> WatchIndex {
         self.context.shared().watch_index.clone()
+    }
+
+    fn watch_counters(&self) -> Arc<WatchCounters> {
+        Arc::clone(&self.site.shared.watch_counters)
     }
 
     fn access_changes(&self) -> u64 {

@@ -55,3 +55,12 @@ impl HealthCounters {
         self.failed.fetch_add(1, Ordering::Relaxed);
     }
 }
+
+/// The watches in the streams of etcd's clients. Any loop may count.
+#[derive(Debug, Default)]
+pub struct WatchCounters {
+    pub watches: AtomicU64,
+    /// The watches whose next events are found, but wait for the client or for a further turn.
+    pub slow_watches: AtomicU64,
+    pub sent_events: AtomicU64,
+}

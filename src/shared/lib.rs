@@ -11,7 +11,7 @@
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
 //! | [`cluster_events`] | the recent elections, outages and changes of members, for operators |
-//! | [`counters`] | the counts of refusals, logins and health checks |
+//! | [`counters`] | the counts of refusals, logins, health checks and watches |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
@@ -45,4 +45,5 @@ pub struct SharedState {
     pub refusals: counters::RefusalCounts,
     pub health_counters: counters::HealthCounters,
     pub access_counters: counters::AccessCounters,
+    pub watch_counters: std::sync::Arc<counters::WatchCounters>,
 }

@@ -8,6 +8,7 @@ mod patience;
 mod resuming;
 mod txn;
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use node::Follower;
@@ -172,4 +173,35 @@ fn an_observer_passes_revisions_that_only_the_leader_has_lost() {
     });
     node.run(&mut caller);
     assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "second");
+}
+
+#[test]
+fn a_watch_is_slow_until_its_client_has_taken_its_events_and_each_event_counts_once() {
+    for fragment in [false, true] {
+        let mut node = node_with_lease();
+        let create = |prev_kv| {
+            let asked =
+                WatchCreateRequest { key: "a".into(), range_end: "b".into(), prev_kv, fragment, ..Default::default() };
+            watch_request(RequestUnion::CreateRequest(asked))
+        };
+        let mut caller = node.begin(WATCH, &create(false));
+        node.send(&mut caller, &create(true));
+        let large_put = |key: &'static str| RequestOp {
+            request: Some(request_op::Request::RequestPut(PutRequest {
+                key: key.into(),
+                value: vec![1; 700_000].into(),
+                ..Default::default()
+            })),
+        };
+        let txn = TxnRequest { success: vec![large_put("a1"), large_put("a2")], ..Default::default() };
+        // With the previous values, the second revision is too large for one buffer.
+        node.meanwhile(|node| (0..2).for_each(|_| node.call::<()>("/etcdserverpb.KV/Txn", &txn)));
+        node.run(&mut caller);
+        let counters = node.watch_counters();
+        assert_eq!(counters.slow_watches.load(Relaxed), 2);
+        while !std::mem::take(caller.call.output()).is_empty() {
+            node.run(&mut caller);
+        }
+        assert_eq!([&counters.slow_watches, &counters.sent_events].map(|count| count.load(Relaxed)), [0, 8]);
+    }
 }

@@ -12,6 +12,7 @@ use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{ClusterId, Members, Moment, NodeId, Revision, Role};
 use raftkv_kv::{CommandResult, Store, View};
 use raftkv_shared::call_limits::CallLimits;
+use raftkv_shared::counters::WatchCounters;
 use raftkv_shared::quota::SharedQuota;
 use raftkv_shared::watch_index::WatchIndex;
 
@@ -45,6 +46,7 @@ pub struct Follower {
     pub queued: Vec<(Request, Option<Moment>)>,
     pub visits: usize,
     pub limits: CallLimits,
+    pub watch_counters: Arc<WatchCounters>,
     quota: SharedQuota,
     /// The poll that waits for a change.
     poll: Option<Request>,
@@ -83,6 +85,7 @@ impl Follower {
             queued: Vec::new(),
             visits: 0,
             limits: CallLimits::default(),
+            watch_counters: Arc::default(),
             quota: SharedQuota::default(),
             poll: None,
         }
@@ -220,6 +223,10 @@ impl Caller {
 impl CallHost for Follower {
     fn watch_index(&self) -> WatchIndex {
         WatchIndex::default()
+    }
+
+    fn watch_counters(&self) -> Arc<WatchCounters> {
+        Arc::clone(&self.watch_counters)
     }
 
     fn now(&self) -> Moment {

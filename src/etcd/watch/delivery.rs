@@ -39,6 +39,7 @@ pub(super) struct Writer<'a> {
     pub dialect: Dialect,
     pub out: &'a mut BytesMut,
     pub visits: usize,
+    pub sent_events: u64,
     /// The next watch may get the same bytes.
     last: Option<EncodedEvents>,
 }
@@ -49,6 +50,7 @@ struct EncodedEvents {
     range: KeyRange,
     options: [bool; 3],
     events: Vec<u8>,
+    count: u64,
 }
 
 impl Subscription {
@@ -60,7 +62,7 @@ impl Subscription {
 
 impl Writer<'_> {
     pub fn new(header: ResponseHeader, dialect: Dialect, out: &mut BytesMut) -> Writer<'_> {
-        Writer { header, dialect, out, visits: 0, last: None }
+        Writer { header, dialect, out, visits: 0, sent_events: 0, last: None }
     }
 
     pub fn has_time(&self) -> bool {
@@ -297,19 +299,24 @@ impl Delivery {
         if let Some(encoded) = writer.last.take_if(is_same) {
             self.revisions.clear();
             writer.visits += 1;
+            writer.sent_events += encoded.count;
             writer.send(&writer.head(self.id, self.header_revision(encoded.revision)), &encoded.events);
             writer.last = Some(encoded);
             return Ok(());
         }
         let (mut events, mut last) = (Vec::new(), None);
+        let mut count = 0;
         while let Some(&revision) = self.revisions.front()
             && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_time()))
         {
             let whole_bytes = events.len();
             let place = (revision, &watch.range.start[..]);
-            if offer_events((view, watch), place, &mut writer.visits, |event| add(event, &mut events, writer.dialect))?
-                .is_some()
-            {
+            let mut offered = 0;
+            let take = |event: &EventView<'_>| {
+                offered += 1;
+                add(event, &mut events, writer.dialect)
+            };
+            if offer_events((view, watch), place, &mut writer.visits, take)?.is_some() {
                 events.truncate(whole_bytes);
                 if last.is_none() {
                     let fragments = LargeStage::Fragments { events: Vec::new(), has_sent: false };
@@ -318,15 +325,18 @@ impl Delivery {
                 }
                 break;
             }
+            count += offered;
             last = self.revisions.pop_front();
         }
         if let Some(last) = last.filter(|_| !events.is_empty()) {
             writer.send(&writer.head(self.id, self.header_revision(last)), &events);
+            writer.sent_events += count;
             writer.last = only.map(|revision| EncodedEvents {
                 revision,
                 range: watch.range.clone(),
                 options: watch.options(),
                 events,
+                count,
             });
         }
         Ok(())
@@ -347,6 +357,7 @@ impl Delivery {
                 let mut is_full = false;
                 let next = offer_events(source, place, &mut writer.visits, |event| {
                     is_full = !add(event, &mut events, writer.dialect);
+                    writer.sent_events += u64::from(!is_full);
                     !is_full
                 })?;
                 if is_full || (next.is_none() && !events.is_empty()) {
@@ -395,7 +406,7 @@ fn write_measured(
     bytes_left: usize,
     source: (View<'_>, &Subscription),
     place: (Revision, &[u8]),
-    Writer { out, visits, .. }: &mut Writer<'_>,
+    Writer { out, visits, sent_events, .. }: &mut Writer<'_>,
 ) -> Result<Option<(LargeStage, Bytes)>, DeliveryError> {
     let mut left = Some(bytes_left);
     let next = offer_events(source, place, visits, |event| {
@@ -403,6 +414,7 @@ fn write_measured(
             return false;
         }
         left = left.and_then(|left| left.checked_sub(event.field_bytes()));
+        *sent_events += u64::from(left.is_some());
         left.inspect(|_| event.put(&mut Output(out))).is_some()
     })?;
     match (left, next) {

@@ -12,6 +12,7 @@
 //! revision are written, and never for a revision before its start.
 
 mod delivery;
+mod meter;
 mod rights;
 mod search;
 
@@ -27,6 +28,7 @@ use raftkv_kv::View;
 use raftkv_watch::{SetMember, WatchSet};
 
 use self::delivery::{Delivered, Delivery, Writer};
+use self::meter::WatchMeter;
 use crate::access::ReadNeeds;
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
@@ -85,6 +87,7 @@ struct WatchStream {
     owed_progress: (usize, Revision),
     progress_at: Moment,
     stalled_since: Option<Moment>,
+    meter: WatchMeter,
 }
 
 pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
@@ -97,6 +100,7 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
         owed_progress: (0, Revision::ZERO),
         progress_at: cx.node.now() + cx.node.limits().progress_interval,
         stalled_since: None,
+        meter: WatchMeter::new(cx.node.watch_counters()),
     };
     Box::new(stream).go_on(cx)
 }
@@ -135,6 +139,8 @@ impl WatchStream {
         // `work` judges the range of each watch.
         let work = read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?;
         cx.node.count_visits(self.caller, writer.visits);
+        self.meter.count_events(writer.sent_events);
+        self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
         match work.transpose()? {
             None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
             Some(work) => {
@@ -233,6 +239,7 @@ impl WatchStream {
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer::new(header, dialect, &mut cx.call.out);
         too_old.into_iter().for_each(|id| self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer));
+        self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
         wait(WakeOn::Turn, |cx| self.go_on(cx))
     }
 

@@ -62,14 +62,28 @@ impl CallMeter {
 }
 
 /// The counts of one method in all loops.
-struct MethodTotals {
+pub(super) struct MethodTotals {
     labels: String,
     started: u64,
     handled: [u64; STATUS_CODES],
-    durations: Option<Buckets>,
+    pub durations: Option<Buckets>,
 }
 
 impl MethodTotals {
+    /// `name` is a service of etcd with a method, such as `KV/Range`.
+    pub fn named(name: &str, site: &Site) -> MethodTotals {
+        let method = Method::at(format!("/etcdserverpb.{name}").as_bytes()).expect("the table has the method");
+        MethodTotals::of(method, site)
+    }
+
+    pub fn succeeded(&self) -> u64 {
+        self.handled[OK]
+    }
+
+    pub fn open(&self) -> u64 {
+        self.started.saturating_sub(self.handled.iter().sum())
+    }
+
     fn of(method: Method, site: &Site) -> MethodTotals {
         let loops = site.counters.iter().flat_map(|first| first.loops());
         let loops: Vec<&MethodCounters> = loops.map(|counters| &counters.calls.methods[method.index()]).collect();

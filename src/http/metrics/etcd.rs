@@ -9,6 +9,7 @@ use raftkv_etcd::ETCD_VERSION;
 use raftkv_metrics::PeerCounters;
 use raftkv_shared::quota::QuotaUsage;
 
+use super::calls::MethodTotals;
 use super::exposition::{Exposition, label};
 use crate::port::Site;
 
@@ -17,6 +18,9 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     identity(&mut out, status, site);
     consensus(&mut out, status, site);
     storage(&mut out, status, stored, site);
+    revisions(&mut out, status, site);
+    operations(&mut out, site);
+    watches(&mut out, site);
     clients(&mut out, site);
     peers(&mut out, site);
     out.into_text()
@@ -65,6 +69,34 @@ fn storage(out: &mut Exposition, status: &Status, stored: Option<&StoredData>, s
     out.one("mvcc_delete_total", "Keys that this node has deleted.", changes.deletes);
     let fsyncs = site.stages.iter().map(|stages| (String::new(), stages.fsyncs.buckets()));
     out.histograms("disk_wal_fsync_duration_seconds", "Time of each fsync of the log.", fsyncs);
+}
+
+fn revisions(out: &mut Exposition, status: &Status, site: &Site) {
+    out.one("debugging_mvcc_current_revision", "The revision of this node's data.", status.revision.0);
+    let compacted = site.shared.served.store().view().compacted();
+    out.head("debugging_mvcc_compact_revision", "gauge", "The revision of the last compaction, or -1.");
+    out.sample("debugging_mvcc_compact_revision", "", compacted.map_or(-1, |revision| revision.0.cast_signed()));
+}
+
+/// The store does not count reads and transactions, so these figures come from the calls.
+fn operations(out: &mut Exposition, site: &Site) {
+    let calls = |name| MethodTotals::named(name, site);
+    let ranges = calls("KV/Range").succeeded() + calls("KV/RangeStream").succeeded();
+    out.one("mvcc_range_total", "Ranges that this node has answered.", ranges);
+    out.one("mvcc_txn_total", "Transactions that this node has answered.", calls("KV/Txn").succeeded());
+    let durations = |name| calls(name).durations.map(|buckets| (String::new(), buckets));
+    out.histograms("mvcc_hash_duration_seconds", "Time of each call of Hash.", durations("Maintenance/Hash"));
+    out.histograms("mvcc_hash_rev_duration_seconds", "Time of each call of HashKV.", durations("Maintenance/HashKV"));
+}
+
+fn watches(out: &mut Exposition, site: &Site) {
+    let streams = MethodTotals::named("Watch/Watch", site).open();
+    out.untyped("debugging_mvcc_watch_stream_total", "Open streams of the service Watch.", streams);
+    let counters = &site.shared.watch_counters;
+    out.untyped("debugging_mvcc_watcher_total", "Watches in these streams.", counters.watches.load(Relaxed));
+    let slow = counters.slow_watches.load(Relaxed);
+    out.untyped("debugging_mvcc_slow_watcher_total", "Watches with events that wait to be sent.", slow);
+    out.one("debugging_mvcc_events_total", "Events that these watches have got.", counters.sent_events.load(Relaxed));
 }
 
 fn clients(out: &mut Exposition, site: &Site) {

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | this one | the metrics `raftkv_*` |
 //! | `etcd`, `calls` | the metrics under etcd's names: `etcd_*`; `grpc_server_*` |
+//! | `process` | the standard metrics `process_*` |
 //! | `exposition` | the text format |
 
 mod calls;
 mod etcd;
 mod exposition;
+mod process;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -20,7 +22,6 @@ use raftkv_api::{CapacityLimit, Cause, ClientShare, CloseReason, ErrorCode, Stat
 use raftkv_base::{Members, Role};
 use raftkv_metrics::slow::Recorder;
 use raftkv_metrics::{NetCounters, Stages};
-use raftkv_workers::host::memory::resident;
 
 use super::port::Site;
 
@@ -37,7 +38,7 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
         stage_durations(&mut out, stages, &site.roster.get().known.members);
         slow(&mut out, &stages.recorder);
     }
-    [out.into_text(), process_text(), etcd::text(status, stored, site), calls::text(site)].concat()
+    [out.into_text(), process::text(), etcd::text(status, stored, site), calls::text(site)].concat()
 }
 
 /// The rank tells apart the clients whose names are withheld.
@@ -52,13 +53,6 @@ pub fn shares_text(shares: &[ClientShare]) -> String {
     labelled.clone().for_each(|(labels, share)| out.sample("client_share_ratio", &labels, share.ratio()));
     let costs = labelled.map(|(labels, share)| (labels, share.cost_bytes_per_second));
     out.family("client_cost_bytes_per_second", "The recent cost of the clients with the largest shares.", costs);
-    out.into_text()
-}
-
-/// The usual name, which `etcdctl check datascale` looks for.
-fn process_text() -> String {
-    let mut out = Exposition::new("process_");
-    out.one("resident_memory_bytes", "Resident memory.", resident());
     out.into_text()
 }
 

@@ -34,7 +34,7 @@ pub fn resident() -> Option<u64> {
 }
 
 /// The value of the line `name  VALUE kB`, in bytes.
-fn kibibytes(text: &str, name: &str) -> Option<u64> {
+pub(super) fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     value.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use prost::Message;
 use raftkv_etcd::PREFIX_BYTES;
@@ -104,6 +105,56 @@ fn the_metrics_show_the_store_and_are_those_of_the_manual() {
     let rows = include_str!("../../../../src/manual/monitoring.md").lines().filter_map(|line| line.split('|').nth(1));
     let listed = rows.flat_map(|cell| cell.split('`'));
     assert_eq!(BTreeSet::from_iter(shown.filter(is_etcds)), BTreeSet::from_iter(listed.filter(is_etcds)));
+}
+
+#[test]
+fn the_metrics_of_mvcc_follow_reads_compactions_and_watches() {
+    let (site, mut client) = single_node();
+    let of_mvcc = |name: &str| value(&scrape(&site, 1), &format!("etcd_debugging_mvcc_{name}"));
+    let stream = client.watch(watch_of(range_below("a")));
+    client.send(stream, &create(watch_of(range_below("a"))));
+    assert!(client.receive::<WatchResponse>(stream).created);
+    client.call::<()>(TXN, &TxnRequest::default());
+    client.call::<()>(RANGE, &range_of("a"));
+    client.call::<()>(RANGE, &range_below("a"));
+    client.call::<()>("/etcdserverpb.Maintenance/HashKV", &());
+    let text = scrape(&site, 1);
+    let names = ["range_total", "txn_total", "hash_rev_duration_seconds_count"];
+    assert_eq!(names.map(|name| value(&text, &format!("etcd_mvcc_{name}"))), [2, 1, 1]);
+    assert!(text.contains("\netcd_debugging_mvcc_compact_revision -1\n"), "{text}");
+
+    client.fill("a", 3, "1");
+    let mut events = 0;
+    while events < 6 {
+        events += client.receive::<WatchResponse>(stream).events.len();
+    }
+    client.compact(2);
+    client.put("b", "1");
+    let names = ["watch_stream_total", "watcher_total", "slow_watcher_total", "events_total", "compact_revision"];
+    assert_eq!(names.map(of_mvcc), [1, 2, 0, 6, 2]);
+    assert_eq!(of_mvcc("current_revision"), value(&scrape(&site, 1), "raftkv_revision"));
+    drop(client);
+    eventually("the watches are gone", || ["watch_stream_total", "watcher_total"].map(of_mvcc) == [0, 0]);
+}
+
+#[test]
+fn the_metrics_of_the_process_are_those_of_the_system() {
+    let unix_s = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
+    let before_s = unix_s();
+    let (site, _client) = single_node();
+    let of_process = |name: &str| -> f64 {
+        let (text, series) = (scrape(&site, 1), format!("process_{name} "));
+        text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(name)
+    };
+    // The kernel gives its boot time in whole seconds.
+    assert!((before_s - 2.0..unix_s() + 1.0).contains(&of_process("start_time_seconds")));
+    assert!(of_process("resident_memory_bytes") < of_process("virtual_memory_bytes"));
+    assert!(of_process("virtual_memory_bytes") < of_process("virtual_memory_max_bytes"));
+    let (descriptors, processor_s) = (of_process("open_fds"), of_process("cpu_seconds_total"));
+    let _connections = [(); 20].map(|()| connect(&site.http(1)));
+    eventually("the connections count", || of_process("open_fds") >= descriptors + 15.0);
+    assert!(of_process("open_fds") < of_process("max_fds"));
+    assert!(of_process("cpu_seconds_total") > processor_s);
 }
 
 #[test]
