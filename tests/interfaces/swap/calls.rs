@@ -1,1 +1,0 @@
-//! Calls without a quorum, during an election and after a pause.
