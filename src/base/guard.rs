@@ -287,6 +287,10 @@ guards! {
     WipeNoticed,
     /// A node's files move into the folder `member` only after its cluster has left version 0.3.1 for good.
     FlatLayoutKept,
+    /// A member of a takeover fences its directory only after all members have staged their files.
+    FenceAfterAllStaged,
+    /// A member of a takeover starts its node only after all members have fenced their directories.
+    PublishAfterAllFenced,
     /// A takeover fences etcd's log in its own folder.
     EtcdLogFenced,
     /// A log that was written after the takeover belongs to a restored member, and gets no fence.

@@ -52,7 +52,7 @@ use etcd::{EtcdFiles, fence_left_log};
 use raftkv_base::url::Url;
 use raftkv_disk::TakeoverDirectory;
 use raftkv_tls::Certificates;
-pub use rehearsal::{Rehearsal, RehearsalSettings, rehearse};
+pub use rehearsal::{DirectoryContent, Rehearsal, RehearsalSettings, rehearse, rehearse_directory};
 pub use report::EtcdMember;
 
 /// The settings of the node that will run on the directory.

@@ -1,21 +1,23 @@
-//! Runs the takeover's checks of the data and the members on a file of `etcdctl snapshot save`. Touches no data directory.
+//! Runs the takeover's checks of the data and the members on a file of `etcdctl snapshot save`. Changes no file.
 //!
 //! A snapshot has no log and no v2 store. So it shows neither unapplied writes, nor keys of the v2 API, nor differing databases.
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use raftkv_backup::{EtcdDatabase, check_etcd_snapshot};
 use raftkv_base::url::Url;
+use raftkv_disk::TakeoverDirectory;
 
 use crate::Requirements;
 use crate::error::TakeoverError;
-use crate::etcd::members_of_snapshot;
+use crate::etcd::{has_etcd_data, members_of_snapshot};
 use crate::image::{ConvertedDatabase, TemporaryFiles};
 use crate::plan::check_limits;
 use crate::report::EtcdMember;
-use crate::steps::{needed_disk_bytes, requirements};
+use crate::steps::{check_disk_space, needed_disk_bytes, requirements};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// The parts of the pause, fitted to the runs of `tools/takeover-pause` that the manual's page `takeover` reports.
@@ -47,7 +49,7 @@ pub struct Rehearsal {
     pub revision: u64,
     pub keys: u64,
     pub leases: u64,
-    pub users: u64,
+    pub user_names: Vec<Vec<u8>>,
     /// One sentence for each rule, role or password that the takeover drops, and for each other difference.
     pub warnings: Vec<String>,
     /// The usable space that the takeover demands in the data directory.
@@ -67,7 +69,7 @@ pub fn rehearse(settings: &RehearsalSettings<'_>) -> Result<Rehearsal, TakeoverE
     if !members.is_empty() {
         check_limits(&members).map_err(TakeoverError::Refused)?;
     }
-    let users = database.read_bucket("authUsers")?.len() as u64;
+    let user_names = database.read_bucket("authUsers")?.into_keys().collect();
     let converted = ConvertedDatabase::of(&file, bytes, settings.temporary_folder)?;
     let summary = converted.summary();
     let ConvertedDatabase { content, leases, mut warnings, .. } = converted;
@@ -90,12 +92,44 @@ pub fn rehearse(settings: &RehearsalSettings<'_>) -> Result<Rehearsal, TakeoverE
         revision: summary.revision,
         keys: content.keys,
         leases,
-        users,
+        user_names,
         warnings,
         disk_bytes: needed_disk_bytes(&summary, settings.segment_bytes),
         memory_bytes: MEMORY_BASE_BYTES + summary.data_bytes + summary.data_bytes / 4,
         pause: expected_pause(bytes, summary.image.bytes, content.keys),
     })
+}
+
+/// The data that a start would find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectoryContent {
+    EtcdData,
+    Node,
+    Nothing,
+}
+
+/// Runs the takeover's checks of the folders, while etcd may use them. An error says why the real takeover would refuse them.
+pub fn rehearse_directory(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    data: &Rehearsal,
+) -> Result<DirectoryContent, TakeoverError> {
+    // A directory that this user can't read must not look empty.
+    if let Err(error) = data_dir.read_dir()
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(TakeoverError::file(data_dir, error));
+    }
+    let directory = TakeoverDirectory::examine(data_dir, wal_dir)?;
+    if directory.has_node() {
+        return Ok(DirectoryContent::Node);
+    }
+    directory.check_movable()?;
+    if !has_etcd_data(&directory)? {
+        return Ok(DirectoryContent::Nothing);
+    }
+    check_disk_space(&directory, data.disk_bytes, 0)?;
+    Ok(DirectoryContent::EtcdData)
 }
 
 /// etcd ignores both flags once it has data, so they can be wrong. The only member of a cluster is this one anyway.

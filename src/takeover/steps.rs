@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftkv_backup::Restoring;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SEGMENT_BYTES_MIN, WARNING_PAUSE};
 use raftkv_base::{ClusterId, InstanceId, mebibytes};
 use raftkv_disk::{TakeoverDirectory, WalSettings, Wanted, random_u128};
@@ -87,6 +88,24 @@ pub(crate) fn requirements(database: &DatabaseSummary, members: &[EtcdMember], o
 /// The node needs its first snapshot, room for the next one, and two segments. A received image takes that room meanwhile.
 pub(crate) fn needed_disk_bytes(database: &DatabaseSummary, segment_bytes: u64) -> u64 {
     database.image.bytes.saturating_add(segment_bytes).saturating_mul(2)
+}
+
+/// `temporary_bytes` are in use now, and will be free again.
+pub(crate) fn check_disk_space(
+    directory: &TakeoverDirectory,
+    needed_bytes: u64,
+    temporary_bytes: u64,
+) -> Result<(), TakeoverError> {
+    let usable_bytes = directory.usable_bytes()?.saturating_add(temporary_bytes);
+    if usable_bytes < needed_bytes {
+        return Err(TakeoverError::Refused(format!(
+            "raftkv's files need {} beside etcd's, and {} has room for {}; free some space",
+            mebibytes(needed_bytes),
+            directory.path().display(),
+            mebibytes(usable_bytes)
+        )));
+    }
+    Ok(())
 }
 
 fn refuse_after_delay(own: &MemberReport, why: String) -> TakeoverError {
@@ -246,7 +265,9 @@ impl Takeover<'_> {
                 return Ok(Round::WaitsFor(format!("{peer} to take the database: {error}")));
             }
         }
-        if let Some(late) = answers.iter().find(|answer| answer.staged != planned) {
+        if let Some(late) = answers.iter().find(|answer| answer.staged != planned)
+            && holds(Guard::FenceAfterAllStaged)
+        {
             return Ok(Round::WaitsFor(format!("{} to stage its files", late.report.name())));
         }
         if !self.port.state().status.is_fenced {
@@ -254,7 +275,7 @@ impl Takeover<'_> {
             self.port.state().status.is_fenced = true;
             log::info!("takeover: etcd can no longer start on this directory");
         }
-        Ok(match answers.iter().find(|answer| !answer.is_fenced) {
+        Ok(match answers.iter().find(|answer| !answer.is_fenced && holds(Guard::PublishAfterAllFenced)) {
             Some(late) => Round::WaitsFor(format!("{} to fence its directory", late.report.name())),
             None => Round::AllFenced,
         })
@@ -263,16 +284,7 @@ impl Takeover<'_> {
     fn check_room(&self, database: &DatabaseSummary) -> Result<(), TakeoverError> {
         check_requirements(self.settings, &self.report, database)?;
         let needed = needed_disk_bytes(database, self.settings.segment_bytes);
-        let usable = self.directory.usable_bytes()?.saturating_add(self.database.image.id.bytes);
-        if usable < needed {
-            return Err(TakeoverError::Refused(format!(
-                "raftkv's files need {} beside etcd's, and {} has room for {}; free some space",
-                mebibytes(needed),
-                self.directory.path().display(),
-                mebibytes(usable)
-            )));
-        }
-        Ok(())
+        check_disk_space(self.directory, needed, self.database.image.id.bytes)
     }
 
     fn take_or_await_image(&self, plan: &ClusterPlan<'_>) -> Option<ImageFile> {

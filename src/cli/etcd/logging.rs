@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::OnceLock;
 
 use jiff::Timestamp;
@@ -15,6 +16,7 @@ use super::flags::Flags;
 use super::node_options::translate;
 use crate::node::filtered_logger;
 use crate::output::complain;
+use crate::output::destination::check_writable;
 
 #[derive(Clone, Copy)]
 enum LogFormat {
@@ -47,6 +49,13 @@ pub fn begin(flags: &Flags) -> Result<(), String> {
     Ok(())
 }
 
+/// Has the refusals of [`begin`], and opens no file.
+pub fn check(flags: &Flags) -> Result<(), String> {
+    level(flags)?;
+    let mut files = output_names(flags).into_iter().filter(|name| !["stderr", "stdout"].contains(name));
+    files.try_for_each(|name| check_writable(output_path(name)).map_err(|error| unusable_output(name, &error)))
+}
+
 /// Reports why the node does not start, at any log level.
 pub fn fatal(why: &str) {
     if let Some(sink) = SINK.get() {
@@ -73,13 +82,7 @@ fn level(flags: &Flags) -> Result<LevelFilter, String> {
 
 impl LogSink {
     fn open(flags: &Flags) -> Result<LogSink, String> {
-        let given = flags.list(if flags.is_given("log-outputs") { "log-outputs" } else { "log-output" });
-        // Under systemd, standard error goes to the journal.
-        let resolve = |name| if matches!(name, "default" | "systemd/journal") { "stderr" } else { name };
-        let mut names: BTreeSet<&str> = given.into_iter().map(resolve).collect();
-        if names.is_empty() {
-            names.insert("stderr");
-        }
+        let names = output_names(flags);
         Ok(LogSink {
             format: if flags.text("log-format") == "console" { LogFormat::Console } else { LogFormat::Json },
             has_standard_stream: names.contains("stderr") || names.contains("stdout"),
@@ -106,13 +109,32 @@ impl LogSink {
     }
 }
 
+fn output_names(flags: &Flags) -> BTreeSet<&str> {
+    let given = flags.list(if flags.is_given("log-outputs") { "log-outputs" } else { "log-output" });
+    // Under systemd, standard error goes to the journal.
+    let resolve = |name| if matches!(name, "default" | "systemd/journal") { "stderr" } else { name };
+    let mut names: BTreeSet<&str> = given.into_iter().map(resolve).collect();
+    if names.is_empty() {
+        names.insert("stderr");
+    }
+    names
+}
+
 fn open_output(name: &str) -> Result<Box<dyn Write + Send>, String> {
     match name {
         "stderr" => Ok(Box::new(io::stderr())),
         "stdout" => Ok(Box::new(io::stdout())),
-        path => match File::options().create(true).append(true).open(path.strip_prefix("file://").unwrap_or(path)) {
+        _ => match File::options().create(true).append(true).open(output_path(name)) {
             Ok(file) => Ok(Box::new(file)),
-            Err(error) => Err(format!("--log-outputs {path} can't be opened: {error}")),
+            Err(error) => Err(unusable_output(name, &error)),
         },
     }
+}
+
+fn output_path(name: &str) -> &Path {
+    Path::new(name.strip_prefix("file://").unwrap_or(name))
+}
+
+fn unusable_output(name: &str, error: &io::Error) -> String {
+    format!("--log-outputs {name} can't be opened: {error}")
 }

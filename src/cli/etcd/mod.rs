@@ -11,6 +11,7 @@
 //! | `storage` | the quota, compaction, and the limits of requests |
 //! | `ports` | the URLs on which the node listens |
 //! | `takeover` | takes over etcd's data in the data directory |
+//! | `rehearsal` | runs the checks of a start on a snapshot of etcd |
 //! | `cluster` | this member's id, and the other members |
 //! | `readiness` | tells the log and systemd when the node can serve |
 
@@ -22,6 +23,7 @@ mod logins;
 mod node_options;
 mod ports;
 mod readiness;
+mod rehearsal;
 mod storage;
 mod takeover;
 mod tls;
@@ -33,11 +35,15 @@ use std::process::ExitCode;
 use clap::Args;
 use flags::Flags;
 use flags::command_line::{self, NoStart};
+use raftkv_auth::secrets::TokenRules;
 use raftkv_disk::Wanted;
 use raftkv_etcd::ETCD_VERSION;
 use raftkv_server::node::settings::checks::{self, Audience};
 use raftkv_server::node::settings::{MoreSettings, Settings};
+use rehearsal::RehearsalArgs;
+use tls::EtcdTls;
 
+use crate::node::args::NodeArgs;
 use crate::node::http_args::HttpArgs;
 use crate::output::{complain, emit};
 use crate::{COMMIT, Exit, VERSION, node};
@@ -48,6 +54,7 @@ use crate::{COMMIT, Exit, VERSION, node};
 Examples:
   raftkv etcd --name first --data-dir first.etcd     a cluster of one member, for clients at localhost:2379
   raftkv etcd --config-file /etc/etcd/etcd.yaml
+  raftkv etcd --rehearse=before.db --name first      checks a migration beside the running etcd
   raftkv etcd --help                                 all flags; see also raftkv manual swap
 
 Exit status: 0 after a clean stop, 2 wrong flag, 1 any other failure.")]
@@ -64,6 +71,37 @@ pub struct Setup {
     pub http: HttpArgs,
 }
 
+/// All that follows from the flags and the files that they name, without a port and without the data.
+struct Configuration {
+    setup: Setup,
+    tls: EtcdTls,
+    args: NodeArgs,
+    token_rules: TokenRules,
+}
+
+impl Configuration {
+    /// A start and its rehearsal share these checks. Only `load_tls` may change a file.
+    fn read(flags: &Flags, load_tls: fn(&Flags, &Path) -> Result<EtcdTls, String>) -> Result<Configuration, String> {
+        for warning in flags::checks::check(flags)? {
+            log::warn!("{warning}");
+        }
+        if flags.path("wal-dir").is_some() {
+            log::warn!("--wal-dir is ignored, except for a takeover of etcd's log: raftkv's log is in --data-dir");
+        }
+        logins::check_hash_cost(flags)?;
+        let token_rules = logins::token_rules(flags)?;
+        let args = node_options::read(flags)?;
+        let mut setup = Setup { settings: args.settings()?, more: args.more_settings()?, http: args.http.clone() };
+        let tls = load_tls(flags, &setup.settings.data_dir)?;
+        tls::apply(flags, &tls, &mut setup)?;
+        cluster::check(flags)?;
+        storage::apply(flags, &mut setup)?;
+        ports::apply(flags, &tls, &mut setup)?;
+        args.access.check_audit_log()?;
+        Ok(Configuration { setup, tls, args, token_rules })
+    }
+}
+
 /// The flags in the program's `arguments`, if the program is to start as etcd.
 pub fn flags_in(arguments: &[OsString]) -> Option<&[OsString]> {
     let (program, rest) = arguments.split_first()?;
@@ -75,8 +113,11 @@ pub fn flags_in(arguments: &[OsString]) -> Option<&[OsString]> {
 }
 
 pub fn run(words: &[OsString]) -> ExitCode {
-    let ended = match command_line::parse(words) {
-        Ok(flags) => flags.complete(std::env::vars_os()).and_then(run_node),
+    let parsed = RehearsalArgs::take(words).map_err(NoStart::WrongFlag);
+    let parsed = parsed.and_then(|(rehearsal, words)| Ok((rehearsal, command_line::parse(&words)?)));
+    let ended = match parsed {
+        Ok((None, flags)) => flags.complete(std::env::vars_os()).and_then(run_node),
+        Ok((Some(args), flags)) => flags.complete(std::env::vars_os()).and_then(|flags| rehearsal::run(&args, &flags)),
         Err(NoStart::Help) => Ok(emit(flags::help::text().as_bytes())),
         Err(NoStart::Version) => Ok(emit(version().as_bytes())),
         Err(NoStart::StrayWord(why)) => Err(why),
@@ -106,20 +147,8 @@ fn version() -> String {
 fn run_node(flags: Flags) -> Result<Exit, String> {
     logging::begin(&flags)?;
     let stop = node::prepare_process()?;
-    for warning in flags::checks::check(&flags)? {
-        log::warn!("{warning}");
-    }
-    logins::check_hash_cost(&flags)?;
-    let token_rules = logins::token_rules(&flags)?;
-    let args = node_options::read(&flags)?;
-    let mut setup = Setup { settings: args.settings()?, more: args.more_settings()?, http: args.http.clone() };
-    let tls = tls::load(&flags, &setup.settings.data_dir)?;
-    tls::apply(&flags, &tls, &mut setup)?;
-    cluster::check(&flags)?;
-    storage::apply(&flags, &mut setup)?;
-    ports::apply(&flags, &tls, &mut setup)?;
+    let Configuration { mut setup, tls, args, token_rules } = Configuration::read(&flags, tls::load)?;
     let ports = ports::bind(&flags, &tls, &mut setup)?;
-    args.access.check_audit_log()?;
     let directory = takeover::run(&flags, &tls, &setup)?;
     let layout = cluster::apply(&flags, &tls, &mut setup)?;
     checks::members(&setup.settings, Audience::Operator)?;

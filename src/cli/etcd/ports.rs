@@ -46,9 +46,20 @@ pub fn apply(flags: &Flags, _tls: &EtcdTls, setup: &mut Setup) -> Result<(), Str
     Ok(())
 }
 
-pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, String> {
+/// Has the refusals of [`bind`] that need no socket.
+pub fn check(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
+    plan(flags, tls, setup).map(drop)
+}
+
+/// Returns the addresses of the HTTP port, and the limit on its connections.
+fn plan(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(Vec<Endpoint>, usize), String> {
     let endpoints = endpoints(flags, tls.clients.as_ref().map(|tls| tls.mode))?;
     let connections_max = take_connections(&endpoints, setup).map_err(|error| error.to_string())?;
+    Ok((endpoints, connections_max))
+}
+
+pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, String> {
+    let (endpoints, connections_max) = plan(flags, tls, setup)?;
     let listeners = endpoints.iter().map(|endpoint| endpoint.bind(flags, setup.more.bind_options));
     let listeners = listeners.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     let names = host_names(flags, setup);

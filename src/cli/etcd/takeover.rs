@@ -18,9 +18,6 @@ use super::tls::checks::check_links;
 /// Afterwards, the data directory holds a node's files or none.
 pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirectory, String> {
     let Setup { settings, more, .. } = setup;
-    if flags.path("wal-dir").is_some() {
-        log::warn!("--wal-dir is ignored, except for a takeover of etcd's log: raftkv's log is in --data-dir");
-    }
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
     let listens_with_tls = flags.urls("listen-peer-urls").iter().any(|url| url.scheme.has_tls());
     let warned = Once::new();

@@ -1,6 +1,5 @@
 //! The options of a node for the audit log, for scripts, and for a lost root password.
 
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use raftkv_workers::scripts::NewInterpreter;
 use super::args::on_or_off;
 use super::audit_log::AuditLog;
 use crate::input::secrets;
+use crate::output::destination::check_writable;
 
 const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
 
@@ -68,15 +68,10 @@ impl AccessArgs {
         Ok(Some(password))
     }
 
-    /// Finds a faulty path before the node's id is known. It opens no pipe, because the reader would then see its end.
+    /// Finds a faulty path before the node's id is known.
     pub fn check_audit_log(&self) -> Result<(), String> {
         let Some(path) = &self.audit_log else { return Ok(()) };
-        let checked = if path.exists() && !path.is_dir() {
-            rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(std::io::Error::from)
-        } else {
-            std::fs::File::options().append(true).create(true).mode(0o600).open(path).map(drop)
-        };
-        checked.map_err(|error| audit_log_error(path, &error))
+        check_writable(path).map_err(|error| audit_log_error(path, &error))
     }
 
     pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {

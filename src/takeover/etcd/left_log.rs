@@ -12,12 +12,12 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory, fence_log};
 
 use super::database::DatabaseFacts;
-use super::{lock_log, read_log};
+use super::{current_log_paths, lock_log, read_log};
 use crate::error::TakeoverError;
 
 /// A failure is only a warning, because the node does not need that folder.
 pub(crate) fn fence_left_log(directory: &TakeoverDirectory) {
-    let Some((identity, taken_over)) = directory.flat_node().filter(|_| !directory.is_log_outdated()) else { return };
+    let Some((identity, taken_over)) = directory.flat_node() else { return };
     if let Err(why) = fence_if_outdated(directory, identity.node, taken_over) {
         let folder = directory.log_folder();
         log::warn!(
@@ -30,7 +30,7 @@ pub(crate) fn fence_left_log(directory: &TakeoverDirectory) {
 
 fn fence_if_outdated(directory: &TakeoverDirectory, node: NodeId, taken_over: SystemTime) -> Result<(), TakeoverError> {
     let folder = directory.log_folder();
-    let files = lock_log(&folder)?;
+    let files = lock_log(current_log_paths(directory)?)?;
     if files.is_empty() {
         return Ok(());
     }

@@ -66,30 +66,16 @@ pub(crate) struct EtcdFiles {
 impl EtcdFiles {
     /// `None`: etcd has never stored anything.
     pub fn lock(directory: &TakeoverDirectory) -> Result<Option<EtcdFiles>, TakeoverError> {
-        let wal_dir = directory.log_folder();
-        let Some(snap_dir) = directory.database_folder() else {
-            return check_no_log(directory).map(|()| None);
-        };
-        let path = snap_dir.join("db");
-        let database = lock_database(&path)?;
-        let wal_files = lock_current_log(directory)?;
-        if !wal_files.is_empty() {
-            return Ok(Some(EtcdFiles { snap_dir, wal_dir, database, wal_files }));
-        }
-        if database::is_unused(&database)? {
-            return Ok(None);
-        }
-        let (path, shown) = (path.display(), wal_dir.display());
-        Err(TakeoverError::Refused(if directory.is_log_outdated() {
-            format!(
-                "{path} is a database of etcd, but the log in {shown} is from before an earlier takeover; empty that folder, and \
-                 move the log of the restored member into it"
-            )
-        } else {
-            format!(
-                "{path} is a database of etcd, but {shown} holds no log; name the log with --wal-dir, or make a new directory \
-                 from the database with etcdutl snapshot restore --skip-hash-check"
-            )
+        let snap_dir = directory.database_folder();
+        let database = snap_dir.as_ref().map(|folder| lock_database(&folder.join("db"))).transpose()?;
+        let wal_files = lock_log(current_log_paths(directory)?)?;
+        let is_used = has_etcd_data(directory)?;
+        let files = snap_dir.zip(database).filter(|_| is_used);
+        Ok(files.map(|(snap_dir, database)| EtcdFiles {
+            snap_dir,
+            wal_dir: directory.log_folder(),
+            database,
+            wal_files,
         }))
     }
 
@@ -209,21 +195,48 @@ fn read_snap_file(file: File) -> io::Result<V2Store> {
     V2Store::of_snapshot(content.into())
 }
 
-/// Refuses a log without a database.
-fn check_no_log(directory: &TakeoverDirectory) -> Result<(), TakeoverError> {
-    if lock_current_log(directory)?.is_empty() {
-        return Ok(());
-    }
-    Err(TakeoverError::Refused(format!(
-        "{} holds a log of etcd, but {}/snap/db is missing; correct --data-dir, or move the log away if it is outdated",
-        directory.log_folder().display(),
-        directory.member().display()
-    )))
+/// Whether etcd has stored anything. Refuses a log without a database, and the reverse. Takes no lock.
+pub(crate) fn has_etcd_data(directory: &TakeoverDirectory) -> Result<bool, TakeoverError> {
+    let snap_dir = directory.database_folder();
+    let has_log = !current_log_paths(directory)?.is_empty();
+    let (wal_dir, path) =
+        (directory.log_folder(), snap_dir.as_ref().unwrap_or(&directory.member().join("snap")).join("db"));
+    let (wal_dir, shown) = (wal_dir.display(), path.display());
+    let open = || File::open(&path).map_err(|error| TakeoverError::file(&path, error));
+    let why = match (snap_dir.is_some(), has_log) {
+        (true, true) => return Ok(true),
+        (false, false) => return Ok(false),
+        (false, true) => format!(
+            "{wal_dir} holds a log of etcd, but {shown} is missing; correct --data-dir, or move the log away if it is outdated"
+        ),
+        (true, false) if database::is_unused(&open()?)? => return Ok(false),
+        (true, false) if directory.is_log_outdated() => format!(
+            "{shown} is a database of etcd, but the log in {wal_dir} is from before an earlier takeover; empty that folder, and \
+             move the log of the restored member into it"
+        ),
+        (true, false) => format!(
+            "{shown} is a database of etcd, but {wal_dir} holds no log; name the log with --wal-dir, or make a new directory \
+             from the database with etcdutl snapshot restore --skip-hash-check"
+        ),
+    };
+    Err(TakeoverError::Refused(why))
 }
 
-/// A log that an earlier takeover has replaced counts as empty.
-fn lock_current_log(directory: &TakeoverDirectory) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
-    if directory.is_log_outdated() { Ok(Vec::new()) } else { lock_log(&directory.log_folder()) }
+/// The files of the log, in order. A log that an earlier takeover has replaced counts as empty.
+fn current_log_paths(directory: &TakeoverDirectory) -> Result<Vec<PathBuf>, TakeoverError> {
+    let wal_dir = &directory.log_folder();
+    let mut paths = Vec::new();
+    if directory.is_log_outdated() {
+        return Ok(paths);
+    }
+    for entry in if_present(wal_dir, fs::read_dir(wal_dir))?.into_iter().flatten() {
+        let path = entry.map_err(|error| TakeoverError::file(wal_dir, error))?.path();
+        if path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE) {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
 }
 
 /// NFS grants an exclusive lock only to a handle for writing. Nothing is written, so the file and its time stay as they are.
@@ -239,17 +252,13 @@ fn lock_database(path: &Path) -> Result<File, TakeoverError> {
 }
 
 /// etcd unlocks its database during a defragmentation, but never the end of its log.
-fn lock_log(wal_dir: &Path) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
+fn lock_log(paths: Vec<PathBuf>) -> Result<Vec<(PathBuf, File)>, TakeoverError> {
     let mut files = Vec::new();
-    for entry in if_present(wal_dir, fs::read_dir(wal_dir))?.into_iter().flatten() {
-        let path = entry.map_err(|error| TakeoverError::file(wal_dir, error))?.path();
-        if path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE) {
-            let file = File::open(&path).map_err(|error| TakeoverError::file(&path, error))?;
-            check_lock(&path, fcntl_lock(&file, FlockOperation::NonBlockingLockShared))?;
-            files.push((path, file));
-        }
+    for path in paths {
+        let file = File::open(&path).map_err(|error| TakeoverError::file(&path, error))?;
+        check_lock(&path, fcntl_lock(&file, FlockOperation::NonBlockingLockShared))?;
+        files.push((path, file));
     }
-    files.sort_by(|one, other| one.0.cmp(&other.0));
     Ok(files)
 }
 

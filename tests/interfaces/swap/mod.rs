@@ -12,6 +12,7 @@ mod metrics;
 mod ports;
 mod programs;
 mod quota;
+mod rehearsal;
 mod takeover;
 mod tls;
 

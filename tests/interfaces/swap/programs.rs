@@ -94,10 +94,15 @@ pub fn lacks_strace() -> bool {
 
 /// Starts raftkv under strace, which kills it just before its main thread makes one of the system `calls` for the `number`th time.
 pub fn spawn_until_call(member: &mut Member, calls: &str, number: usize) {
+    spawn_with_fault(member, calls, &format!("signal=KILL:when={number}"));
+}
+
+/// Starts raftkv under strace, which injects `fault` into the system `calls` of its main thread.
+pub fn spawn_with_fault(member: &mut Member, calls: &str, fault: &str) {
     let node = as_raftkv(member).command_with_flags();
     let mut command = Command::new("strace");
     command.args(["-D", "-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"]);
-    command.arg(format!("inject={calls}:signal=KILL:when={number}")).arg(node.get_program()).args(node.get_args());
+    command.arg(format!("inject={calls}:{fault}")).arg(node.get_program()).args(node.get_args());
     command.current_dir(member.dir()).env_remove("RUST_LOG").env("RAFTKV_NODE_SEGMENT_MIB", "4");
     member.spawn_command(command);
 }

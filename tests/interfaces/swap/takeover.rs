@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::programs::{
     as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, run, shell,
-    spawn_until_call, start_etcd, start_raftkv, stop_all,
+    spawn_until_call, spawn_with_fault, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, initial_cluster, members, start_all, tls};
 use crate::common::RAFTKV;
@@ -282,6 +282,22 @@ fn writes_of_an_etcd_that_ran_again_reach_a_member_that_was_already_fenced() {
 }
 
 #[test]
+fn no_member_is_fenced_until_all_have_staged_their_files() {
+    if lacks_etcd() || lacks_strace() {
+        return;
+    }
+    let mut all = members(2);
+    start_etcd(&mut all);
+    put(&all[0], "a");
+    stop_all(&mut all);
+    // The staging begins with a new folder. Another thread still answers the first member.
+    spawn_with_fault(&mut all[1], "/^mkdir", "delay_enter=20s");
+    as_raftkv(&mut all[0]).spawn();
+    all[0].wait_for_log("to stage its files");
+    assert!(!all[0].log().contains(FENCED));
+}
+
+#[test]
 fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
     if lacks_etcd() || lacks_strace() {
         return;
@@ -517,7 +533,10 @@ fn a_rehearsal_describes_a_snapshot_and_refuses_a_damaged_one() {
         segment_bytes: 0,
     };
     let found = raftkv_takeover::rehearse(&settings).unwrap();
-    assert_eq!((found.revision, found.keys, found.leases, found.users, found.members.len()), (2, 1, 1, 1, 2));
+    assert_eq!(
+        (found.revision, found.keys, found.leases, found.user_names.len(), found.members.len()),
+        (2, 1, 1, 1, 2)
+    );
     assert!(found.own_member.is_some() && found.requirements.peer_urls.is_empty());
     let warnings = found.warnings.join("\n");
     assert!(warnings.contains("grants nothing") && warnings.contains("is not awaited"), "{warnings}");

@@ -6,6 +6,8 @@ const USAGE: &str = "\
 Usage:
   etcd [flags]               runs a node of raftkv with etcd's flags; so does raftkv etcd [flags]
   etcd --config-file FILE    reads the flags from a YAML file
+  etcd --rehearse=SNAPSHOT [--rehearse-client=CERTIFICATE]... [flags]
+                             checks a migration on a file of etcdctl snapshot save, and changes nothing
   etcd --version
 
 Each flag has a variable: ETCD_DATA_DIR stands for --data-dir. raftkv manual swap explains the differences from etcd.

@@ -1,0 +1,141 @@
+//! `--rehearse`: runs the checks of a start on a snapshot of etcd, beside the running etcd. It binds no port, takes no lock,
+//! and changes no file.
+//!
+//! | file | content |
+//! |---|---|
+//! | `arguments` | takes the rehearsal's own words out of the command line |
+//! | `differences` | the differences from etcd that concern these flags and data |
+
+mod arguments;
+mod differences;
+
+use std::path::{Path, PathBuf};
+
+pub use arguments::RehearsalArgs;
+use log::LevelFilter;
+use parking_lot::Mutex;
+use raftkv_base::{counted, mebibytes};
+use raftkv_server::node::settings::memory;
+use raftkv_takeover::{DirectoryContent, Rehearsal, RehearsalSettings, TakeoverError, rehearse, rehearse_directory};
+use raftkv_tls::ClientVerdict;
+
+use super::flags::Flags;
+use super::node_options::translate;
+use super::tls::checks::judge_client;
+use super::tls::{self, EtcdTls};
+use super::{Configuration, Setup, logging, ports, takeover};
+use crate::Exit;
+use crate::output::emit;
+
+/// The warnings that the checks would write into the log of a real start.
+static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// An error says why the start would be refused, or why a file of the rehearsal can't be read.
+pub fn run(args: &RehearsalArgs, flags: &Flags) -> Result<Exit, String> {
+    collect_warnings();
+    let (Configuration { setup, tls, .. }, data, content) =
+        check_start(&args.snapshot, flags).map_err(|why| format!("the rehearsal fails: {why}"))?;
+    let mut lines = vec![describe_data(&args.snapshot, &data), describe_directory(&setup.settings.data_dir, content)];
+    lines.extend(section("clients", judge_clients(&tls, &args.clients, &data)?));
+    let warnings = [WARNINGS.lock().clone(), setup.settings.warnings.clone(), data.warnings.clone()].concat();
+    lines.extend(section("warnings", warnings.iter().map(|warning| translate(warning)).collect()));
+    lines.extend(section("differences from etcd", differences::list(flags, &setup, &data)));
+    lines.extend([String::new(), "no check refuses the start".to_string()]);
+    lines.extend(expectations(&setup, &data));
+    Ok(emit((lines.join("\n") + "\n").as_bytes()))
+}
+
+fn collect_warnings() {
+    let mut builder = env_logger::Builder::new();
+    builder.filter_level(LevelFilter::Warn).format(|_, record| {
+        WARNINGS.lock().push(record.args().to_string());
+        Ok(())
+    });
+    builder.init();
+}
+
+/// Follows the order of the real start.
+fn check_start(snapshot: &Path, flags: &Flags) -> Result<(Configuration, Rehearsal, DirectoryContent), String> {
+    logging::check(flags)?;
+    let mut configuration = Configuration::read(flags, tls::load_without_writing)?;
+    let Configuration { setup, tls, .. } = &mut configuration;
+    ports::check(flags, tls, setup)?;
+    let settings = RehearsalSettings {
+        snapshot,
+        temporary_folder: &std::env::temp_dir(),
+        name: flags.text("name"),
+        peer_urls: &flags.urls("initial-advertise-peer-urls"),
+        segment_bytes: setup.settings.tuning.segment_bytes,
+    };
+    let data = rehearse(&settings).map_err(|error| match error {
+        TakeoverError::Image(error) => format!("{}: {error}", snapshot.display()),
+        other => other.to_string(),
+    })?;
+    let warnings = takeover::check(flags, tls, setup, &data.requirements)?;
+    setup.settings.warnings.extend(warnings);
+    let certificates = tls.clients.iter().chain(&tls.peers).map(|side| &side.certificates);
+    setup.settings.warnings.extend(certificates.flat_map(|certificates| certificates.problems()));
+    let content = rehearse_directory(&setup.settings.data_dir, flags.path("wal-dir"), &data);
+    Ok((configuration, data, content.map_err(|error| error.to_string())?))
+}
+
+fn describe_data(snapshot: &Path, data: &Rehearsal) -> String {
+    let counts = [
+        counted(data.keys, "key", "keys"),
+        counted(data.leases, "lease", "leases"),
+        counted(data.user_names.len() as u64, "user", "users"),
+        counted(data.members.len() as u64, "member", "members"),
+    ];
+    format!("{}: revision {}, {}", snapshot.display(), data.revision, counts.join(", "))
+}
+
+fn describe_directory(path: &Path, content: DirectoryContent) -> String {
+    let finding = match content {
+        DirectoryContent::EtcdData => "has etcd's database and log, and room for the takeover",
+        DirectoryContent::Node => "has raftkv's data already, so the start would take nothing over",
+        DirectoryContent::Nothing => {
+            "has NO data of etcd, so the member would start empty; check --data-dir and the working directory"
+        }
+    };
+    format!("{}: {finding}", path.display())
+}
+
+fn judge_clients(tls: &EtcdTls, chains: &[PathBuf], data: &Rehearsal) -> Result<Vec<String>, String> {
+    let describe = |chain: &PathBuf| {
+        let ClientVerdict { common_name, refusal } =
+            judge_client(tls, chain).map_err(|why| format!("--rehearse-client {}: {why}", chain.display()))?;
+        let verdict = match (refusal, common_name) {
+            (Some(why), _) => format!("REFUSED: {why}"),
+            (None, Some(name))
+                if data.requirements.has_authentication && !data.user_names.contains(&name.clone().into_bytes()) =>
+            {
+                format!("admitted, but no user has its common name {name:?}, so it needs a password")
+            }
+            (None, Some(name)) => format!("admitted, with the common name {name:?}"),
+            (None, None) => "admitted, without a common name".to_string(),
+        };
+        Ok(format!("{}: {verdict}", chain.display()))
+    };
+    chains.iter().map(describe).collect()
+}
+
+fn section(title: &str, items: Vec<String>) -> Vec<String> {
+    if items.is_empty() {
+        return Vec::new();
+    }
+    [String::new(), format!("{title}:")].into_iter().chain(items.iter().map(|item| format!("- {item}"))).collect()
+}
+
+fn expectations(setup: &Setup, data: &Rehearsal) -> [String; 2] {
+    let limit = memory::with_limits(&setup.more).memory_bytes_max;
+    let available = limit.map_or(String::new(), |bytes| format!(" of {}", mebibytes(bytes)));
+    let election = setup.settings.tuning.election_timeout_max;
+    let pause = if data.requirements.dialed_urls.is_empty() { data.pause } else { data.pause + election };
+    [
+        format!(
+            "memory: about {}{available} after the takeover, plus the history and the clients",
+            mebibytes(data.memory_bytes)
+        ),
+        format!("pause: about {:.1} s from the start of the last member to the first write", pause.as_secs_f64()),
+    ]
+}

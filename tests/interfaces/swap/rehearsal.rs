@@ -1,0 +1,98 @@
+//! `--rehearse` beside the running etcd.
+
+use std::process::{Command, Output};
+
+use super::programs::{as_etcd, as_raftkv, lacks_etcd, put, shell};
+use super::{Member, tls};
+
+fn rehearse(member: &mut Member, words: &[&str]) -> (Option<i32>, String) {
+    let Output { status, stdout, stderr } = as_raftkv(member).command_with_flags().args(words).output().unwrap();
+    (status.code(), String::from_utf8([stdout, stderr].concat()).unwrap())
+}
+
+fn files(member: &Member) -> Vec<u8> {
+    Command::new("sh").args(["-c", "find . | sort"]).current_dir(member.dir()).output().unwrap().stdout
+}
+
+fn running_etcd(mut member: Member) -> Member {
+    as_etcd(&mut member).flag("--heartbeat-interval=20").flag("--election-timeout=100").start();
+    member
+}
+
+#[test]
+fn a_rehearsal_reports_the_data_and_the_differences_and_changes_nothing() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = running_etcd(Member::new("one"));
+    put(&member, "a");
+    member.etcdctl(&["lease", "grant", "900"]);
+    member.etcdctl(&["snapshot", "save", "snapshot"]);
+    let before = files(&member);
+    let writing =
+        ["--auto-tls", "--listen-metrics-urls=https://127.0.0.1:1", "--log-outputs=written", "--snapshot-count=5"];
+    member.variable("RAFTKV_NODE_AUDIT_LOG", "audit");
+    let (status, said) = rehearse(&mut member, &[&["--rehearse=snapshot"], &writing[..]].concat());
+    assert_eq!(status, Some(0), "{said}");
+    for part in
+        ["revision 2, 1 key, 1 lease, 0 users, 1 member", "has etcd's database", "--snapshot-count is ignored", "TTL"]
+    {
+        assert!(said.contains(part), "{part:?} is missing: {said}");
+    }
+    assert!(!said.contains("rolling update") && !said.contains("log in again"), "{said}");
+    let last_lines = Vec::from_iter(said.lines().rev().take(2));
+    assert!(last_lines[1].starts_with("memory: ") && last_lines[0].starts_with("pause: "), "{said}");
+
+    let (status, said) = rehearse(&mut member, &["--rehearse", "snapshot", "--data-dir=mistyped"]);
+    assert!(status == Some(0) && said.contains("would start empty"), "{said}");
+    assert_eq!(files(&member), before);
+    put(&member, "etcd still serves");
+}
+
+#[test]
+fn a_rehearsal_refuses_with_the_reason_of_the_real_start() {
+    if lacks_etcd() {
+        return;
+    }
+    let mut member = running_etcd(Member::new("one"));
+    member.etcdctl(&["put", "large", &"x".repeat(50_000)]);
+    member.etcdctl(&["snapshot", "save", "snapshot"]);
+    let faults = [
+        ("--quota-backend-bytes=40000", "raise that limit"),
+        ("--wal-dir=wrong", "holds no log"),
+        ("--bcrypt-cost=12", "can't take effect"),
+        ("--log-outputs=absent/log", "can't be opened"),
+        ("--listen-metrics-urls=https://127.0.0.1:1", "--cert-file"),
+    ];
+    for (flag, reason) in faults {
+        let (status, said) = rehearse(&mut member, &["--rehearse=snapshot", flag]);
+        assert!(status == Some(1) && said.contains(reason), "{flag}: {said}");
+    }
+    shell(&member, "head -c 9000 snapshot > cut");
+    for (word, expected) in [("--rehearse=cut", 1), ("--rehearse=absent", 1), ("--rehearse=.", 1), ("--rehearse=", 2)] {
+        assert_eq!(rehearse(&mut member, &[word]).0, Some(expected), "{word}");
+    }
+    member.stop();
+    for (flag, reason) in faults {
+        assert!(member.flag(flag).refusal().contains(reason), "{flag}");
+        member.flags.pop();
+    }
+}
+
+#[test]
+fn a_rehearsal_tries_each_named_certificate() {
+    if lacks_etcd() {
+        return;
+    }
+    let (authority, other) = (tls::Authority::new(), tls::Authority::new());
+    let (known, stranger) = (authority.server("known"), other.server("stranger"));
+    let mut member = running_etcd(tls::member("one", None, Some(&known)));
+    let files = ["--cacert=ca.pem", "--cert=cert.pem", "--key=key.pem"]
+        .map(|flag| flag.replace('=', &format!("={}/", known.display())));
+    member.etcdctl(&[&files[0], &files[1], &files[2], "snapshot", "save", "snapshot"]);
+    let clients = [known, stranger].map(|folder| format!("--rehearse-client={}/cert.pem", folder.display()));
+    let (status, said) = rehearse(&mut member, &["--rehearse=snapshot", &clients[0], &clients[1]]);
+    assert_eq!(status, Some(0), "{said}");
+    assert!(said.contains("known/cert.pem: admitted") && said.contains("stranger/cert.pem: REFUSED"), "{said}");
+    assert_eq!(rehearse(&mut member, &["--rehearse=snapshot", "--rehearse-client=snapshot"]).0, Some(1));
+}
