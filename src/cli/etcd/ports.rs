@@ -233,7 +233,7 @@ impl Endpoint {
             Some(TlsMode::Required) => HostRule::Any,
             // No web page can reach such a socket.
             _ if self.is_unix() => HostRule::Any,
-            _ => HostRule::Own,
+            _ => HostRule::OwnForPages,
         }
     }
 }
@@ -250,7 +250,7 @@ mod tests {
         let modes: Vec<_> = all.iter().map(|endpoint| endpoint.tls_mode).collect();
         assert_eq!(modes, [None, Some(TlsMode::Required), Some(TlsMode::Optional), None]);
         let rules = |whitelist: &[&str]| Vec::from_iter(all.iter().map(|endpoint| endpoint.host_rule(whitelist)));
-        assert_eq!(rules(&[]), [HostRule::Own, HostRule::Any, HostRule::Own, HostRule::Any]);
+        assert_eq!(rules(&[]), [HostRule::OwnForPages, HostRule::Any, HostRule::OwnForPages, HostRule::Any]);
         assert_eq!(rules(&["a.test"]), [HostRule::Listed, HostRule::Any, HostRule::Listed, HostRule::Listed]);
         assert_eq!(rules(&["*"]), [HostRule::Any; 4]);
         assert!(endpoints(&flags, None).unwrap_err().contains("needs --cert-file"));
@@ -267,7 +267,7 @@ mod tests {
         for (count, streams_max) in [(3, 3), (0, GRPC_STREAMS_MAX), (u32::MAX, GRPC_STREAMS_MAX)] {
             let flags = Flags::of(&format!("--max-concurrent-streams {count}"));
             let rules = endpoints(&flags, None).unwrap()[0].rules(&flags);
-            assert_eq!((rules.streams_max, rules.hosts, rules.origins.len()), (streams_max, HostRule::Own, 0));
+            assert_eq!((rules.streams_max, rules.hosts, rules.origins.len()), (streams_max, HostRule::OwnForPages, 0));
         }
     }
 
