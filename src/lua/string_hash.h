@@ -2,7 +2,11 @@
  * Makes Lua hash every byte of a string. lua.h includes this file, and only lstring.c uses it.
  *
  * Lua 5.1 interns all strings, but hashes fewer than 32 bytes of each. Similar long strings then share one bucket, and
- * each new string is compared with all of them. Shorter strings keep Lua's hash, and so their order in `pairs`.
+ * each new string is compared with all of them. This file adds a digest of the whole string to the seed of Lua's hash.
+ * Lua's own code does the rest. Shorter strings keep their hash, and so their order in `pairs`.
+ *
+ * The macros below depend on the text of Lua 5.1.5. The test `each_byte_of_a_long_string_counts_for_its_hash` fails if they
+ * have no effect.
  */
 #ifdef lstring_c
 
@@ -17,9 +21,7 @@ typedef void (*lua_Hook)(lua_State *, lua_Debug *);
 
 #define SHORT_BYTES_MAX 31
 
-/* lstring.c defines both. */
-static TString *newlstr(lua_State *L, const char *text, size_t length, unsigned int hash);
-static TString *intern_short(lua_State *L, const char *text, size_t length);
+static TString *intern(lua_State *L, const char *text, size_t length, unsigned int digest);
 
 static inline uint64_t mix(uint64_t hash) {
     hash *= 0x9e3779b97f4a7c15u;
@@ -27,7 +29,7 @@ static inline uint64_t mix(uint64_t hash) {
 }
 
 /* The text has at least one word. The last word may overlap the word before it. */
-static unsigned int hash_long(const char *text, size_t length) {
+static unsigned int digest_of(const char *text, size_t length) {
     uint64_t hash = length;
     uint64_t word;
     for (size_t at = 0; at + sizeof word < length; at += sizeof word) {
@@ -39,25 +41,15 @@ static unsigned int hash_long(const char *text, size_t length) {
 }
 
 TString *luaS_newlstr(lua_State *L, const char *text, size_t length) {
-    if (length <= SHORT_BYTES_MAX) {
-        return intern_short(L, text, length);
-    }
-    unsigned int hash = hash_long(text, length);
-    stringtable *table = &G(L)->strt;
-    for (GCObject *object = table->hash[lmod(hash, table->size)]; object != NULL; object = object->gch.next) {
-        TString *known = rawgco2ts(object);
-        if (known->tsv.hash == hash && known->tsv.len == length && memcmp(text, getstr(known), length) == 0) {
-            /* The collector must not free a string that is in use again. */
-            if (isdead(G(L), object)) {
-                changewhite(object);
-            }
-            return known;
-        }
-    }
-    return newlstr(L, text, length, hash);
+    return intern(L, text, length, length <= SHORT_BYTES_MAX ? 0 : digest_of(text, length));
 }
 
-/* Renames Lua's own definition, which follows. */
-#define luaS_newlstr intern_short
+/* Lua's own definition follows. It becomes `intern`, and gets the further parameter. */
+#define luaS_newlstr(state, text, length) intern(state, text, length, unsigned int digest)
+
+/* The seed is the only value that `intern` casts to unsigned int. In all other functions, `digest` is this constant. */
+enum { digest = 0 };
+#undef cast
+#define cast(type, value) _Generic((type)0, unsigned int: (type)(value) + digest, default: (type)(value))
 
 #endif
