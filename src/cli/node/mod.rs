@@ -5,6 +5,7 @@
 //! | `args`, `access_args`, `http_args`, `memory_args` | the options of a node |
 //! | `audit_log` | writes the file of `--audit-log` |
 //! | `config` | the options from variables and a file; `raftkv config` |
+//! | `service_manager` | the notices for systemd |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 //! | `huge_pages` | huge pages while a large snapshot loads |
@@ -17,6 +18,7 @@ pub(crate) mod http_args;
 #[cfg(target_os = "linux")]
 mod huge_pages;
 pub(crate) mod memory_args;
+mod service_manager;
 pub(crate) mod signals;
 mod template;
 
@@ -37,6 +39,7 @@ use raftkv_workers::background::report::PROGRAM;
 use raftkv_workers::end::End;
 use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use sd_notify::NotifyState;
+pub(crate) use service_manager::notify;
 
 use super::output::{complain, log_filter};
 use super::{Exit, VERSION};
@@ -128,13 +131,6 @@ pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Nod
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
     Node::start_when_room(settings, more)
-}
-
-/// Tells systemd, if it has started the node.
-pub(crate) fn notify(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
-        log::warn!("the service manager at NOTIFY_SOCKET can't be reached: {error}");
-    }
 }
 
 /// Reports why the node ends, even if the log level hides errors.

@@ -47,6 +47,34 @@ impl ServiceManager {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn the_notices_reach_an_abstract_socket_under_both_names_of_the_program() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::SocketAddr;
+
+    let mut member = Member::new("a");
+    let folder = tempfile::tempdir().unwrap();
+    let name = folder.path().to_str().unwrap();
+    member.variable("NOTIFY_SOCKET", format!("@{name}"));
+    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let systemd = ServiceManager { socket, _folder: folder };
+    let assert_notices = |member: &mut Member| {
+        assert_eq!(systemd.next_notice(), "READY=1");
+        member.stop();
+        assert_eq!(systemd.next_notice(), "STOPPING=1");
+    };
+    member.spawn();
+    assert_notices(&mut member);
+
+    member.program = RAFTKV.into();
+    let mut node = member.command();
+    node.args(["node", "--id=1", "--data-dir=node", "--listen", &member.peer_address()]);
+    member.spawn_command(node);
+    assert_notices(&mut member);
+}
+
+#[test]
 fn a_member_is_ready_only_with_a_leader_and_then_serves_at_once() {
     let mut members = members(3);
     let systemd = ServiceManager::of(&mut members[0]);
