@@ -11,12 +11,17 @@ use raftkv_auth::secrets::{COST, TokenRules, keyed_hash};
 use super::flags::{Flags, values};
 
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
+const BCRYPT_COST_MAX: i64 = 31;
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 const JWT_OPTIONS: [&str; 4] = ["priv-key", "pub-key", "sign-method", "ttl"];
 
 /// A lower cost is met, because the hashes are then stronger than the flag demands.
 pub fn check_hash_cost(flags: &Flags) -> Result<(), String> {
     let wanted = flags.number("bcrypt-cost");
+    if wanted > BCRYPT_COST_MAX {
+        log::warn!("--bcrypt-cost {wanted} is above bcrypt's {BCRYPT_COST_MAX}, so it counts as {COST}, as in etcd");
+        return Ok(());
+    }
     if wanted > i64::from(COST) {
         return Err(format!(
             "--bcrypt-cost {wanted} can't take effect: raftkv hashes new passwords with the cost {COST}"
@@ -29,8 +34,17 @@ pub fn check_hash_cost(flags: &Flags) -> Result<(), String> {
 }
 
 pub fn token_rules(flags: &Flags) -> Result<TokenRules, String> {
+    // An empty kind turns etcd's logins by password off. Any kind of token would admit users that etcd refuses.
+    if flags.text("auth-token").split(',').next().is_some_and(|kind| kind.trim().is_empty()) {
+        return Err(
+            "--auth-token is empty, which turns logins by password off in etcd, and raftkv can't do that; set it \
+                    to simple, and give users who must show a certificate no password"
+                .to_string(),
+        );
+    }
     match flags.list("auth-token")[..] {
-        ["simple"] => Ok(simple(flags)),
+        // etcd passes over the options of this kind.
+        ["simple", ref options @ ..] if options.iter().all(|option| option.contains('=')) => Ok(simple(flags)),
         ["jwt", ref options @ ..] => jwt(options).map_err(|why| format!("--auth-token: {why}")),
         _ => Err("--auth-token must be simple, or jwt with its options".to_string()),
     }
@@ -55,11 +69,14 @@ fn simple(flags: &Flags) -> TokenRules {
 fn jwt(options: &[&str]) -> Result<TokenRules, String> {
     let mut given = BTreeMap::new();
     for option in options {
-        let known = option.split_once('=').filter(|(name, _)| JWT_OPTIONS.contains(name) && !given.contains_key(name));
-        given.extend([
-            known.ok_or_else(|| format!("jwt takes each of {} once, as NAME=VALUE", JWT_OPTIONS.join(", ")))?
-        ]);
+        let new = option.split_once('=').filter(|(name, _)| !given.contains_key(name));
+        let (name, value) = new.ok_or("jwt takes each option once, as NAME=VALUE")?;
+        if !JWT_OPTIONS.contains(&name) {
+            log::warn!("--auth-token: the option {name} has no effect; jwt knows {}", JWT_OPTIONS.join(", "));
+        }
+        given.insert(name, value);
     }
+    given.retain(|_, value| !value.is_empty());
     let path = given.get("priv-key").ok_or("jwt needs priv-key, because raftkv accepts no tokens of other issuers")?;
     let lifetime = given.get("ttl").map_or(Ok(DEFAULT_LIFETIME), |ttl| values::duration(ttl))?;
     let key = read_key(path).map_err(|why| format!("the file in priv-key can't be used: {why}"))?;
@@ -90,6 +107,8 @@ mod tests {
     fn tokens_expire_only_if_a_flag_asks_for_it() {
         for (line, seconds) in [
             ("--auth-token simple", None),
+            ("--auth-token simple,ttl=1s", None),
+            ("--auth-token jwt,priv-key=Cargo.toml,pub-key=,ttl=,tll=1s", Some(300)),
             ("--auth-token-ttl 60", Some(60)),
             ("--auth-token-ttl 0", Some(300)),
             ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256", Some(300)),
@@ -104,16 +123,19 @@ mod tests {
     #[test]
     fn a_demand_that_the_node_cannot_meet_stops_the_start() {
         for (value, said) in [
-            ("", "must be simple"),
+            ("", "logins by password"),
+            (",simple", "logins by password"),
+            ("opaque", "must be simple"),
             ("jwt,pub-key=Cargo.toml,sign-method=RS256", "other issuers"),
             ("jwt,priv-key=absent", "can't be used"),
             ("jwt,priv-key=/dev/null", "needs 1 to"),
-            ("jwt,priv-key=Cargo.toml,tll=1s", "once"),
+            ("jwt,priv-key=Cargo.toml,ttl=1s,ttl=2s", "once"),
             ("jwt,priv-key=Cargo.toml,ttl=1", "with a unit"),
         ] {
             assert!(token_rules(&Flags::of(&format!("--auth-token={value}"))).unwrap_err().contains(said), "{value}");
         }
         assert!(check_hash_cost(&Flags::of("--bcrypt-cost 11")).is_err());
         assert!(check_hash_cost(&Flags::of("--bcrypt-cost 4")).is_ok());
+        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 32")).is_ok());
     }
 }

@@ -50,6 +50,10 @@ fn auto_compaction(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<A
         return Ok(None);
     }
     let time = match retention.parse::<u64>() {
+        Ok(1..) if flags.text("auto-compaction-mode").is_empty() => {
+            warnings.push("--auto-compaction-mode is empty, so nothing is compacted, as in etcd 3.5".to_string());
+            return Ok(None);
+        }
         Ok(count) if counts_revisions => return Ok((count > 0).then_some(AutoCompaction::Revisions(count))),
         Ok(hours) => Duration::from_secs(hours.saturating_mul(3600)),
         Err(_) => values::duration(retention).ok().filter(|_| !retention.starts_with('-')).ok_or_else(|| {
@@ -77,12 +81,14 @@ fn call_limits(flags: &Flags, warnings: &mut Vec<String>) -> Result<CallLimits, 
     let count = |name| usize::try_from(flags.number(name)).unwrap_or(usize::MAX);
     let operations = count("max-txn-ops");
     if operations == 0 {
-        return Err(format!("--max-txn-ops 0 would refuse every transaction; use up to {TRANSACTION_KEYS_MAX}"));
+        warnings.push(format!(
+            "--max-txn-ops 0 refuses each transaction with an operation; use up to {TRANSACTION_KEYS_MAX}"
+        ));
     }
     warnings.extend(txn_operations_warning(operations));
     let bytes = count("max-request-bytes");
     if bytes == 0 {
-        return Err(format!("--max-request-bytes 0 would refuse every write; use up to {VALUE_BYTES_MAX}"));
+        warnings.push(format!("--max-request-bytes 0 refuses every write; use up to {VALUE_BYTES_MAX}"));
     }
     if bytes > VALUE_BYTES_MAX {
         warnings.push(format!(
@@ -129,6 +135,7 @@ mod tests {
         }
         assert_eq!(read("revision", "1000"), Ok(Some(AutoCompaction::Revisions(1000))));
         assert_eq!(read("revision", "1s"), Ok(Some(AutoCompaction::Revisions(1_000_000_000))));
+        assert_eq!(read("", "1"), Ok(None));
         for mode in ["periodic", "revision"] {
             assert!(["", "0", "0s"].iter().all(|off| read(mode, off) == Ok(None)));
             assert!(["-1", "-1h", "1.5", "1d"].iter().all(|wrong| read(mode, wrong).is_err()));
@@ -144,6 +151,8 @@ mod tests {
         let expected = CallLimits { txn_operations_max: 4096, progress_interval: PROGRESS_INTERVAL_MIN, ..usual };
         assert_eq!(call_limits(&flags, &mut warnings), Ok(expected));
         assert_eq!(warnings.len(), 3, "{warnings:?}");
-        assert!(call_limits(&Flags::of("--max-request-bytes=0"), &mut warnings).is_err());
+        let closed = call_limits(&Flags::of("--max-request-bytes=0 --max-txn-ops=0"), &mut warnings);
+        assert_eq!(closed, Ok(CallLimits { txn_operations_max: 0, write_bytes_max: 0, ..usual }));
+        assert_eq!(warnings.len(), 5, "{warnings:?}");
     }
 }

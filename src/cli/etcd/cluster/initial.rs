@@ -8,7 +8,7 @@ use raftkv_base::profile::{hashed_id, url_texts};
 use raftkv_base::url::Url;
 use raftkv_base::{MemberProfile, NodeId};
 
-use crate::etcd::flags::Flags;
+use crate::etcd::flags::{Flags, values};
 
 pub struct InitialCluster<'a> {
     /// By their names. It has `own_name`, and each member has a peer URL.
@@ -23,7 +23,7 @@ impl<'a> InitialCluster<'a> {
         for entry in flags.list("initial-cluster") {
             let (name, url) =
                 entry.split_once('=').ok_or_else(|| format!("--initial-cluster has {entry:?}; write NAME=URL"))?;
-            let url: Url = url.parse().map_err(|why| format!("--initial-cluster: {why}"))?;
+            let url = values::url(url).map_err(|why| format!("--initial-cluster: {why}"))?;
             let is_duplicate = |member: &MemberProfile| {
                 member.peer_urls.contains(&url) || (member.name != name && member.has_address(&url.address))
             };

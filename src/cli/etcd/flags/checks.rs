@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use raftkv_disk::DataDir;
 
 use super::table::Effect;
+use super::values::Kind;
 use super::{CHECKED, Flags, row, values};
 
 const ELECTION_TIMEOUT_MS_MAX: i64 = 50_000;
@@ -15,7 +16,7 @@ pub fn check(flags: &Flags) -> Result<Vec<String>, String> {
     let ignored = effects(flags)?;
     urls(flags)?;
     timings(flags)?;
-    Ok([flags.warnings.clone(), ignored].concat())
+    Ok([flags.warnings.clone(), ignored, doubtful_names(flags), local_urls(flags)].concat())
 }
 
 /// Returns one line for each ignored flag. No line has a value, because some values are secrets.
@@ -28,11 +29,11 @@ fn effects(flags: &Flags) -> Result<Vec<String>, String> {
         match flag.effect {
             Effect::Applied(_) => {}
             Effect::Ignored(why) => lines.push(format!("{source} is ignored: {why}")),
-            Effect::Refused(_) | Effect::RefusedWithoutData(_) if flag.is_neutral(value) => {}
+            Effect::RefusedWithoutData(_) if flag.is_neutral(value) => {}
             Effect::RefusedWithoutData(_) if has_data(flags) => {
                 lines.push(format!("{source} is ignored: the data directory names the members"));
             }
-            Effect::Refused(why) | Effect::RefusedWithoutData(why) => {
+            Effect::RefusedWithoutData(why) => {
                 return Err(format!("{source} can't take effect: {why}"));
             }
         }
@@ -49,8 +50,8 @@ fn has_data(flags: &Flags) -> bool {
 
 /// etcd does not apply this rule to a file.
 pub(super) fn advertised_clients(flags: &Flags) -> Result<(), String> {
-    if flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls") && flags.text("proxy") == "off"
-    {
+    let is_advertised = flags.is_given("advertise-client-urls") || flags.without_urls.contains("advertise-client-urls");
+    if flags.is_given("listen-client-urls") && !is_advertised && !matches!(flags.text("proxy"), "on" | "readonly") {
         return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".to_string());
     }
     Ok(())
@@ -70,6 +71,38 @@ fn urls(flags: &Flags) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns a line for each list of allowed names that hardly means what its author wanted.
+fn doubtful_names(flags: &Flags) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, given) in flags.given.iter().filter(|(name, _)| matches!(row(name).kind, Kind::Names | Kind::Hosts)) {
+        let items = flags.list(name);
+        if items.is_empty() {
+            lines.push(format!("{} is empty, and so restricts nobody, as in etcd 3.4", given.source));
+        } else if let Some(item) = items.iter().find(|item| item.is_empty() || item.trim() != **item) {
+            lines.push(format!("{} has the name {item:?}, which counts exactly as written, as in etcd", given.source));
+        }
+    }
+    lines
+}
+
+/// Returns a line for each default URL that etcd would replace by the address of the machine's default route.
+fn local_urls(flags: &Flags) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (listened, advertised) in
+        [("listen-client-urls", "advertise-client-urls"), ("listen-peer-urls", "initial-advertise-peer-urls")]
+    {
+        let default = row(advertised).default;
+        if flags.text(advertised) == default && flags.urls(listened).first().is_some_and(|url| url.host() == "0.0.0.0")
+        {
+            lines.push(format!(
+                "--{advertised} is {default}, which other machines can't reach. Unlike etcd, raftkv does not replace it \
+                 by an address of this machine; name one"
+            ));
+        }
+    }
+    lines
 }
 
 fn timings(flags: &Flags) -> Result<(), String> {

@@ -4,12 +4,13 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::rc::Rc;
 
 use raftkv_base::text::decode_file;
 
 use super::Flags;
 use super::table::{self, Flag};
-use super::values::Kind;
+use super::values::{self, Kind};
 use super::yaml::{self, YamlMapping, YamlValue};
 
 /// etcd's sample has 4 KiB. The limit also bounds the memory that aliases can take.
@@ -22,6 +23,10 @@ const SECTIONS: [&str; 4] = [CLIENT_SECTION, PEER_SECTION, "socket-options", "di
 /// The keys of both sections about TLS that are named as their flags. For peers, the flags begin with `peer-`.
 const TLS_KEYS: [&str; 7] =
     ["cert-file", "key-file", "client-cert-file", "client-key-file", "client-cert-auth", "trusted-ca-file", "auto-tls"];
+
+/// etcd passes over these keys. The first one would admit more peers if it counted as its flag.
+const KEYS_WITHOUT_EFFECT: [&str; 2] =
+    ["peer-skip-client-san-verification", "client-transport-security.skip-client-san-verification"];
 
 /// A name with one of these parts may be about security.
 const SECURITY_WORDS: [&str; 12] =
@@ -40,10 +45,20 @@ pub fn read(path: &Path) -> Result<Flags, String> {
 pub fn parse(content: &[u8]) -> Result<Flags, String> {
     let text = decode_file(content).map_err(|why| why.to_string())?;
     let mut flags = Flags::default();
-    match yaml::parse(&text)?.as_deref() {
+    let documents = yaml::parse(&text)?;
+    match documents.first().map(Rc::as_ref) {
         Some(YamlValue::Mapping(mapping)) => add_top_level(&mut flags, mapping)?,
         Some(other) if !is_empty(other) => return Err("it needs YAML, with lines such as `name: first`".to_string()),
         _ => {}
+    }
+    for document in documents.iter().skip(1).filter(|document| !is_empty(document)) {
+        if has_keys_about_security(document) {
+            return Err(
+                "a second document would have no effect, and may be about security; remove it, or the --- before it"
+                    .into(),
+            );
+        }
+        flags.warnings.push("only the first document of the configuration file has an effect".to_string());
     }
     Ok(flags)
 }
@@ -64,6 +79,9 @@ fn add_top_level(flags: &mut Flags, mapping: &YamlMapping) -> Result<(), String>
 }
 
 fn add_section(flags: &mut Flags, section: &str, content: &YamlValue) -> Result<(), String> {
+    if is_empty(content) {
+        return Ok(());
+    }
     let YamlValue::Mapping(mapping) = content else { return Err(format!("{section} needs indented keys below it")) };
     for (key, value) in entries(mapping) {
         let name = match (section, key.as_str()) {
@@ -80,60 +98,90 @@ fn add_section(flags: &mut Flags, section: &str, content: &YamlValue) -> Result<
     Ok(())
 }
 
-/// The keys that have a value. etcd reads keys in any case.
+/// etcd reads keys in any case.
 fn entries(mapping: &YamlMapping) -> impl Iterator<Item = (String, &YamlValue)> {
-    mapping.iter().map(|(key, value)| (key.to_lowercase(), &**value)).filter(|(_, value)| !is_empty(value))
+    mapping.iter().map(|(key, value)| (key.to_lowercase(), &**value))
 }
 
 fn is_empty(value: &YamlValue) -> bool {
     match value {
+        YamlValue::Null => true,
         YamlValue::Scalar(text) => text.is_empty(),
         YamlValue::Sequence(items) => items.is_empty(),
         YamlValue::Mapping(mapping) => mapping.is_empty(),
     }
 }
 
+/// In etcd, an empty text replaces the default of a text, as on the command line. Other empty values leave the default.
+fn keeps_default(flag: &Flag, value: &YamlValue) -> bool {
+    let is_text = matches!((flag.kind, value), (Kind::Text | Kind::Choice(_), YamlValue::Scalar(_)));
+    is_empty(value) && !is_text
+}
+
 fn add(flags: &mut Flags, flag: Option<&'static Flag>, key: &str, value: &YamlValue) -> Result<(), String> {
+    if KEYS_WITHOUT_EFFECT.contains(&key) {
+        flags.warnings.push(format!("the key {key} of the configuration file has no effect, as in etcd"));
+        return Ok(());
+    }
     let Some(flag) = flag else { return on_unknown(flags, key, value) };
-    let text = match value {
-        YamlValue::Sequence(items) if matches!(flag.kind, Kind::List | Kind::Urls) => {
-            let items: Option<Vec<String>> = items.iter().map(|item| as_flag_value(flag.kind, item)).collect();
-            items.map(|items| items.join(","))
+    if keeps_default(flag, value) {
+        return Ok(());
+    }
+    let source = format!("the key {key}");
+    let single =
+        |value: &YamlValue| as_flag_value(flag.kind, value).ok_or_else(|| format!("{key} needs a single value"));
+    let all = |items: &[Rc<YamlValue>]| items.iter().map(|item| single(item)).collect::<Result<Vec<String>, String>>();
+    let text = match (flag.kind, value) {
+        (Kind::Names | Kind::Hosts, YamlValue::Sequence(items)) => {
+            flags.set_names(flag, all(items)?, source);
+            return Ok(());
         }
-        _ => as_flag_value(flag.kind, value),
+        (Kind::List | Kind::Urls, YamlValue::Sequence(items)) => all(items)?.join(","),
+        _ => single(value)?,
     };
-    let text = text.ok_or_else(|| format!("{key} needs a single value"))?;
     // Programs that generate the file write this 0, and etcd takes it for the default.
     if flag.name == "self-signed-cert-validity" && text == "0" {
         return Ok(());
     }
-    flags.set(flag, &text, format!("the key {key}"))
+    flags.set(flag, &text, source)
 }
 
 /// Writes a scalar as on the command line. etcd reads YAML 1.1, and durations in nanoseconds.
 fn as_flag_value(kind: Kind, value: &YamlValue) -> Option<String> {
-    let YamlValue::Scalar(text) = value else { return None };
-    Some(match (kind, text.to_ascii_lowercase().as_str()) {
-        (Kind::Switch, "y" | "yes" | "on" | "true") => "true".to_string(),
-        (Kind::Switch, "n" | "no" | "off" | "false") => "false".to_string(),
-        (Kind::Time, _) if text.parse::<i64>().is_ok() => format!("{text}ns"),
-        // Helm writes large numbers with an exponent.
-        (Kind::Signed | Kind::Unsigned, lower) if lower.contains(['.', 'e']) => {
-            text.parse::<f64>().map_or_else(|_| text.clone(), |number| number.to_string())
-        }
-        _ => text.clone(),
+    let text = match value {
+        YamlValue::Null => "",
+        YamlValue::Scalar(text) => text,
+        YamlValue::Sequence(_) | YamlValue::Mapping(_) => return None,
+    };
+    Some(match (kind, text.to_ascii_lowercase().as_str(), whole_number(text)) {
+        (Kind::Switch, "y" | "yes" | "on" | "true", _) => "true".to_string(),
+        (Kind::Switch, "n" | "no" | "off" | "false", _) => "false".to_string(),
+        (Kind::Time, _, Some(number)) => format!("{number}ns"),
+        (Kind::Signed | Kind::Unsigned, _, Some(number)) => number.to_string(),
+        _ => text.to_string(),
     })
 }
 
+/// YAML has Go's integers, and reads other digits as a fraction. Helm writes large numbers with an exponent.
+fn whole_number(text: &str) -> Option<i64> {
+    let fraction = || text.replace('_', "").parse::<f64>().ok().filter(|number| number.fract() == 0.0);
+    values::number(text).ok().or_else(|| fraction().map(|number| number as i64))
+}
+
 fn on_unknown(flags: &mut Flags, key: &str, value: &YamlValue) -> Result<(), String> {
+    if is_empty(value) {
+        return Ok(());
+    }
     let is_off = as_flag_value(Kind::Switch, value).is_some_and(|text| text == "false");
-    let has_such_keys =
-        matches!(value, YamlValue::Mapping(inner) if inner.keys().any(|key| may_be_about_security(key)));
-    if has_such_keys || (may_be_about_security(key) && !is_off) {
+    if has_keys_about_security(value) || (may_be_about_security(key) && !is_off) {
         return Err(format!("the key {key:.80} is unknown here, and may be about security; correct it or remove it"));
     }
     flags.warnings.push(format!("the key {key:.80} of the configuration file is unknown, and has no effect"));
     Ok(())
+}
+
+fn has_keys_about_security(value: &YamlValue) -> bool {
+    matches!(value, YamlValue::Mapping(mapping) if mapping.keys().any(|key| may_be_about_security(key)))
 }
 
 pub fn may_be_about_security(key: &str) -> bool {

@@ -30,7 +30,6 @@ fn describe(effect: Effect) -> (&'static str, &'static str) {
     match effect {
         Effect::Applied(what) => ("takes effect", what),
         Effect::Ignored(why) => ("is ignored", why),
-        Effect::Refused(why) => ("stops the start", why),
         Effect::RefusedWithoutData(why) => ("stops a start without data", why),
     }
 }
@@ -57,8 +56,7 @@ mod tests {
         match effect {
             Effect::Applied(_) => ("Supported flags", "subject"),
             Effect::Ignored(_) => ("Ignored flags and feature gates", "reason"),
-            Effect::Refused(_) => ("Rejected flags", "reason"),
-            Effect::RefusedWithoutData(_) => ("Flags that only a member without data rejects", "reason"),
+            Effect::RefusedWithoutData(_) => ("Rejected flags", "reason"),
         }
     }
 
@@ -81,7 +79,7 @@ mod tests {
             for flag in flags {
                 let label = match flag.effect {
                     Effect::Applied(_) => title,
-                    Effect::Ignored(why) | Effect::Refused(why) | Effect::RefusedWithoutData(why) => why,
+                    Effect::Ignored(why) | Effect::RefusedWithoutData(why) => why,
                 };
                 entries.push((table_of(flag.effect), (label, spellings(dashes, flag).join("`, `"))));
             }

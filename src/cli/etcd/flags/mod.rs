@@ -20,21 +20,27 @@ pub mod values;
 mod variables;
 mod yaml;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use raftkv_base::profile::url_texts;
 use raftkv_base::url::Url;
 use table::Flag;
 use values::Kind;
 
 const CHECKED: &str = "the value was checked when it was set";
 
+/// etcd can't tell this value of `--initial-cluster` from no value. The sample files of its packages have it.
+const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
+
 /// The getters take a flag's newest name, without dashes. They return etcd's default for a flag that is not given.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     given: BTreeMap<&'static str, Given>,
+    /// The flags for URLs that stand on the command line with an empty value. They keep their earlier value or their default.
+    without_urls: BTreeSet<&'static str>,
     /// The default of `--initial-cluster`, which follows from other flags.
     own_cluster: String,
     /// Lines about the sources. They wait here, because the flags configure the log.
@@ -44,12 +50,14 @@ pub struct Flags {
 #[derive(Clone, Debug)]
 struct Given {
     value: String,
+    /// The items of a YAML list. They may contain commas.
+    items: Vec<String>,
     /// The flag, the variable or the key, as the user wrote it.
     source: String,
 }
 
 fn row(name: &str) -> &'static Flag {
-    table::find(name).expect("the program asks only for flags of the table")
+    table::find(name).or(table::find_file_only(name)).expect("the program asks only for flags of the table")
 }
 
 impl Flags {
@@ -71,7 +79,7 @@ impl Flags {
 
     /// Reports the flags and variables that this file replaces.
     fn supersede(&mut self, others: impl Iterator<Item = (&'static Flag, Given)>) -> Result<(), String> {
-        for (flag, Given { value, source }) in others {
+        for (flag, Given { value, source, .. }) in others {
             if flag.name == "config-file" || flag.kind.are_equal(self.text(flag.name), &value) {
                 continue;
             }
@@ -85,22 +93,37 @@ impl Flags {
     }
 
     fn with_own_cluster(mut self) -> Flags {
+        if self.text("name") != row("name").default && self.text("initial-cluster") == DEFAULT_CLUSTER {
+            self.given.remove("initial-cluster");
+        }
         let urls = self.urls("initial-advertise-peer-urls");
         let entries: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.text("name"))).collect();
         self.own_cluster = entries.join(",");
         self
     }
 
-    /// The last value of a flag counts. Only feature gates add up.
+    /// The last value of a flag counts. Feature gates add up, and a list of URLs outlasts an empty value or one of its own URLs.
     fn set(&mut self, flag: &'static Flag, value: &str, source: String) -> Result<(), String> {
         flag.kind.check(value).map_err(|why| format!("invalid value {value:?} for {source}: {why}"))?;
         let value = match flag.kind {
-            Kind::Choice(_) if value.is_empty() => flag.default.to_string(),
+            Kind::Urls if value.is_empty() => {
+                self.without_urls.insert(flag.name);
+                return Ok(());
+            }
+            Kind::Urls
+                if self.is_given(flag.name) && url_texts(&self.urls(flag.name)).iter().any(|url| url == value) =>
+            {
+                return Ok(());
+            }
             Kind::Gates if self.is_given(flag.name) => format!("{},{value}", self.text(flag.name)),
             _ => value.to_string(),
         };
-        self.given.insert(flag.name, Given { value, source });
+        self.given.insert(flag.name, Given { value, items: Vec::new(), source });
         Ok(())
+    }
+
+    fn set_names(&mut self, flag: &'static Flag, items: Vec<String>, source: String) {
+        self.given.insert(flag.name, Given { value: items.join(","), items, source });
     }
 
     pub fn is_given(&self, name: &str) -> bool {
@@ -129,7 +152,13 @@ impl Flags {
     }
 
     pub fn list(&self, name: &str) -> Vec<&str> {
-        values::list(self.text(name))
+        let flag = row(name);
+        match (self.given.get(flag.name), flag.kind) {
+            (Some(given), _) if !given.items.is_empty() => given.items.iter().map(String::as_str).collect(),
+            (_, Kind::Names) if self.text(name).is_empty() => Vec::new(),
+            (_, Kind::Names | Kind::Hosts) => self.text(name).split(',').collect(),
+            _ => values::list(self.text(name)),
+        }
     }
 
     /// Sorted, and without duplicates.

@@ -1,8 +1,8 @@
 //! Every flag of etcd 3.4 to 3.7, and its effect here. The parsers, `--help` and the manual's page `etcd-flags` follow this table.
 
-use Effect::{Applied, Ignored, Refused, RefusedWithoutData};
+use Effect::{Applied, Ignored, RefusedWithoutData};
 
-use super::values::Kind::{self, Choice, Gates, List, Signed, Switch, Text, Time, Unsigned, Urls};
+use super::values::Kind::{self, Choice, Gates, Hosts, List, Names, Signed, Switch, Text, Time, Unsigned, Urls};
 
 /// Each variant has its explanation. etcd's default, and a value that turns a feature off, never stop the start.
 #[derive(Clone, Copy, Debug)]
@@ -10,7 +10,6 @@ pub enum Effect {
     Applied(&'static str),
     /// The log gets one line.
     Ignored(&'static str),
-    Refused(&'static str),
     /// Like etcd, a member that has data ignores the flag.
     RefusedWithoutData(&'static str),
 }
@@ -53,6 +52,10 @@ pub fn all() -> impl Iterator<Item = &'static Flag> {
 pub fn find(spelling: &str) -> Option<&'static Flag> {
     let later_name = spelling.strip_prefix(EXPERIMENTAL);
     all().find(|flag| flag.name == spelling || (flag.was_experimental && later_name == Some(flag.name)))
+}
+
+pub fn find_file_only(name: &str) -> Option<&'static Flag> {
+    FILE_ONLY.iter().find(|flag| flag.name == name)
 }
 
 impl Flag {
@@ -123,7 +126,7 @@ const PORTS: &[Flag] = &[
     flag("raft-write-timeout", Time, "5s", OWN_DEADLINES),
 ];
 
-/// No flag of this group may be ignored.
+/// No flag of this group may be ignored while it has an effect in etcd.
 #[rustfmt::skip]
 pub const SECURITY: &[Flag] = &[
     flag("cert-file", Text, "", Applied("the certificate of the client URLs")),
@@ -133,7 +136,7 @@ pub const SECURITY: &[Flag] = &[
     flag("trusted-ca-file", Text, "", Applied("each client needs a certificate of these authorities")),
     flag("client-cert-auth", Switch, "false", Applied("the common name of a client's certificate is its user")),
     flag("client-crl-file", Text, "", Applied("the revoked certificates of clients")),
-    flag("client-cert-allowed-hostname", List, "", Applied("a client's certificate needs one of these hosts")),
+    flag("client-cert-allowed-hostname", Names, "", Applied("a client's certificate needs one of these hosts")),
     flag("auto-tls", Switch, "false", Applied("makes a self-signed certificate for the client URLs")),
     flag("peer-cert-file", Text, "", Applied("the certificate of the peer URLs")),
     flag("peer-key-file", Text, "", Applied("the key of `--peer-cert-file`")),
@@ -142,8 +145,8 @@ pub const SECURITY: &[Flag] = &[
     flag("peer-trusted-ca-file", Text, "", Applied("each peer needs a certificate of these authorities")),
     flag("peer-client-cert-auth", Switch, "false", Applied("each peer needs a certificate")),
     flag("peer-crl-file", Text, "", Applied("the revoked certificates of peers")),
-    flag("peer-cert-allowed-cn", List, "", Applied("a peer's certificate needs one of these common names")),
-    flag("peer-cert-allowed-hostname", List, "", Applied("a peer's certificate needs one of these hosts")),
+    flag("peer-cert-allowed-cn", Names, "", Applied("a peer's certificate needs one of these common names")),
+    flag("peer-cert-allowed-hostname", Names, "", Applied("a peer's certificate needs one of these hosts")),
     graduated("peer-skip-client-san-verification", Switch, "false", Applied("the certificate of a dialing peer needs no host of its URLs")),
     flag("peer-auto-tls", Switch, "false", Applied("makes a self-signed certificate for the peer URLs")),
     flag("self-signed-cert-validity", Unsigned, "1", Applied("the years for which a self-signed certificate is valid")),
@@ -151,19 +154,23 @@ pub const SECURITY: &[Flag] = &[
     flag("tls-min-version", Text, "TLS1.2", Applied("`TLS1.2` or `TLS1.3`")),
     flag("tls-max-version", Text, "", Applied("`TLS1.2` or `TLS1.3`")),
     flag("cors", List, "*", Applied("the origins whose pages may call the gateway; none unless the flag is given")),
-    flag("host-whitelist", List, "*", Applied("the hosts that a URL without TLS accepts; the node's own unless the flag is given")),
+    flag("host-whitelist", Hosts, "*", Applied("the hosts that a URL without TLS accepts; the node's own unless the flag is given")),
     flag("enable-grpc-gateway", Switch, "true", Applied("serves the JSON gateway, and raftkv's page and `/v1/`")),
-    flag("auth-token", Text, "simple", Applied("`simple`, or `jwt` with `priv-key`: tokens then end after `ttl` and with that key, but are not JWTs")),
+    flag("auth-token", Text, "simple", Applied("`simple`, or `jwt` with `priv-key`: tokens then end after `ttl` and with that key, but are not JWTs. An empty value stops the start")),
     flag("auth-token-ttl", Unsigned, "300", Applied("if given, a `simple` token ends this many seconds after its login")),
-    flag("bcrypt-cost", Unsigned, "10", Applied("the minimum cost of new hashes. raftkv uses 10, so a higher cost stops the start")),
-    flag("discovery-insecure-transport", Switch, "true", Refused(NO_DISCOVERY)),
-    flag("discovery-insecure-skip-tls-verify", Switch, "false", Refused(NO_DISCOVERY)),
-    flag("discovery-cert", Text, "", Refused(NO_DISCOVERY)),
-    flag("discovery-key", Text, "", Refused(NO_DISCOVERY)),
-    flag("discovery-cacert", Text, "", Refused(NO_DISCOVERY)),
-    flag("discovery-user", Text, "", Refused(NO_DISCOVERY)),
-    flag("discovery-password", Text, "", Refused(NO_DISCOVERY)),
+    flag("bcrypt-cost", Unsigned, "10", Applied("the minimum cost of new hashes. raftkv uses 10, so a cost from 11 to 31 stops the start")),
+    flag("discovery-insecure-transport", Switch, "true", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-insecure-skip-tls-verify", Switch, "false", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-cert", Text, "", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-key", Text, "", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-cacert", Text, "", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-user", Text, "", RefusedWithoutData(NO_DISCOVERY)),
+    flag("discovery-password", Text, "", RefusedWithoutData(NO_DISCOVERY)),
 ];
+
+/// The settings that only the YAML file has. They get the names that their flags would have.
+const FILE_ONLY: &[Flag] =
+    &[flag("client-cert-allowed-cn", Names, "", Applied("a client's certificate needs one of these common names"))];
 
 #[rustfmt::skip]
 const STORAGE: &[Flag] = &[
@@ -238,7 +245,7 @@ const OLD: &[Flag] = &[
     flag("enable-v2", Switch, "false", NO_V2),
     flag("experimental-enable-v2v3", Text, "", NO_V2),
     flag("v2-deprecation", Text, "write-only", NO_V2),
-    flag("proxy", Choice(&["off", "readonly", "on"]), "off", Refused("raftkv has no proxy mode; give the clients the URLs of the members")),
+    flag("proxy", Choice(&["off", "readonly", "on"]), "off", RefusedWithoutData("raftkv has no proxy mode; give the clients the URLs of the members")),
     flag("proxy-failure-wait", Unsigned, "5000", NO_PROXY),
     flag("proxy-refresh-interval", Unsigned, "30000", NO_PROXY),
     flag("proxy-dial-timeout", Unsigned, "1000", NO_PROXY),

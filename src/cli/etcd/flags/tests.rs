@@ -16,7 +16,7 @@ fn with_variables(line: &str, variables: &[(&str, &str)]) -> Result<Flags, Strin
 fn no_flag_about_security_is_ignored() {
     for flag in table::all().chain(table::GATES) {
         if file::may_be_about_security(flag.name) || flag.name == "strict-reconfig-check" {
-            assert!(matches!(flag.effect, Effect::Applied(_) | Effect::Refused(_)), "{}", flag.name);
+            assert!(matches!(flag.effect, Effect::Applied(_) | Effect::RefusedWithoutData(_)), "{}", flag.name);
         }
     }
 }
@@ -26,7 +26,8 @@ fn each_flag_has_one_row_and_its_default_never_stops_the_start() {
     for flag in table::all() {
         assert_eq!(table::all().filter(|other| other.name == flag.name).count(), 1, "{}", flag.name);
         let lines = checks::check(&Flags::of(&format!("--{}={}", flag.name, flag.default))).unwrap();
-        assert_eq!(lines.len(), usize::from(matches!(flag.effect, Effect::Ignored(_))), "{}", flag.name);
+        let warns = matches!(flag.effect, Effect::Ignored(_)) || flag.kind == Kind::Names;
+        assert_eq!(lines.len(), usize::from(warns), "{}", flag.name);
     }
 }
 
@@ -73,7 +74,7 @@ fn flags_that_cannot_work_stop_the_start() {
         ("--discovery-cert x", "no discovery"),
         ("--listen-client-urls http://127.0.0.1:1", "--advertise-client-urls is required"),
         ("--listen-peer-urls http://db.test:1", "expected IP"),
-        ("--listen-peer-urls=", "needs a URL"),
+        ("--listen-peer-urls=,", "needs a URL"),
         ("--heartbeat-interval 0", "at least 1 ms"),
         ("--heartbeat-interval 201", "5 times"),
         ("--election-timeout 18446744073709551615", "too long"),
@@ -190,4 +191,106 @@ fn a_faulty_file_gets_an_error_and_no_panic() {
     for end in 0..FILE.len() {
         let _ = file::parse(&FILE.as_bytes()[..end]);
     }
+}
+
+#[test]
+fn a_list_of_urls_outlasts_an_empty_value_and_one_of_its_own_urls() {
+    for (first, second, expected) in [
+        ("", "", "http://localhost:2380"),
+        ("http://a:1", "", "http://a:1"),
+        ("http://a:1,http://b:1", "http://b:1", "http://a:1,http://b:1"),
+        ("http://a:1,http://b:1", "http://c:1", "http://c:1"),
+        ("", "HTTP://user:secret@a:1?query#fragment", "http://a:1"),
+    ] {
+        let flags = Flags::of(&format!("--initial-advertise-peer-urls={first} --initial-advertise-peer-urls={second}"));
+        assert_eq!(url_texts(&flags.urls("initial-advertise-peer-urls")).join(","), expected);
+    }
+    let flags = with_variables("--listen-client-urls=http://127.0.0.1:1 --advertise-client-urls=", &[]).unwrap();
+    assert_eq!(flags.text("advertise-client-urls"), "http://localhost:2379");
+    assert!(values::url("http://a:1/path@b:1").is_err());
+}
+
+#[test]
+fn the_default_cluster_follows_the_name_even_if_it_is_written_out() {
+    let flags = with_variables("--name a", &[("ETCD_INITIAL_CLUSTER", DEFAULT_CLUSTER)]).unwrap();
+    assert_eq!(flags.text("initial-cluster"), "a=http://localhost:2380");
+}
+
+#[test]
+fn a_default_url_that_etcd_would_replace_gets_a_warning() {
+    for (host, count) in [("0.0.0.0", 1), ("127.0.0.1", 0)] {
+        let lines = checks::check(&Flags::of(&format!("--listen-peer-urls=http://{host}:1"))).unwrap();
+        assert_eq!(lines.len(), count, "{lines:?}");
+    }
+}
+
+#[test]
+fn both_names_of_a_flag_may_be_set_unless_they_disagree_about_an_effect() {
+    let start = |line, name, value| with_variables(line, &[(name, value)]).map(drop);
+    assert_eq!(start("--experimental-max-learners=2", "ETCD_MAX_LEARNERS", "0x2"), Ok(()));
+    assert_eq!(start("--corrupt-check-time=1m", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME", "2m"), Ok(()));
+    assert!(start("--experimental-max-learners=2", "ETCD_MAX_LEARNERS", "3").is_err());
+    assert!(start("--max-learners=2", "ETCD_MAX_LEARNERS", "2").is_err());
+}
+
+#[test]
+fn allowed_names_count_as_they_are_written() {
+    for (value, expected, warnings) in [
+        ("['Acme, Inc', b]", &["Acme, Inc", "b"][..], 0),
+        ("['']", &[""], 1),
+        ("[~]", &[""], 1),
+        ("','", &["", ""], 1),
+        ("'a, b'", &["a", " b"], 1),
+        ("[]", &[], 0),
+        ("", &[], 0),
+    ] {
+        let flags = file::parse(format!("peer-transport-security:\n  allowed-cn: {value}").as_bytes()).unwrap();
+        assert_eq!(flags.list("peer-cert-allowed-cn"), expected, "{value}");
+        assert_eq!(checks::check(&flags).unwrap().len(), warnings, "{value}");
+    }
+    let flags = Flags::of("--peer-cert-allowed-cn= --host-whitelist=");
+    assert_eq!((flags.list("peer-cert-allowed-cn"), flags.list("host-whitelist")), (vec![], vec![""]));
+    assert!(!file::parse(b"host-whitelist: ''").unwrap().is_given("host-whitelist"));
+}
+
+#[test]
+fn an_empty_text_in_a_file_is_a_value_and_null_is_none() {
+    for (values, expected) in [(["''", "\"\"", "!!str", "|"], ""), (["", "~", "null", "!!null ''"], "simple")] {
+        for value in values {
+            let flags = file::parse(format!("auth-token: {value}\nname: a").as_bytes()).unwrap();
+            assert_eq!(flags.text("auth-token"), expected, "{value}");
+        }
+    }
+    let flags = file::parse(b"initial-cluster: ''\ninitial-cluster-token: ''\nlisten-peer-urls: ''").unwrap();
+    assert_eq!(Vec::from_iter(flags.given.into_keys()), ["initial-cluster", "initial-cluster-token"]);
+}
+
+#[test]
+fn a_file_has_the_numbers_of_yaml_also_for_durations() {
+    for (text, number) in [("0x1e", 30), ("010", 8), ("09", 9), ("1_000", 1000), ("1_0.0", 10), ("5e9", 5_000_000_000)]
+    {
+        let flags = file::parse(format!("max-wals: {text}\ncorrupt-check-time: {text}").as_bytes()).unwrap();
+        assert_eq!(flags.number("max-wals"), number, "{text}");
+        assert_eq!(flags.duration("corrupt-check-time").as_nanos(), number as u128, "{text}");
+    }
+    assert!(file::parse(b"max-wals: 1.5").is_err());
+}
+
+#[test]
+fn a_file_merges_lists_of_mappings_and_passes_over_the_parts_that_etcd_ignores() {
+    let content = "<<: [{name: a}, {name: b, data-dir: d}]
+peer-skip-client-san-verification: true
+client-transport-security: {skip-client-san-verification: true}
+---
+name: c";
+    let flags = file::parse(content.as_bytes()).unwrap();
+    assert_eq!([flags.text("name"), flags.text("data-dir")], ["a", "d"]);
+    assert_eq!((flags.given.len(), flags.warnings.len()), (2, 3));
+}
+
+#[test]
+fn a_file_may_have_a_tab_after_a_key_and_a_closing_bracket_below_a_key() {
+    let content = "name:\ta\nlog-outputs: [\n  b,\n]\npeer-transport-security:\n  allowed-cn:\t[\n    c\n  ]\n";
+    let flags = file::parse(content.as_bytes()).unwrap();
+    assert_eq!(["name", "log-outputs", "peer-cert-allowed-cn"].map(|name| flags.text(name)), ["a", "b", "c"]);
 }

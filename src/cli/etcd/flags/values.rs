@@ -15,9 +15,14 @@ pub enum Kind {
     Unsigned,
     Signed,
     Time,
+    /// Spaces around the items, and empty items, don't count.
     List,
+    /// The names that may connect. Each item counts as it is written, because a tidied list would admit more than in etcd.
+    Names,
+    /// Like [`Kind::Names`], but an empty value is one empty item, which admits nobody.
+    Hosts,
     Urls,
-    /// An empty value stands for the default.
+    /// One of these words, or nothing.
     Choice(&'static [&'static str]),
     Gates,
     /// The flag stands alone, or has any value after `=`.
@@ -27,7 +32,7 @@ pub enum Kind {
 impl Kind {
     pub fn check(self, text: &str) -> Result<(), String> {
         match self {
-            Kind::Text | Kind::List | Kind::Any => Ok(()),
+            Kind::Text | Kind::List | Kind::Names | Kind::Hosts | Kind::Any => Ok(()),
             Kind::Switch => switch(text).map(drop),
             Kind::Unsigned if text.starts_with('-') => Err("use a whole number from 0 on".to_string()),
             Kind::Unsigned | Kind::Signed => number(text).map(drop),
@@ -111,8 +116,18 @@ pub fn list(text: &str) -> Vec<&str> {
 }
 
 pub fn urls(text: &str) -> Result<Vec<Url>, String> {
-    let sorted: BTreeSet<Url> = list(text).into_iter().map(str::parse).collect::<Result<_, _>>()?;
+    let sorted: BTreeSet<Url> = list(text).into_iter().map(url).collect::<Result<_, _>>()?;
     Ok(Vec::from_iter(sorted))
+}
+
+/// etcd accepts a user, a query and a fragment. They change neither the address on which it listens nor the one that it dials.
+pub fn url(text: &str) -> Result<Url, String> {
+    text.parse().or_else(|why| {
+        let Some((scheme, rest)) = text.split_once("://") else { return Err(why) };
+        let authority = rest.split(['?', '#']).next().unwrap_or_default();
+        let address = authority.rsplit_once('@').filter(|(user, _)| !user.contains('/'));
+        format!("{scheme}://{}", address.map_or(authority, |(_, address)| address)).parse()
+    })
 }
 
 pub fn gates(text: &str) -> Result<Vec<(&'static Flag, &str)>, String> {

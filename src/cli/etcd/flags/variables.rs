@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use super::table::{self, Flag};
+use super::table::{self, Effect, Flag};
 use super::{Flags, Given};
 
 const PREFIX: &str = "ETCD_";
@@ -43,12 +43,16 @@ pub fn add(flags: &mut Flags, variables: &Variables) -> Result<(), String> {
             flags.warnings.push(unrecognized(variable));
             continue;
         };
-        if let Some(Given { source, .. }) = flags.given.get(flag.name) {
+        let value = value.to_str().ok_or_else(|| format!("{variable} is not UTF-8"))?;
+        if let Some(given) = flags.given.get(flag.name) {
+            if is_for_other_version(flag, given, variable, value) {
+                continue;
+            }
             return Err(format!(
-                "conflicting environment variable is shadowed: {variable} and {source} are both set; remove one"
+                "conflicting environment variable is shadowed: {variable} and {} are both set; remove one",
+                given.source
             ));
         }
-        let value = value.to_str().ok_or_else(|| format!("{variable} is not UTF-8"))?;
         if value.ends_with('\r') {
             flags
                 .warnings
@@ -59,10 +63,18 @@ pub fn add(flags: &mut Flags, variables: &Variables) -> Result<(), String> {
     Ok(())
 }
 
+/// Most versions of etcd know a flag either with or without `experimental-`, so one environment may have both names.
+fn is_for_other_version(flag: &Flag, given: &Given, variable: &str, value: &str) -> bool {
+    let is_experimental = |spelling: &str| spelling.to_ascii_lowercase().contains("experimental");
+    let agrees = matches!(flag.effect, Effect::Ignored(_)) || flag.kind.are_equal(&given.value, value);
+    is_experimental(&given.source) != is_experimental(variable) && agrees
+}
+
 /// The variables that stand for flags. Their values may be invalid.
 pub fn unchecked(variables: &Variables) -> impl Iterator<Item = (&'static Flag, Given)> {
     variables.iter().filter_map(|(variable, value)| {
-        Some((flag_of(variable)?, Given { value: value.to_string_lossy().into_owned(), source: variable.clone() }))
+        let value = value.to_string_lossy().into_owned();
+        Some((flag_of(variable)?, Given { value, items: Vec::new(), source: variable.clone() }))
     })
 }
 
