@@ -5,6 +5,7 @@
 //! | `inbound`, `credit` | the connections on which peers send; the backpressure on them |
 //! | `links`, `link_queue` | the connections on which this node sends; their queues |
 //! | `handshake` | the checks of a hello, and of its answer |
+//! | `own_view` | the peer URLs while this node joins; its own address after an update |
 //! | `query`, `report` | the hello that asks for the members; its answer |
 //! | `addresses`, `dial` | the addresses of a peer; their look-up, and the pauses between attempts |
 //! | `duplicates` | the choice between two processes with one node id |
@@ -17,6 +18,7 @@ pub(crate) mod handshake;
 mod inbound;
 pub(crate) mod link_queue;
 pub(crate) mod links;
+mod own_view;
 pub(crate) mod query;
 mod report;
 
@@ -157,7 +159,7 @@ impl Peers {
 
     pub fn on_set_members(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, known: KnownMembers) {
         self.roster.change(|roster| roster.known = known.clone());
-        let before = std::mem::replace(&mut self.me.known, known);
+        let before = self.me.set_known(known);
         if (before.index, &before.members) == (self.me.known.index, &self.me.known.members) {
             return; // the links to nodes that know later members stay, too
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use log::Level;
 use raftkv_base::limits::DATA_REPORT_INTERVAL;
-use raftkv_base::{Member, Moment, NodeId, Role};
+use raftkv_base::{LogIndex, Member, Moment, NodeId, Role};
 use raftkv_raft::RoleChange;
 use raftkv_replica::{Effects, Replica, describe_silence};
 use raftkv_shared::events::FromNet;
@@ -15,6 +15,10 @@ use crate::limits::{NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::logging::journal";
+
+/// A node that has lost its directory waits in the same way, and must not form a second cluster.
+const WITHOUT_A_FOUNDER: &str = ". To start without a member, restart all others without it in --peer, and add it later; \
+                                 do that only if this cluster has never run";
 
 pub struct OperatorLog {
     links: LinkLines,
@@ -171,8 +175,16 @@ impl OperatorLog {
         }
         leaderless.reported = now;
         let seconds = now.since(leaderless.since).as_secs();
-        Some(format!("no leader for {seconds} s; {}; {}", replica.why_no_leader(), replica.describe_missing_peers()))
+        let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers());
+        let way_out = if waits_for_founders(replica) { WITHOUT_A_FOUNDER } else { "" };
+        Some(format!("no leader for {seconds} s; {why}; {missing}{way_out}"))
     }
+}
+
+fn waits_for_founders(replica: &Replica) -> bool {
+    let view = replica.view();
+    let is_founder = view.members.is_voter(replica.id()) && view.members.voters.len() > 1;
+    is_founder && view.last == LogIndex::ZERO && !replica.health().suspect
 }
 
 /// An election after a loss of data is a warning, because acknowledged writes may be lost.
@@ -249,14 +261,11 @@ mod tests {
         assert_eq!(operator_log.missing(at_ms(5999), &rig.replica), None);
         let report = operator_log.missing(at_ms(6000), &rig.replica).expect("it is time");
         assert!(report.starts_with("no leader for 5 s; a new cluster forms once all"), "{report}");
-        assert!(report.ends_with("; node 2 at h:2: connection refused"), "{report}");
+        assert!(report.contains("; node 2 at h:2: connection refused. To start without a member"), "{report}");
         assert_eq!(operator_log.missing(at_ms(10_999), &rig.replica), None);
         hear(&mut rig, link_up(2));
         let report = operator_log.missing(at_ms(11_000), &rig.replica).expect("it is time again");
-        assert!(
-            report.starts_with("no leader for 10 s; ") && report.ends_with("; all peers are connected"),
-            "{report}"
-        );
+        assert!(report.starts_with("no leader for 10 s; ") && report.contains("; all peers are connected"), "{report}");
 
         // A leader resets the count.
         rig.follow();

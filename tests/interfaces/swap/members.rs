@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Member, free_address, members, start_all};
+use super::{Member, free_address, initial_cluster, members, start_all};
 use crate::common::RAFTKV;
 use crate::common::site::eventually;
 
@@ -144,6 +144,102 @@ fn a_member_moves_to_updated_urls_whether_it_ran_during_the_update_or_not() {
         member.start();
         assert_eq!(entry(member, member)["peerURLs"], json!(urls));
     }
+}
+
+/// The new member gets the entry with the old URL long before the update.
+#[test]
+fn a_new_member_joins_after_an_update_although_the_log_begins_with_a_dead_url_of_another_scheme() {
+    let mut one = Member::new("one");
+    one.flag("--peer-auto-tls").start();
+    fs::write(one.dir().join("large"), format!("PUT large {}\n", "v".repeat(1 << 20)).repeat(12)).unwrap();
+    raftkv(&one, "import large");
+    let (id, url) = (id(&one, &one), format!("https://{}", free_address()));
+    one.etcdctl(&["member", "update", &id, "--peer-urls", &url]);
+    one.stop();
+    one.peer_url = url;
+    one.start();
+    for is_interrupted in [false, true] {
+        let mut new = Member::new("new");
+        new.peer_url = format!("https://{}", new.peer_address());
+        add(&one, new.flag("--peer-auto-tls"), &["--learner"]);
+        if is_interrupted {
+            new.spawn();
+            new.wait_for_log(" of nodes ");
+            new.stop();
+        }
+        new.start();
+        one.etcdctl(&["member", "remove", &self::id(&one, &new)]);
+    }
+}
+
+#[test]
+fn a_new_member_joins_after_the_only_member_has_moved_and_was_updated_afterwards() {
+    let [source] = running();
+    raftkv(&source, "backup file");
+    let mut restored = Member::new("restored");
+    fs::copy(source.dir().join("file"), restored.dir().join("file")).unwrap();
+    raftkv(&restored, &format!("restore file --data-dir data --address {}", free_address()));
+    // Without this flag, the member keeps the address of the restore.
+    let mut command = restored.command();
+    command.args(["--data-dir=data", "--name=restored", "--listen-peer-urls", &restored.peer_url]);
+    command.args(["--listen-client-urls", &restored.client_url, "--advertise-client-urls", &restored.client_url]);
+    restored.spawn_command(command);
+    restored.wait_until_ready();
+    restored.etcdctl(&["member", "update", "1", "--peer-urls", &restored.peer_url]);
+
+    let mut moved = source;
+    let id = entry(&moved, &moved)["ID"].to_string();
+    moved.stop();
+    moved.peer_url = format!("http://{}", free_address());
+    moved.start();
+    raftkv(&moved, &format!("member move {id} {}", moved.peer_address()));
+
+    for first in [restored, moved] {
+        let mut new = Member::new("new");
+        add(&first, &mut new, &[]);
+        new.start();
+        assert_eq!(new.etcdctl(&["get", "k"]), "k\nv\n");
+    }
+}
+
+#[test]
+fn a_new_cluster_starts_without_a_missing_member_in_the_way_that_its_log_names() {
+    let mut all = members(3);
+    let mut missing = all.pop().unwrap();
+    all.iter_mut().for_each(Member::spawn);
+    all[0].wait_for_log("To start without a member, restart all others without it in --initial-cluster");
+    let smaller = format!("--initial-cluster={}", initial_cluster(&all));
+    for member in &mut all {
+        member.stop();
+        member.flag(&smaller).spawn();
+    }
+    all.iter_mut().for_each(Member::wait_until_ready);
+    all[0].etcdctl(&["put", "k", "v"]);
+    add(&all[0], &mut missing, &[]);
+    missing.start();
+    assert_eq!(missing.etcdctl(&["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_restored_cluster_starts_without_a_missing_member_in_the_way_that_its_log_names() {
+    let [source] = running();
+    let snapshot = source.dir().join("snapshot").display().to_string();
+    source.etcdctl(&["snapshot", "save", &snapshot]);
+    let restore_and_spawn = |member: &mut Member, cluster: &str| {
+        let place = ["--data-dir=data", "--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url];
+        member.etcdctl(&[&["snapshot", "restore", &snapshot, "--initial-cluster", cluster], &place[..]].concat());
+        member.spawn();
+    };
+    let mut all = members(3);
+    let whole = initial_cluster(&all);
+    all.pop();
+    all.iter_mut().for_each(|member| restore_and_spawn(member, &whole));
+    all[0].wait_for_log("To start without a lost member");
+    all.iter_mut().for_each(lose_volume);
+    let smaller = initial_cluster(&all);
+    all.iter_mut().for_each(|member| restore_and_spawn(member, &smaller));
+    all[0].wait_until_ready();
+    assert_eq!(all[0].etcdctl(&["get", "k"]), "k\nv\n");
 }
 
 #[test]

@@ -54,13 +54,29 @@ impl NamedMember {
         if !me.known.members.is_voter(me.id) {
             return Vec::new();
         }
-        let query =
-            MemberQuery { id: me.id, address: Arc::clone(&me.advertise), certificates: self.certificates.clone() };
-        self.other_urls.iter().map(|url| CheckedPeer::Url(url.clone(), query.clone())).collect()
+        self.other_urls.iter().map(|url| CheckedPeer::Url(url.clone(), self.query(me))).collect()
+    }
+
+    fn query(&self, me: &Me) -> MemberQuery {
+        MemberQuery { id: me.id, address: Arc::clone(&me.advertise), certificates: self.certificates.clone() }
+    }
+
+    /// A member that was stopped while it joined has only the early part of the log, with the peer URLs of that time.
+    fn ask_for_profiles(&self, me: &mut Me) {
+        let reports = self.query(me).ask_all(&self.other_urls).into_iter().flatten().map(|answer| answer.report);
+        let newer = reports.filter(|report| report.index > me.known.index);
+        let listed = newer.filter_map(|report| Some((report.index, report.members?)));
+        let own_cluster = listed.filter(|(_, members)| members.cluster == me.known.members.cluster);
+        if let Some((_, members)) = own_cluster.max_by_key(|(index, _)| *index) {
+            me.prefer_profiles(&members.profiles);
+        }
     }
 
     /// Replaces the address from the options by that in the log, and logs the result.
     pub(super) fn take_listed_address(&self, me: &mut Me) {
+        if self.start == MemberStart::Resume && me.is_catching_up() {
+            self.ask_for_profiles(me);
+        }
         let urls = self.settings.peer_urls_in(&me.known.members, me.id);
         if let Some(url) = urls.first() {
             me.advertise = Arc::from(url.address.as_str());
