@@ -11,9 +11,14 @@ use crate::output;
 
 /// The user of the password, the token or the certificate. `None`: the client has no user.
 pub fn user(client: &mut Client) -> Result<Option<UserInfo>, Error> {
-    // The answer to an empty login names the user of the certificate.
-    let credentials = login::credentials().unwrap_or_else(|| Credentials::token(""));
-    match client.call(&Request::Login(Box::new(credentials))) {
+    let log_in = |client: &mut Client, credentials| client.call(&Request::Login(Box::new(credentials)));
+    let answer = match login::credentials() {
+        Some(credentials) => log_in(client, credentials),
+        // The answer to an empty login names the user of the certificate. A client keeps its login, and then refuses each node
+        // of a version without users. So another client asks.
+        None => log_in(&mut client.sibling(client.settings().clone()), Credentials::token("")),
+    };
+    match answer {
         Ok(Outcome::LoggedIn(identity)) if identity.user.is_empty() => Ok(None),
         Ok(Outcome::LoggedIn(identity)) => user::find(client, &identity.user),
         Ok(_) => Err(another_answer()),
