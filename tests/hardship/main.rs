@@ -16,7 +16,7 @@
 //! | `members` | replaced by nodes with empty directories | |
 //! | `quota` | a tenth of a core at full load | root, a cgroup with a quota |
 //! | `slow` | eight kinds of delays, whose causes the nodes must name | for three of them: as `network`, `disks` and `quota` |
-//! | `upgrade` | restarted with a newer version, one after the other | `tools/upgrade` |
+//! | `upgrade` | restarted with a newer version, one after the other; asked by its commands | `tools/upgrade` |
 //!
 //! A test that can't run reports the reason. `tools/long` runs each test many times; otherwise it runs once.
 //!

@@ -1,13 +1,14 @@
-//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/upgrade` runs this test.
+//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/upgrade` runs these tests for each release.
 //! `RAFTKV_NEW` may name another build of this version.
 
 use std::fs;
+use std::process::Command;
 
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
-use crate::common::Processes;
 use crate::common::site::eventually;
 use crate::common::talk::netcat;
+use crate::common::{Processes, RAFTKV};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The node runs the old program from its next start on.
@@ -131,4 +132,91 @@ fn a_cluster_is_upgraded_under_load_one_node_after_the_other() {
         cluster.start_all();
         under_load(Load::default(), cluster, upgrade)
     });
+}
+
+/// For each release: its data format, and the commands that its nodes were the first to serve, with a part of their output.
+/// `$ROUND` keeps the keys and files of two runs apart.
+const COMMANDS: [(u32, &[(&str, &str)]); 4] = [
+    (
+        2,
+        &[
+            ("raftkv put $ROUND/a first && raftkv get $ROUND/a", "first"),
+            ("raftkv list $ROUND/", "/a"),
+            ("raftkv put $ROUND/gone 1 && raftkv delete $ROUND/gone && raftkv get $ROUND/gone", "(nil)"),
+            ("printf 'PUT line typed\\nGET line\\n' | raftkv client", "typed"),
+            ("raftkv status", "leader"),
+            ("raftkv status --json", "\"leader\""),
+        ],
+    ),
+    (
+        6,
+        &[
+            ("raftkv list $ROUND/ --values", "first"),
+            ("raftkv get $ROUND/a --read any --trace", "first"),
+            ("raftkv add $ROUND/sum 41", "41"),
+            ("echo PUT $ROUND/txn whole | raftkv txn && raftkv get $ROUND/txn", "whole"),
+            ("raftkv put $ROUND/once 1 --once $(raftkv session):1", "OK"),
+            ("raftkv put $ROUND/brief 1 --lease $(raftkv lease grant 1h) && raftkv expiry $ROUND/brief", ""),
+            ("raftkv watch $ROUND/a --from 1 --limit 1", "first"),
+            ("raftkv lock $ROUND/lock -- echo held", "held"),
+            ("raftkv export", "/a first"),
+            ("raftkv export $ROUND/ --json", "\"value\":\"first\""),
+            ("echo PUT $ROUND/in imported | raftkv import && raftkv get $ROUND/in", "imported"),
+            (
+                "raftkv backup $ROUND.backup && raftkv verify $ROUND.backup && raftkv export --from $ROUND.backup",
+                "/a first",
+            ),
+            ("raftkv member demote 3 && raftkv member list && raftkv member promote 3", "learner"),
+            ("raftkv transfer && raftkv status --latency && raftkv status --safe-to-stop 1", ""),
+            ("raftkv scrub && raftkv snapshot && raftkv support $ROUND.tar.gz", ""),
+        ],
+    ),
+    (
+        11,
+        &[
+            ("raftkv history $ROUND/a", "first"),
+            ("raftkv put $ROUND/a second && raftkv diff $ROUND/ --from-backup $ROUND.backup", "second"),
+            ("raftkv revert $ROUND/ --from-backup $ROUND.backup --yes && raftkv get $ROUND/a", "first"),
+            ("raftkv role add $ROUND && raftkv role list", "round"),
+            ("raftkv user add $ROUND --no-password && raftkv user list", "round"),
+            ("raftkv auth status && raftkv quota list && raftkv slow", "off"),
+        ],
+    ),
+    (14, &[("raftkv backup $ROUND.db --format etcd && raftkv verify $ROUND.db", "")]),
+];
+
+/// Runs the commands of this version that nodes with this data format can serve. The old nodes come first in the addresses.
+fn assert_commands_work(cluster: &Processes, format: u32, round: &str) {
+    let program = std::env::var("RAFTKV_NEW").unwrap_or(RAFTKV.to_string());
+    let served = COMMANDS.iter().filter(|(since, _)| *since <= format).flat_map(|(_, commands)| *commands);
+    for (script, part) in served {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("raftkv() {{ \"$PROGRAM\" \"$@\"; }}; {script}"));
+        shell.current_dir(cluster.directory.path()).env("PROGRAM", &program).env("ROUND", round);
+        let output = shell.env("RAFTKV_SERVERS", cluster.addresses().join(",")).output().expect("sh runs");
+        let is_right = output.status.success() && String::from_utf8_lossy(&output.stdout).contains(part);
+        assert!(is_right, "{round}: {script}: {output:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs a program of an old version: see tools/upgrade"]
+fn the_new_commands_work_with_old_nodes_and_with_a_mixed_cluster() {
+    let _alone = crate::alone();
+    let mut cluster = Processes::prepare(3);
+    (1..=3).for_each(|node| use_old_program(&mut cluster, node));
+    cluster.start_all();
+    cluster.leader();
+    // The first write follows the entry that raises the feature level.
+    cluster.client().put("first", "1").expect("the old nodes serve");
+    cluster.converge();
+    let format =
+        formats(&cluster).iter().map(|format| format.parse().expect("it is a number")).max().expect("three nodes");
+    assert!(COMMANDS.iter().any(|(since, _)| *since == format), "COMMANDS lacks the release with format {format}");
+    assert_commands_work(&cluster, format, "old-round");
+
+    for node in [2, 3] {
+        restart(&mut cluster, node, |cluster| use_new_program(cluster, node));
+    }
+    assert_commands_work(&cluster, format, "mixed-round");
 }

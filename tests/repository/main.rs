@@ -9,5 +9,6 @@ mod layers;
 mod limits;
 mod manual;
 mod mutants;
+mod rust_version;
 mod source_map;
 mod unicode_tables;
