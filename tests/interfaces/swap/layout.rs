@@ -2,8 +2,10 @@
 
 use std::process::Command;
 
+use raftkv::base::limits::PEER_PROTOCOL_LEVEL;
+
 use super::programs::{
-    as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, lacks_etcd, lacks_strace, put, shell,
+    as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, shell,
     spawn_until_call, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, READY, initial_cluster, members};
@@ -39,6 +41,10 @@ pub fn restore(member: &Member, folder: &str) {
     let (url, cluster) = (&member.peer_url, format!("--initial-cluster={}={}", member.name, member.peer_url));
     let flags = ["--name", &member.name, "--initial-advertise-peer-urls", url, &cluster];
     member.etcdctl(&[&["snapshot", "restore", "snapshot", "--data-dir", folder], &flags[..]].concat());
+}
+
+pub fn wait_for_newest_level(member: &mut Member) {
+    member.wait_for_log(&format!("feature level {PEER_PROTOCOL_LEVEL}"));
 }
 
 fn succeeds(member: &Member, script: &str) -> bool {
@@ -97,6 +103,7 @@ fn wiped_members_join_the_survivor_of_a_lost_quorum_after_a_takeover() {
     }
     put(&all[0], "new");
     assert_eq!(keys(&all[2]), ["new", "old"]);
+    assert!(all[2].data_dir().join("member/wal").is_dir());
 }
 
 #[test]
@@ -205,6 +212,32 @@ fn a_kill_at_any_step_of_a_first_start_leaves_a_directory_that_starts() {
         member.kill();
     });
     assert!(kills >= 5, "{kills}");
+}
+
+#[test]
+fn the_flat_layout_moves_into_member_whatever_step_is_interrupted() {
+    if lacks_etcd() || lacks_strace() {
+        return;
+    }
+    let mut member = stopped_etcd(&[]);
+    member.start();
+    wait_for_newest_level(&mut member);
+    put(&member, "new");
+    let before = content(&member, &[]);
+    member.stop();
+    shell(&member, FLATTEN);
+    shell(&member, &format!("{RAFTKV} inspect data | grep -q 'no damage'"));
+    let kills = kill_at_each_step(&mut member, |member| {
+        assert_earlier_programs_fail(member);
+        member.start();
+        assert_eq!(content(member, &[]), before);
+        member.kill();
+        shell(
+            member,
+            "test -z \"$(ls data | grep -v -x -e member -e lock)\"; test -f data/member/before-raftkv/snap/db",
+        );
+    });
+    assert!(kills >= 12, "{kills}");
 }
 
 #[test]

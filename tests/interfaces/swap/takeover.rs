@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
+use super::layout::wait_for_newest_level;
 use super::programs::{
     as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, run, shell,
     spawn_until_call, spawn_with_fault, start_etcd, start_raftkv, stop_all,
@@ -214,6 +215,9 @@ fn learners_and_unstarted_members_stay_and_removed_members_are_gone() {
         all[2].data_dir().join("member").is_file(),
         "the awaited member has held the cluster at the level of 0.3.1"
     );
+    wait_for_newest_level(&mut all[2]);
+    all[2].stop();
+    assert!(all[2].data_dir().join("member/raftkv/identity").is_file(), "a clean stop moves the files");
 }
 
 #[test]
