@@ -54,7 +54,8 @@ mod tests {
     fn cluster(instance: InstanceId, index: u64, planned: u128) -> RunningCluster {
         let member = Member { id: NodeId::new(1).unwrap(), instance: Some(instance), address: "host:2380".into() };
         let members = Some(Members::of(ClusterId(7), vec![member]).into());
-        let report = ClusterReport { members, index: LogIndex(index), reaches_majority: true, follows_restore: false };
+        let report =
+            ClusterReport { members, index: LogIndex(index), reaches_majority: true, follows_restore: false, level: 0 };
         RunningCluster::of(Some(&report), Some(ClusterId(planned)))
     }
 

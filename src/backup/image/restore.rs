@@ -247,3 +247,42 @@ fn mutant_about(mut about: SnapshotAbout, image: &SnapshotAbout) -> SnapshotAbou
     }
     about
 }
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::{Command, Operation};
+    use raftkv_base::{InstanceId, LogIndex, NodeId, Term};
+    use raftkv_disk::{ImageHead, MemoryDisk, Wanted};
+    use raftkv_kv::Store;
+
+    use super::*;
+    use crate::ImageSource;
+
+    #[test]
+    fn a_watch_can_begin_at_the_first_revision_of_a_restore_and_not_at_the_last_one_of_its_image() {
+        for level in [ETCD_LEVEL - 1, PEER_PROTOCOL_LEVEL] {
+            let mut store = Store::new();
+            let operations = vec![Operation::Put { key: "a".into(), value: "1".into() }].into();
+            store.apply(&Command { operations, ..Command::default() });
+            let last = EntryId { index: LogIndex(2), term: Term(1) };
+            let members = (LogIndex(1), Members::of(ClusterId(7), Vec::new()).into());
+            let about = SnapshotAbout::of(&store.freeze(), last, level, 0, members);
+            let head = ImageHead { taken_ms: 0, cluster_name: "old".into() };
+            let image = ImageReader::open(ImageSource::new(&head, about, store.freeze())).unwrap();
+
+            let disk = MemoryDisk::new();
+            let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "new".into() };
+            let open = || DataDir::on(disk.attach(), &wanted, InstanceId(5)).unwrap();
+            let settings =
+                WalSettings { segment_bytes: raftkv_base::limits::SEGMENT_BYTES_MIN, ..WalSettings::default() };
+            let floor = RevisionFloor { now_ms: 0, above: Revision::ZERO };
+            let mut restoring = Restoring::begin(image, open(), "host:5001", settings.clone(), floor).unwrap();
+            let restored = std::iter::repeat_with(|| restoring.step().unwrap()).flatten().next().unwrap();
+            drop(restoring);
+
+            let state = open().open_log(settings, &mut |_| {}).unwrap().state.unwrap();
+            assert!(restored.revision > store.view().revision());
+            assert_eq!(state.store.view().first_watchable(), restored.revision, "level {level}");
+        }
+    }
+}

@@ -3,7 +3,7 @@
 use prost::Message;
 use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
 use raftkv_api::{KeyRange, RecordParts};
-use raftkv_bbolt::schema::{Role, User};
+use raftkv_bbolt::schema::{KeyValue, Role, User};
 use raftkv_bbolt::{SnapshotSource, SnapshotWriter};
 use raftkv_kv::StoreBuilder;
 
