@@ -499,7 +499,7 @@ guards! {
     /// A database with the alarm CORRUPT is refused.
     EtcdCorruptAlarmRefused,
     /// Keys of etcd's v2 API are not dropped in silence.
-    EtcdV2KeysRefused,
+    EtcdOldApiKeysRefused,
     /// A rule that grants nothing in etcd grants nothing in raftkv.
     EtcdVoidRuleDropped,
     /// A watch from the revision of a takeover gets the changes of that revision, or an error.

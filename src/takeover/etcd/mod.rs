@@ -176,7 +176,7 @@ fn check_content(facts: &DatabaseFacts, store: &V2Store) -> Result<(), TakeoverE
              it, choose the member that you trust, and {BY_SNAPSHOT}"
         )));
     }
-    if let Some(key) = store.keys.first().filter(|_| holds(Guard::EtcdV2KeysRefused)) {
+    if let Some(key) = store.keys.first().filter(|_| holds(Guard::EtcdOldApiKeysRefused)) {
         return Err(TakeoverError::Refused(format!(
             "etcd has keys of the v2 API, such as {:?}, and raftkv has no such API; delete them in etcd, or leave them behind \
              and {BY_SNAPSHOT}",
