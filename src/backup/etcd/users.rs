@@ -16,8 +16,8 @@ use raftkv_disk::ImageError;
 use super::bolt::Database;
 use super::{schema, shown};
 
-const IS_ON: &str = "authentication stays on: the nodes need certificates unless all are on loopback, and a user that compacts, \
-                     such as that of kube-apiserver, needs the role compact (raftkv manual users)";
+const IS_ON: &str = "authentication stays on: a cluster of several nodes needs certificates unless all are on loopback, and a user \
+                     that compacts, such as that of kube-apiserver, needs the role compact (raftkv manual users)";
 
 #[derive(Default)]
 pub(super) struct ConvertedUsers {
