@@ -86,3 +86,13 @@ fn the_log_shows_the_first_refusal_of_each_kind() {
     assert_eq!(log.matches("further refusals of this kind").count(), 3, "{log}");
     assert!(log.contains("first.test is no name") && log.contains("from http://first.test"), "{log}");
 }
+
+#[test]
+fn etcds_paths_take_any_host_without_an_origin_but_the_page_does_not() {
+    let all = running(1, &[]);
+    let status = |target, headers| ask(&all[0], target, headers)["HTTP/1.1 ".len()..][..3].to_string();
+    let targets = ["POST /v3/maintenance/status", "GET /version", "GET /v1/keys", "GET /"];
+    assert_eq!(targets.map(|target| status(target, "Host: store:2379\r\n")), ["200", "200", "403", "403"]);
+    let of_rebound_page = "Host: store:2379\r\nOrigin: http://store:2379\r\n";
+    assert_eq!(targets.map(|target| status(target, of_rebound_page)), ["403"; 4]);
+}
