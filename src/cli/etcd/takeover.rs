@@ -43,6 +43,11 @@ pub fn check(flags: &Flags, tls: &EtcdTls, setup: &Setup, required: &Requirement
     checks::settings(&setup.settings).and(checks::more(&setup.more))?;
     check_size(setup, required.data_bytes)?;
     check_peers(flags, setup, required)?;
+    if required.own_urls.is_empty() {
+        let unchecked =
+            "the hosts in the certificate for peers are not checked, because the data list no member with these flags";
+        return Ok(Vec::from_iter(tls.peers.as_ref().map(|_| unchecked.to_string())));
+    }
     check_links(tls, &required.own_urls, &required.dialed_urls)
 }
 
@@ -70,8 +75,8 @@ fn check_peers(flags: &Flags, setup: &Setup, required: &Requirements) -> Result<
     }
     let Some(tls) = setup.more.split_tls.as_ref().filter(|tls| !tls.certifies_peers()) else { return Ok(()) };
     // A single member will admit no peer.
-    if !required.has_authentication || required.peer_urls.is_empty() || tls.unverified_peers == UnverifiedPeers::Trusted
-    {
+    let is_single = required.peer_urls.is_empty();
+    if !required.has_authentication || is_single || tls.unverified_peers == UnverifiedPeers::Trusted {
         return Ok(());
     }
     let listen_urls = flags.urls("listen-peer-urls");

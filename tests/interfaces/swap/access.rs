@@ -10,9 +10,10 @@ use raftkv::base::{InstanceId, LogIndex, NodeId};
 use raftkv::events::KnownMembers;
 use raftkv::net::{Me, MemberQuery};
 
+use super::programs::lacks_etcd;
 use super::{Member, free_address, initial_cluster, members, start_all};
+use crate::common::RAFTKV;
 use crate::common::site::eventually;
-use crate::common::{RAFTKV, has, skip};
 
 const TRUST: &str = "RAFTKV_ETCD_TRUST_UNVERIFIED_PEERS";
 const ROOT: &str = "--user=root:secret";
@@ -176,8 +177,8 @@ fn several_members_need_the_variable_and_their_status_warns() {
 
 #[test]
 fn a_takeover_follows_the_same_rule() {
-    if !has("etcd", "--version") {
-        return skip(std::thread::current().name().unwrap(), "etcd is not installed");
+    if lacks_etcd() {
+        return;
     }
     for count in [1, 2] {
         let mut all = members(count);

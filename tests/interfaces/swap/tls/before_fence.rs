@@ -1,8 +1,8 @@
 //! A takeover refuses each certificate with which the nodes could not link, while etcd can still start.
 
 use super::pki::{Pki, SERVER, by};
-use super::{cluster, file_flags, member};
-use crate::common::{has, skip};
+use super::{cluster, file_flags, member, text};
+use crate::swap::programs::lacks_etcd;
 use crate::swap::{Member, start_all};
 
 /// Stops the members after they have run as the real etcd.
@@ -18,8 +18,8 @@ fn run_as_etcd(members: &mut [Member], prepare: impl FnOnce(&[Member])) {
 
 #[test]
 fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
-    if !has("etcd", "--version") {
-        return skip(std::thread::current().name().unwrap(), "etcd is not installed");
+    if lacks_etcd() {
+        return;
     }
     let pki = Pki::new();
     let both = pki.issue("both", by("root", &format!("{SERVER},IP:127.0.0.2")));
@@ -27,7 +27,10 @@ fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
     let mut members = ["a", "b"].map(|name| member(name, Some(&both), None));
     members[1].peer_url = members[1].peer_url.replace("127.0.0.1", "127.0.0.2");
     let mut members = cluster(members);
-    run_as_etcd(&mut members, |members| _ = members[0].etcdctl(&["put", "a", "1"]));
+    run_as_etcd(&mut members, |members| _ = members[0].etcdctl(&["snapshot", "save", "snapshot"]));
+    let stranger = ["--rehearse=snapshot", "--name=c", "--initial-advertise-peer-urls=https://127.0.0.1:1"];
+    let rehearsal = members[0].command_with_flags().args(stranger).output().unwrap();
+    assert!(text(&rehearsal).contains("are not checked"), "{}", text(&rehearsal));
 
     let sound = members[1].flags.clone();
     let dialing = file_flags(["peer-client-cert-file", "peer-client-key-file", "peer-trusted-ca-file"], &first);
@@ -55,8 +58,8 @@ fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
 
 #[test]
 fn a_single_member_needs_no_host_in_its_certificate_and_gets_a_warning() {
-    if !has("etcd", "--version") {
-        return skip(std::thread::current().name().unwrap(), "etcd is not installed");
+    if lacks_etcd() {
+        return;
     }
     let pki = Pki::new();
     let other = pki.issue("other", by("root", "subjectAltName=IP:127.0.0.9"));

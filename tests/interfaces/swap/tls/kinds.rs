@@ -2,8 +2,8 @@
 
 use super::pki::{AUTHORITY, CLIENT, Pki, SERVER, Shape, by};
 use super::{etcdctl, text};
-use crate::common::{has, skip};
 use crate::swap::Member;
+use crate::swap::programs::lacks_etcd;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum AdmittedBy {
@@ -150,8 +150,8 @@ fn a_client_is_admitted_only_if_etcd_admits_it_and_the_exceptions_are_known() {
         );
     }
 
-    if !has("etcd", "--version") {
-        return skip(std::thread::current().name().unwrap(), "etcd is not installed");
+    if lacks_etcd() {
+        return;
     }
     let mut control = pki.member("server");
     control.program = "etcd".into();
