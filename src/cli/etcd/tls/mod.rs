@@ -37,7 +37,7 @@ struct SideFlags {
     authenticates: &'static str,
     revocations: &'static str,
     allowed_hosts: &'static str,
-    allowed_common_names: Option<&'static str>,
+    allowed_common_names: &'static str,
 }
 
 const CLIENT_FLAGS: SideFlags = SideFlags {
@@ -50,7 +50,7 @@ const CLIENT_FLAGS: SideFlags = SideFlags {
     authenticates: "client-cert-auth",
     revocations: "client-crl-file",
     allowed_hosts: "client-cert-allowed-hostname",
-    allowed_common_names: None,
+    allowed_common_names: "client-cert-allowed-cn",
 };
 
 const PEER_FLAGS: SideFlags = SideFlags {
@@ -63,7 +63,7 @@ const PEER_FLAGS: SideFlags = SideFlags {
     authenticates: "peer-client-cert-auth",
     revocations: "peer-crl-file",
     allowed_hosts: "peer-cert-allowed-hostname",
-    allowed_common_names: Some("peer-cert-allowed-cn"),
+    allowed_common_names: "peer-cert-allowed-cn",
 };
 
 /// The place of a certificate that `--auto-tls` or `--peer-auto-tls` has to make.
@@ -205,7 +205,7 @@ impl SideFlags {
 
     /// A given flag that judges the certificate of the other side.
     fn restriction(&self, flags: &Flags) -> Option<&'static str> {
-        let mut lists = self.allowed_common_names.into_iter().chain([self.allowed_hosts]);
+        let mut lists = [self.allowed_common_names, self.allowed_hosts].into_iter();
         let switch = flags.is_on(self.authenticates).then_some(self.authenticates);
         let file = flags.path(self.revocations).map(|_| self.revocations);
         switch.or(file).or(lists.find(|name| !flags.list(name).is_empty()))
@@ -249,11 +249,14 @@ impl SideFlags {
     fn allowed_names(&self, flags: &Flags) -> Result<AllowedNames, String> {
         let list = |name| flags.list(name).into_iter().map(str::to_string).collect::<Vec<_>>();
         let hosts = list(self.allowed_hosts);
-        match self.allowed_common_names.filter(|name| !flags.list(name).is_empty()) {
-            Some(name) if hosts.is_empty() => Ok(AllowedNames::CommonNames(list(name))),
-            Some(name) => Err(format!("--{name} and --{} are mutually exclusive", self.allowed_hosts)),
-            None if hosts.is_empty() => Ok(AllowedNames::Any),
-            None => Ok(AllowedNames::Hosts(hosts)),
+        let common_names = list(self.allowed_common_names);
+        match (common_names.is_empty(), hosts.is_empty()) {
+            (true, true) => Ok(AllowedNames::Any),
+            (true, false) => Ok(AllowedNames::Hosts(hosts)),
+            (false, true) => Ok(AllowedNames::CommonNames(common_names)),
+            (false, false) => {
+                Err(format!("--{} and --{} are mutually exclusive", self.allowed_common_names, self.allowed_hosts))
+            }
         }
     }
 
