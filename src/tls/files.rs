@@ -42,7 +42,7 @@ pub struct TlsFiles {
     /// `None`: the files serve both clients and peers.
     pub(super) rules: Option<Box<TlsRules>>,
     /// Stands in for the files of the certificate and the key.
-    unwritten: Option<Box<OwnFiles>>,
+    pub(super) unwritten: Option<Box<OwnFiles>>,
 }
 
 impl TlsFiles {
