@@ -133,6 +133,22 @@ identity!(
     InstanceId
 );
 
+impl InstanceId {
+    /// The last 32 bits of the id of a directory that a takeover has made. Version 0.3.1 did not set them.
+    const TAKEOVER_MARK: u32 = u32::from_be_bytes(*b"etcd");
+
+    /// The id for a directory that takes over etcd's data.
+    #[doc(hidden)]
+    pub fn for_takeover(random: u128) -> InstanceId {
+        InstanceId(random << u32::BITS | u128::from(InstanceId::TAKEOVER_MARK))
+    }
+
+    #[doc(hidden)]
+    pub fn comes_from_takeover(self) -> bool {
+        self.0 as u32 == InstanceId::TAKEOVER_MARK
+    }
+}
+
 impl Revision {
     /// Whether the cluster comes from a restore or a recovery, which make the revision jump. Writes alone take months at full
     /// rate to reach such a revision.

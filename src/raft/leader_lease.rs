@@ -90,7 +90,10 @@ impl Raft {
     /// A node that starts may have given a promise before.
     pub(super) fn remember_promise(&mut self, now: Moment) {
         let is_new = self.hard_state.term.0 == 0 && self.log.is_empty();
-        let owes_nothing = (is_new || self.membership.was_always_alone()) && !self.repair.is_suspect();
+        // A takeover stores a term of at least 1 before any election, and a promise needs the leader's term on disk.
+        let never_had_leader = self.hard_state.term.0 == 1 && self.config.instance.comes_from_takeover();
+        let owes_nothing =
+            (is_new || never_had_leader || self.membership.was_always_alone()) && !self.repair.is_suspect();
         if !owes_nothing && holds(Guard::PromiseRemembered) {
             self.promised_until = now + self.config.promise_max;
         }
@@ -169,7 +172,10 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{ClusterId, HardState, InstanceId, Members, Term, limits};
+
     use super::*;
+    use crate::{Config, Recovered};
 
     #[test]
     fn an_answer_counts_from_the_round_that_was_open_when_its_heartbeat_left() {
@@ -197,5 +203,36 @@ mod tests {
         assert_eq!(lease.less_drift(Duration::from_millis(120)), Duration::from_millis(108));
         let senseless = LeaderLeaseConfig { drift_percent: 120, ..lease };
         assert_eq!(senseless.less_drift(Duration::from_millis(120)), Duration::ZERO);
+    }
+
+    fn starts_with_promise(instance: InstanceId, term: u64) -> bool {
+        let member = |id| Member { id: NodeId::new(id).unwrap(), instance: None, address: "host:1".into() };
+        let config = Config {
+            id: member(1).id,
+            instance,
+            bootstrap: Members::of(ClusterId(1), [1, 2, 3].map(member).to_vec()),
+            election_timeout_min: limits::ELECTION_TIMEOUT_MIN,
+            election_timeout_max: limits::ELECTION_TIMEOUT_MAX,
+            heartbeat: limits::HEARTBEAT_INTERVAL,
+            lease: None,
+            promise_max: limits::PROMISE_MAX,
+            persist_stall: limits::PERSIST_STALL,
+            append_bytes_max: limits::APPEND_BYTES_MAX,
+            window_bytes_max: limits::WINDOW_BYTES_MAX,
+            window_messages_max: limits::WINDOW_MESSAGES_MAX,
+            log_memory_bytes_max: 1024 * 1024,
+            uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX,
+            seed: 1,
+        };
+        let recovered = Recovered { hard_state: HardState { term: Term(term), vote: None }, ..Recovered::default() };
+        let now = Moment(1_000_000_000);
+        Raft::new(config, recovered, now).has_promised(now)
+    }
+
+    #[test]
+    fn a_node_from_a_takeover_owes_no_promise_until_its_first_election() {
+        assert!(!starts_with_promise(InstanceId::for_takeover(5), 1));
+        assert!(starts_with_promise(InstanceId::for_takeover(5), 2));
+        assert!(starts_with_promise(InstanceId(5), 1));
     }
 }

@@ -6,14 +6,6 @@
 use raftkv_base::{ClusterId, InstanceId, LogIndex};
 use raftkv_wire::ClusterReport;
 
-/// The last 32 bits of the id of a directory that a takeover has made. Version 0.3.1 did not set them.
-const TAKEOVER_MARK: u32 = u32::from_be_bytes(*b"etcd");
-
-/// The id for the directory of a takeover.
-pub(crate) fn marked_instance(random: u128) -> InstanceId {
-    InstanceId(random << u32::BITS | u128::from(TAKEOVER_MARK))
-}
-
 /// The cluster of a node that answers in place of a member.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum RunningCluster {
@@ -35,7 +27,7 @@ impl RunningCluster {
         };
         if Some(members.cluster) == planned {
             RunningCluster::Planned
-        } else if members.all().filter_map(|member| member.instance).any(|id| id.0 as u32 == TAKEOVER_MARK) {
+        } else if members.all().filter_map(|member| member.instance).any(InstanceId::comes_from_takeover) {
             RunningCluster::Successor
         } else if *index <= LogIndex(1) && !follows_restore {
             RunningCluster::New
@@ -61,8 +53,8 @@ mod tests {
 
     #[test]
     fn only_the_mark_of_a_takeover_proves_that_this_member_is_outdated() {
-        assert_eq!(cluster(marked_instance(5), 2, 7), RunningCluster::Planned);
-        assert_eq!(cluster(marked_instance(5), 2, 8), RunningCluster::Successor);
+        assert_eq!(cluster(InstanceId::for_takeover(5), 2, 7), RunningCluster::Planned);
+        assert_eq!(cluster(InstanceId::for_takeover(5), 2, 8), RunningCluster::Successor);
         assert_eq!(cluster(InstanceId(5), 1, 8), RunningCluster::New);
         assert_eq!(cluster(InstanceId(5), 2, 8), RunningCluster::Unknown);
         assert_eq!(RunningCluster::of(None, None), RunningCluster::New);

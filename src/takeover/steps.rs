@@ -14,7 +14,7 @@ use crate::decision::check_agreement;
 use crate::error::{JOIN_AGAIN, TakeoverError};
 use crate::etcd::EtcdFiles;
 use crate::image::{ConvertedDatabase, ImageFile};
-use crate::outdated::{RunningCluster, marked_instance};
+use crate::outdated::RunningCluster;
 use crate::plan::{ClusterPlan, check_members};
 use crate::port::TakeoverPort;
 use crate::protocol::{RUNS_AS_NODE, ask_node, ask_status, report_fences, report_listing, upload};
@@ -42,8 +42,9 @@ pub(crate) fn run(
     let listeners = (settings.bind)().map_err(TakeoverError::Refused)?;
     log::info!("takeover: reading etcd's data in {}", directory.path().display());
     let staged = directory.staged()?;
-    let instance =
-        staged.as_ref().map_or_else(|| random_u128().map(marked_instance), |identity| Ok(identity.instance))?;
+    let instance = staged
+        .as_ref()
+        .map_or_else(|| random_u128().map(InstanceId::for_takeover), |identity| Ok(identity.instance))?;
     let (report, database) = files.report(WideId::new(instance.0), directory.member(), |report| {
         check_members(report).map_err(TakeoverError::Refused)?;
         check_requirements(settings, report, &report.database)
