@@ -20,11 +20,11 @@ use crate::report::EtcdMember;
 use crate::steps::{check_disk_space, needed_disk_bytes, requirements};
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// The parts of the pause, fitted to the runs of `tools/takeover-pause` that the manual's page `takeover` reports.
-const PAUSE_BASE_S: f64 = 0.5;
-const PAUSE_PER_DATABASE_MIB_S: f64 = 0.004;
-const PAUSE_PER_IMAGE_MIB_S: f64 = 0.010;
-const PAUSE_PER_KEY_S: f64 = 0.000_004;
+/// The parts of the pause, fitted to runs of `tools/takeover-pause` with one member. The manual's page `takeover` has the figures.
+const PAUSE_BASE_S: f64 = 0.2;
+const PAUSE_PER_DATABASE_MIB_S: f64 = 0.003;
+const PAUSE_PER_IMAGE_MIB_S: f64 = 0.004;
+const PAUSE_PER_KEY_S: f64 = 0.000_005;
 /// The memory of a node without data.
 const MEMORY_BASE_BYTES: u64 = 32 * 1024 * 1024;
 
