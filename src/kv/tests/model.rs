@@ -117,7 +117,7 @@ impl Dice {
 
     fn scan(&mut self) -> Scan {
         let ranges = [KeyRange::default(), KeyRange::prefix(self.key()), KeyRange::between(self.key(), self.key())];
-        let scan = self.one_of([Scan::pairs, Scan::keys, Scan::count])(self.one_of(ranges));
+        let scan = self.one_of::<fn(_) -> _, _>([Scan::pairs, Scan::keys, Scan::count])(self.one_of(ranges));
         {
             let mut scan = scan.limit(self.one_of([0, 0, 1, 3]));
             scan.order = self.one_of([Order::Ascending, Order::Descending]);

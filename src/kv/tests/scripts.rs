@@ -71,7 +71,7 @@ fn instruction(random: &mut Random) -> Instruction {
         5 => Splice { key, offset: None, bytes: value },
         6 | 7 => Add { key, amount: 1 },
         8 => Delete(key),
-        9 => one_of([DeleteRange, Clear], random)(range(random)),
+        9 => one_of::<fn(_) -> _, _>([DeleteRange, Clear], random)(range(random)),
         10 => one_of([CountKeys, Count(range(random))], random),
         11 => one_of([Scan { scan: scan.clone(), at: None }, ScanOn { scan, from: Resume::Key(key) }], random),
         12 => Publish { channel: key, message: value },
@@ -80,7 +80,7 @@ fn instruction(random: &mut Random) -> Instruction {
             then: several(random, instruction),
             otherwise: several(random, instruction),
         },
-        _ => one_of([Get, Length, TimeLeft], random)(key),
+        _ => one_of::<fn(_) -> _, _>([Get, Length, TimeLeft], random)(key),
     }
 }
 
