@@ -1,7 +1,9 @@
 //! The forms of flags and of the YAML file that etcd accepts.
 
 use std::fs;
+use std::process::Command;
 
+use super::tls::Authority;
 use super::{Member, READY};
 
 /// Starts the member from a file with its URLs and `more`.
@@ -43,8 +45,25 @@ fn an_empty_whitelist_admits_no_host_by_http_and_leaves_grpc_alone() {
     let mut member = Member::new("a");
     member.flag("--host-whitelist=").start();
     member.etcdctl(&["put", "k", "v"]);
-    let mut curl = std::process::Command::new("curl");
+    let mut curl = Command::new("curl");
     curl.args(["--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}", "--data", "{}"]);
     curl.args(["--header", "Host: other.test"]).arg(format!("{}/v3/maintenance/status", member.client_url));
     assert_eq!(String::from_utf8(curl.output().unwrap().stdout).unwrap(), "421");
+}
+
+#[test]
+fn the_file_restricts_the_common_names_of_clients() {
+    let authority = Authority::new();
+    let [allowed, other] = ["allowed", "other"].map(|name| authority.server(name).display().to_string());
+    let mut member = Member::new("a");
+    member.client_url = format!("https://{}", member.client_address());
+    let files = format!("cert-file: {other}/cert.pem, key-file: {other}/key.pem, trusted-ca-file: {other}/ca.pem");
+    spawn_from_file(&mut member, &format!("client-transport-security: {{{files}, allowed-cn: [allowed, 'x,other']}}"));
+    member.wait_until_ready();
+    let admits = |folder: &str| {
+        let mut curl = Command::new("curl");
+        curl.current_dir(folder).args("--fail --noproxy * --cacert ca.pem --cert cert.pem --key key.pem".split(' '));
+        curl.arg(format!("{}/version", member.client_url)).output().unwrap().status.success()
+    };
+    assert_eq!([admits(&allowed), admits(&other)], [true, false]);
 }

@@ -85,7 +85,7 @@ fn add_section(flags: &mut Flags, section: &str, content: &YamlValue) -> Result<
     let YamlValue::Mapping(mapping) = content else { return Err(format!("{section} needs indented keys below it")) };
     for (key, value) in entries(mapping) {
         let name = match (section, key.as_str()) {
-            (CLIENT_SECTION, "allowed-hostname") => format!("client-cert-{key}"),
+            (CLIENT_SECTION, "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
             (CLIENT_SECTION, known) if TLS_KEYS.contains(&known) => key.clone(),
             (PEER_SECTION, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
             (PEER_SECTION, _) => format!("peer-{key}"),
@@ -93,7 +93,7 @@ fn add_section(flags: &mut Flags, section: &str, content: &YamlValue) -> Result<
             ("discovery-config", _) => format!("discovery-{key}"),
             _ => String::new(),
         };
-        add(flags, table::find(&name), &format!("{section}.{key}"), value)?;
+        add(flags, table::find(&name).or(table::find_file_only(&name)), &format!("{section}.{key}"), value)?;
     }
     Ok(())
 }

@@ -169,7 +169,7 @@ fn a_misspelt_or_misplaced_key_about_security_stops_the_start() {
         "host-whitelst: a",
         "cipher_suites: [a]",
         "client-transport: {cert-file: a}",
-        "client-transport-security: {allowed-cn: [a]}",
+        "client-transport-security: {allowed-name: [a]}",
         "peer-transport-security: {ca: a}",
     ] {
         assert!(file::parse(content.as_bytes()).unwrap_err().contains("about security"), "{content}");
