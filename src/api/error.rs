@@ -80,7 +80,7 @@ codes! {
     /// The node is stopping.
     ShuttingDown = 14, "shutting_down", true;
     /// A disk is full: the leader's disk, or the disk of a follower without which there is no majority. Or the data take
-    /// all the memory that a node has for them. Puts are refused. Deletes and reads usually still work.
+    /// all the memory that a node has for them. Puts and new leases are refused. Deletes and reads usually still work.
     NoSpace = 15, "no_space", true;
     /// This version does not understand the request. If the answer has the request's id, the connection stays open. If
     /// the answer has id 0, the node could not read the frame at all, and closes the connection.
@@ -102,7 +102,7 @@ codes! {
     UpgradeNeeded = 23, "upgrade_needed", false;
     /// The lease has ended, or never existed. The request has changed nothing.
     LeaseExpired = 24, "lease_expired", false;
-    /// The cluster has as many leases as it can have.
+    /// A cluster with a member of version 0.3.1 or older has its 100,000 leases. Other clusters answer `NoSpace`.
     TooManyLeases = 25, "too_many_leases", false;
     /// The node accepts only TLS with a certificate.
     TlsRequired = 26, "tls_required", false;

@@ -36,7 +36,7 @@ impl Client {
         }
     }
 
-    /// Ends a lease, and deletes its keys. Returns their number.
+    /// Ends a lease, and waits until its keys are deleted. Returns their number.
     pub fn end_lease(&mut self, id: LeaseId) -> Result<u64, Error> {
         let request = Request::Lease(LeaseCommand::End(id));
         match self.call(&request)? {

@@ -100,7 +100,7 @@ pub struct ClusterReport {
     pub reaches_majority: bool,
     /// The cluster comes from a restore or a recovery.
     pub follows_restore: bool,
-    /// The feature level that the node has applied. 0 from version 0.3.1.
+    /// The feature level that the node has applied. Version 0.3.1 sends 0.
     pub level: u32,
 }
 

@@ -1526,7 +1526,7 @@ pub struct ClusterReport {
     /// The cluster comes from a restore or a recovery.
     #[prost(bool, tag = "4")]
     pub follows_restore: bool,
-    /// The feature level that the node has applied. 0 from version 0.3.1.
+    /// The feature level that the node has applied. Version 0.3.1 sends 0.
     #[prost(uint32, tag = "5")]
     pub level: u32,
 }

@@ -20,11 +20,11 @@ use crate::error::OpenError;
 use crate::new_directory::remove;
 use crate::real::sync_directory;
 
-/// etcd begins with the last file whose second number is at most the index of its snapshot.
+/// etcd reads its log from the last file whose second number is at most the index of its snapshot. This name always qualifies.
 pub const LOG_FENCE: &str = "ffffffffffffffff-0000000000000000.wal";
 pub(super) const TEMPORARY_FENCE: &str = "proxy";
 const DATABASE: &str = "db";
-/// It also keeps programs that skip empty folders from dropping a fence.
+/// Explains a fence to the operator. It also keeps the fence in a copy by a program that skips empty folders.
 const NOTE_FILE: &str = "README";
 const NOTE: &str = "raftkv has replaced etcd here. This keeps etcd from starting with outdated data, or with none.\n\
                     To return to etcd, see: raftkv manual swap\n";
@@ -81,7 +81,7 @@ pub(super) fn has_etcd_files(member: &Path) -> bool {
         || log_files.any(|path| path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE))
 }
 
-/// An operator may put a copy of the note in place of the database, for an installer that asks for that file.
+/// A file that begins with `raftkv` is no database. An operator may create it for an installer that needs the name, such as k0s.
 pub(super) fn has_database(snap: &Path) -> bool {
     let path = snap.join(DATABASE);
     let mut beginning = [0; "raftkv".len()];

@@ -38,7 +38,7 @@ fn fence_if_outdated(directory: &TakeoverDirectory, node: NodeId, taken_over: Sy
         Some(snap_dir) => DatabaseFacts::read(&File::open(snap_dir.join("db"))?)?.applied,
         None => 0,
     };
-    // No request is kept for a comparison if all entries count as applied.
+    // Only the owner and the length of the log matter here. With all entries marked as applied, the reader keeps no request.
     let log = read_log(&files, u64::MAX)?;
     let mut written = SystemTime::UNIX_EPOCH;
     for (_, file) in &files {
