@@ -133,9 +133,12 @@ pub fn one_of<T, const N: usize>(choices: [T; N], random: &mut Random) -> T {
 fn condition(random: &mut Random) -> RoutineCondition {
     let (key, signed) = (bytes(random, 1), random.next().cast_signed());
     let how = one_of([Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater], random);
-    let numeric = one_of([Attribute::Version, Attribute::Created, Attribute::Modified, Attribute::Lease], random);
+    let numeric = one_of::<fn(_) -> _, _>(
+        [Attribute::Version, Attribute::Created, Attribute::Modified, Attribute::Lease],
+        random,
+    );
     match random.below(9) {
-        0 => one_of([RoutineCondition::Exists, RoutineCondition::Absent], random)(key),
+        0 => one_of::<fn(_) -> _, _>([RoutineCondition::Exists, RoutineCondition::Absent], random)(key),
         1 => RoutineCondition::Life { key, how, ms: flag(random).then_some(signed) },
         2 => RoutineCondition::Unchanged { key, since: revision(random) },
         3 => RoutineCondition::Holds { key, hash: random.next() },
@@ -180,14 +183,14 @@ pub fn instruction(random: &mut Random) -> Instruction {
                 random,
             )
         }
-        10 if flag(random) => one_of([Count, RequireRead], random)(range(random)),
+        10 if flag(random) => one_of::<fn(_) -> _, _>([Count, RequireRead], random)(range(random)),
         10 => one_of([CountKeys, CompareInSlices, DeleteRange(range(random)), Trim(revision(random))], random),
         11 => one_of([BeginScript, Publish { channel: key, message: bytes(random, 0) }], random),
         12 => {
             let from = one_of([Resume::Key(key), Resume::Cursor(Cursor(random.next()))], random);
             ScanOn { scan: scan(random).into(), from }
         }
-        _ => one_of([Refuse, Get, Length, TimeLeft, Delete], random)(key),
+        _ => one_of::<fn(_) -> _, _>([Refuse, Get, Length, TimeLeft, Delete], random)(key),
     }
 }
 
