@@ -55,6 +55,10 @@ impl<'a> InitialCluster<'a> {
         hashed_id(self.own_urls(), self.token)
     }
 
+    pub fn token(&self) -> &str {
+        self.token
+    }
+
     pub fn other_urls(&self) -> Vec<Url> {
         let others = self.members.values().filter(|member| member.name != self.own_name);
         others.flat_map(|member| member.peer_urls.clone()).collect()

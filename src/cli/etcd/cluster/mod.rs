@@ -113,7 +113,7 @@ fn first_start(
     } else {
         let founders = initial.founders(&own_profile(flags))?;
         if let Ok(running) = RunningCluster::ask(&query, &initial.other_urls()) {
-            running.check_founder(initial.own_id(), initial.own_urls(), instance)?;
+            running.check_founder(&initial, instance)?;
         }
         settings.id = initial.own_id();
         (MemberStart::Form(founders), Layout::InMember)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftkv_base::profile::url_texts;
+use raftkv_base::profile::{hashed_id, url_texts};
 use raftkv_base::url::Url;
 use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
 use raftkv_net::{MemberQuery, QueryAnswer, QueryError};
@@ -11,6 +11,7 @@ use raftkv_wire::ClusterReport;
 
 use super::initial::{InitialCluster, are_same_urls};
 
+const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// The asked members may get the entry of an addition a moment after the operator has got the answer.
 const JOIN_PATIENCE: Duration = Duration::from_secs(1);
 const JOIN_PAUSE: Duration = Duration::from_millis(250);
@@ -66,14 +67,14 @@ impl RunningCluster {
     }
 
     /// Refuses to form a cluster that already runs, unless it has formed with this directory.
-    pub fn check_founder(&self, id: NodeId, urls: &[Url], instance: Option<InstanceId>) -> Result<(), String> {
-        let Some(member) = self.member_at(urls) else { return Ok(()) };
+    pub fn check_founder(&self, initial: &InitialCluster<'_>, instance: Option<InstanceId>) -> Result<(), String> {
+        let Some(member) = self.member_at(initial.own_urls()) else { return Ok(()) };
         if member.instance.is_none() {
             return Err(
                 "a running cluster has added this member; start it with --initial-cluster-state=existing".to_string()
             );
         }
-        if member.id != id {
+        if member.id != initial.own_id() && self.may_have_other_token(initial.token()) {
             // The flags may describe a successor with another token. It can't form before the answering member has stopped.
             log::warn!(
                 "a running cluster lists member {:x} at this peer URL, and this directory lacks its data. If that is a mistake, \
@@ -83,6 +84,13 @@ impl RunningCluster {
             return Ok(());
         }
         check_directory(member, instance)
+    }
+
+    /// The ids of founders show their token. Those of a takeover and of added members don't, and etcd refuses each such member.
+    fn may_have_other_token(&self, token: &str) -> bool {
+        let has_token = |member: &Member| member.id == hashed_id(self.members.peer_urls(member.id), token);
+        let is_taken_over = |member: &Member| member.instance.is_some_and(InstanceId::comes_from_takeover);
+        token != DEFAULT_TOKEN && !self.members.all().any(|member| has_token(member) || is_taken_over(member))
     }
 
     fn added_id(&self, urls: &[Url], instance: Option<InstanceId>) -> Result<NodeId, String> {
