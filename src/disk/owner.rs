@@ -11,7 +11,7 @@ use raftkv_base::LogIndex;
 use crate::data_dir::is_half_recovered;
 use crate::disk::Disk;
 use crate::error::OpenError;
-use crate::etcd_directory::node_folder;
+use crate::etcd_directory::{has_node, node_folder};
 use crate::identity::{IDENTITY_FILE, Identity, IdentityFile, Wanted};
 use crate::inspect::{Scope, inspect};
 use crate::lock::lock;
@@ -30,10 +30,10 @@ pub enum DirectoryOwner {
 impl DirectoryOwner {
     /// Changes nothing.
     pub fn read(path: &Path) -> Result<DirectoryOwner, OpenError> {
-        let path = &node_folder(path);
-        if !path.is_dir() {
+        if !has_node(path) {
             return Ok(DirectoryOwner::Nobody);
         }
+        let path = &node_folder(path);
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::open(path)?);
         let found = Identity::find(&*disk).map_err(|error| error.in_directory(path))?;
         let Some(identity) = found else { return Ok(DirectoryOwner::Nobody) };

@@ -48,7 +48,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 pub use error::TakeoverError;
-use etcd::{EtcdFiles, fence_left_log};
+use etcd::{EtcdFiles, fence_outdated_log};
 use raftkv_base::url::Url;
 use raftkv_disk::TakeoverDirectory;
 use raftkv_tls::Certificates;
@@ -90,7 +90,7 @@ pub fn take_over(settings: &TakeoverSettings<'_>) -> Result<TakeoverDirectory, T
     let directory = TakeoverDirectory::open(settings.data_dir, settings.wal_dir)?;
     if directory.has_node() {
         if settings.wal_dir.is_some() {
-            fence_left_log(&directory);
+            fence_outdated_log(&directory);
         }
         return Ok(directory);
     }

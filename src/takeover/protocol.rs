@@ -8,6 +8,9 @@
 //!
 //! A member believes only answers from the URLs in etcd's data, and sends its image only there. No request fetches data.
 //! A running etcd takes the request for bad HTTP, and its answer reveals it.
+//!
+//! A member also sends the hello of a node: to ask a node for its members, to report that etcd lists that node, and to report
+//! the fences.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

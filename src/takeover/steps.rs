@@ -158,7 +158,8 @@ impl Takeover<'_> {
     fn report_fences(&self) {
         let Some(cluster) = self.fenced_cluster() else { return };
         let (running, all_ended) = mpsc::channel::<()>();
-        for peer in self.report.peers().cloned() {
+        for peer in self.report.peers() {
+            let peer = peer.clone();
             let (own, certificates, running) =
                 (self.report.clone(), self.settings.dial_certificates.clone(), running.clone());
             let _ = thread::Builder::new().name("takeover report".into()).spawn(move || {

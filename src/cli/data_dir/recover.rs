@@ -11,7 +11,9 @@ use raftkv_backup::{ImageReader, ImageSource, RestoreError, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
-use raftkv_disk::{DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted};
+use raftkv_disk::{
+    DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted, is_fenced_against_etcd,
+};
 use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 
 use super::inspect::members_text;
@@ -255,12 +257,23 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
     let address = address_of(&about.members.1, node);
     let start = start_command(node, &address, data_dir, &cluster_name);
     let join = format!("--cluster {} --join {address}", shell_word(&cluster_name));
+    let [own_start, further_starts] = if is_fenced_against_etcd(data_dir) {
+        [
+            "start this member as etcd, with its usual flags".to_string(),
+            "add others with etcdctl member add, each without its folder member".to_string(),
+        ]
+    } else {
+        [
+            format!("start its node: {start}"),
+            format!(
+                "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
+            ),
+        ]
+    };
     let lines = [
         format!("{keys} recovered; the new cluster {cluster_name} ({cluster}) begins with revision {}", about.revision),
-        format!("start its node: {start}"),
-        format!(
-            "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
-        ),
+        own_start,
+        further_starts,
         format!(
             "the old files are in {}/before-recovery-*; delete them after checking the data",
             directory.path().display()

@@ -6,6 +6,8 @@
 //!   wal/, snap             the fence against etcd and raftkv 0.3.1, without any data
 //!   before-raftkv/         etcd's files, after a takeover
 //!   unused/                the files of an etcd that never stored anything
+//!   start-NUMBER           counts the starts
+//!   flat-fence             the fence of the flat layout, which keeps the time of its takeover
 //!   takeover.unfinished/   the node's files, until they get the name raftkv
 //! ```
 //!
@@ -15,6 +17,7 @@
 //! |---|---|
 //! | this one | finds the node's files, and refuses a directory in which it is unknown which data count |
 //! | `fence` | the names on which etcd fails |
+//! | `start_mark` | notices a copy that was put back over a part of `member` |
 //! | `takeover` | the steps of a takeover and of a first start, safe across a crash |
 //! | `flat` | the flat layout: its fence, the signs of a wipe, and a takeover that 0.3.1 has left unfinished |
 //! | `relocation` | moves the files of the flat layout into `member` |
@@ -22,10 +25,12 @@
 mod fence;
 mod flat;
 mod relocation;
+mod start_mark;
 mod takeover;
 #[cfg(test)]
 mod tests;
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 pub use fence::{LOG_FENCE, fence_log};
@@ -42,6 +47,7 @@ const ETCD_LOG: &str = "wal";
 const ETCD_SNAP: &str = "snap";
 const KEPT: &str = "before-raftkv";
 const UNUSED: &str = "unused";
+const FLAT_FENCE: &str = "flat-fence";
 const STAGING: &str = "takeover.unfinished";
 
 /// The folder with the node's files, in either layout.
@@ -69,22 +75,38 @@ pub(crate) fn checked_node_folder(path: &Path) -> Result<PathBuf, OpenError> {
 }
 
 /// Whether the directory has a node's files, in either layout.
-fn has_node(path: &Path) -> bool {
-    flat::has_node(path) || path.join(MEMBER).join(NODE_FOLDER).is_dir()
+pub(crate) fn has_node(path: &Path) -> bool {
+    flat::has_node(path) || has_nested_node(&path.join(MEMBER))
+}
+
+/// A first start makes the empty folder before the fences, and so tells them from fences whose data are missing.
+fn has_nested_node(member: &Path) -> bool {
+    member
+        .join(NODE_FOLDER)
+        .read_dir()
+        .map_or_else(|error| error.kind() == ErrorKind::PermissionDenied, |mut names| names.next().is_some())
 }
 
 /// Refuses a directory with the data of two stores, or with only a part of one.
 fn check_is_unambiguous(path: &Path) -> Result<(), OpenError> {
     let member = path.join(MEMBER);
     if has(path, NODE_FOLDER) && fence::is_log_fenced(&path.join(ETCD_LOG)) {
-        return Err(refusal(path, "is a folder \"member\"; name a directory that holds it under that name"));
+        return Err(refusal(path, "is the folder \"member\" of a data directory; name the directory above it"));
     }
-    if has(&member, NODE_FOLDER) && !flat::has_node(path) {
+    if has_nested_node(&member) && !flat::has_node(path) {
         return check_member_is_whole(&member);
     }
     flat::check_is_unambiguous(path)?;
     if has(&member, KEPT) && !has(&member, STAGING) {
         return Err(lost_after_takeover(&member, KEPT));
+    }
+    let has_only_fences = fence::is_log_fenced(&member.join(ETCD_LOG)) && !fence::has_etcd_files(&member);
+    if has_only_fences && !has(&member, NODE_FOLDER) && !has(&member, STAGING) {
+        return Err(refusal(
+            &member,
+            "has raftkv's fences \"snap\" and \"wal\", but not its data in \"raftkv\". To get the data back, use a copy of the \
+             whole folder. To start without data, remove the folder",
+        ));
     }
     Ok(())
 }
@@ -99,12 +121,31 @@ fn check_member_is_whole(member: &Path) -> Result<(), OpenError> {
         )));
     }
     if !fence::is_log_fenced(&member.join(ETCD_LOG)) && holds(Guard::WipeNoticed) {
-        return Err(OpenError::Configuration(format!(
-            "{shown} is half wiped: the fence in \"{ETCD_LOG}\" is gone, but \"{NODE_FOLDER}\" still has this member's data. To \
-             finish the wipe, remove all of {shown}. To keep the data, run: mkdir -p {shown}/{ETCD_LOG}/{LOG_FENCE}"
-        )));
+        return Err(half_wiped(member, ETCD_LOG, &format!("mkdir -p {shown}/{ETCD_LOG}/{LOG_FENCE}")));
+    }
+    start_mark::check(member)
+}
+
+/// With `--wal-dir`, etcd's folder `member` holds only `snap`, so its removal is a whole wipe. Otherwise a missing link more
+/// likely comes from a copy that skips links.
+fn check_has_database_fence(member: &Path) -> Result<(), OpenError> {
+    if has_nested_node(member) && !has(member, ETCD_SNAP) {
+        return Err(half_wiped(member, ETCD_SNAP, &format!("ln -s {ETCD_SNAP} {}/{ETCD_SNAP}", member.display())));
     }
     Ok(())
+}
+
+fn half_wiped(member: &Path, missing: &str, repair: &str) -> OpenError {
+    let shown = member.display();
+    OpenError::Configuration(format!(
+        "{shown} is half wiped: the fence in {missing:?} is gone, but \"{NODE_FOLDER}\" still has this member's data. To finish the \
+         wipe, remove all of {shown}. To keep the data, run: {repair}"
+    ))
+}
+
+/// Whether a node has used this directory under etcd's name.
+pub fn is_fenced_against_etcd(path: &Path) -> bool {
+    flat::is_fenced(path) || has_nested_node(&path.join(MEMBER))
 }
 
 fn lost_after_takeover(folder: &Path, kept_name: &str) -> OpenError {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `member.new` is made, with its fences and the empty folder `raftkv.unfinished` | begins again |
 //! | the file `member` gets the name `proxy` | continues |
-//! | `member.new` gets the name `member`, and `proxy` goes | continues |
+//! | `member.new` gets the name `member`, and `proxy` moves into it | continues |
 //! | the node's files move into `member/raftkv.unfinished`, the identity last | continues |
 //! | that folder gets the name `raftkv` | starts |
 //!
@@ -18,7 +18,7 @@ use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
 
 use super::fence::{self, TEMPORARY_FENCE};
 use super::flat::{self, KEPT_MEMBER, UNUSED_MEMBER};
-use super::{KEPT, MEMBER, NODE_FOLDER, UNUSED, has, is_mount_point};
+use super::{FLAT_FENCE, KEPT, MEMBER, NODE_FOLDER, UNUSED, has, is_mount_point};
 use crate::data_dir::{UNFINISHED_RECOVERY, create_directory, is_half_recovered};
 use crate::error::OpenError;
 use crate::identity::Identity;
@@ -95,7 +95,9 @@ fn move_files(path: &Path) -> Result<(), OpenError> {
         rename(&path.join(NEW_MEMBER), &member)?;
         sync_directory(path)?;
     }
-    fence::remove_temporary_fence(path)?;
+    if fence::has_temporary_fence(path) {
+        rename(&path.join(TEMPORARY_FENCE), &member.join(FLAT_FENCE))?;
+    }
     let unfinished = member.join(UNFINISHED_NODE_FOLDER);
     for (from, to) in old_files(path, &unfinished)? {
         if is_movable(&from) {

@@ -23,8 +23,8 @@ use raftkv_base::guard::{Guard, holds};
 use rustix::fs::{Access, access};
 
 use super::{
-    ETCD_LOG, ETCD_SNAP, KEPT, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_is_unambiguous, fence, flat, has, has_node,
-    is_mount_point, refusal, relocation,
+    ETCD_LOG, ETCD_SNAP, FLAT_FENCE, KEPT, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_has_database_fence,
+    check_is_unambiguous, fence, flat, has, has_node, is_mount_point, node_folder, refusal, relocation, start_mark,
 };
 use crate::data_dir::{DataDir, create_directory, random_u128};
 use crate::disk::{Disk, file_error};
@@ -35,6 +35,7 @@ use crate::new_directory::remove;
 use crate::read_only::ReadOnlyDisk;
 use crate::real::{RealDisk, sync_directory};
 use crate::replaced_directory::rename;
+use crate::segment::WAL_DIR;
 
 /// Where a node without data puts its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,9 @@ impl TakeoverDirectory {
             check_is_unambiguous(path)?;
             flat::check_fence_belongs_to_node(path)?;
         }
+        if wal_dir.is_some() {
+            check_has_database_fence(&member)?;
+        }
         let wal_dir = wal_dir.map_or_else(|| Ok(member.join(ETCD_LOG)), path::absolute)?;
         Ok(TakeoverDirectory { path: path.to_path_buf(), member, wal_dir })
     }
@@ -112,12 +116,15 @@ impl TakeoverDirectory {
         fence::is_log_fenced(&self.log_folder()) && !has(&self.member, STAGING)
     }
 
-    /// The identity of a node in the flat layout, and a time before which etcd had stopped if this node has taken it over.
-    pub fn flat_node(&self) -> Option<(Identity, SystemTime)> {
-        let identity = Identity::find(&ReadOnlyDisk::open(&self.path).ok()?).ok()??;
+    /// The identity of a node that began in the flat layout, and a time before which etcd had stopped if this node has taken it
+    /// over.
+    pub fn flat_origin(&self) -> Option<(Identity, SystemTime)> {
+        let folder = node_folder(&self.path);
+        let identity = Identity::find(&ReadOnlyDisk::open(&folder).ok()?).ok()??;
+        let fence = if self.member.is_dir() { self.member.join(FLAT_FENCE) } else { self.member.clone() };
         // A new format rewrites the identity, and an operator may have made the fence again.
-        let written = |name| self.path.join(name).metadata().and_then(|about| about.modified()).ok();
-        Some((identity, written(IDENTITY_FILE)?.min(written(MEMBER)?)))
+        let written = |path: PathBuf| path.metadata().and_then(|about| about.modified()).ok();
+        Some((identity, written(folder.join(IDENTITY_FILE))?.min(written(fence)?)))
     }
 
     /// The place of a path in etcd's folders, which the fence moves.
@@ -206,6 +213,7 @@ impl TakeoverDirectory {
         if self.database_folder().is_none() {
             return Ok(());
         }
+        create_directory(&self.member.join(NODE_FOLDER))?;
         fence::raise_temporary_fence(&self.path)?;
         self.replace_etcd_folders(UNUSED)
     }
@@ -216,18 +224,28 @@ impl TakeoverDirectory {
         if fence::has_etcd_files(&self.member) {
             return Err(refusal(&self.path, "has just got files of etcd; stop etcd"));
         }
-        if layout == Layout::Flat && !self.has_node() && !has(&self.path, MEMBER) {
+        // etcd's `--wal-dir` may have the name that the flat layout needs.
+        if layout == Layout::Flat && !self.has_node() && !has(&self.path, MEMBER) && !has(&self.path, WAL_DIR) {
             // A fence without an identity would look like an incomplete copy.
             Identity::open(&RealDisk::open(&self.path)?, wanted, InstanceId(random_u128()?))?;
         }
         if flat::has_node(&self.path) {
             flat::fence(&self.path)?;
-            return relocation::relocate(&self.path);
+            relocation::relocate(&self.path)?;
         }
+        if flat::has_node(&self.path) {
+            log::warn!(
+                "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the first restart after \
+                 all members run version 0.3.2 or later (raftkv manual runbooks)",
+                self.member.display()
+            );
+            return Ok(());
+        }
+        create_directory(&self.member.join(NODE_FOLDER))?;
         fence::fence_member(&self.member)?;
         fence::remove_temporary_fence(&self.path)?;
         remove(&self.member.join(STAGING))?;
-        create_directory(&self.member.join(NODE_FOLDER))
+        Ok(start_mark::advance(&self.member)?)
     }
 
     /// Moves etcd's folders into `member/kept_name`, and ends the temporary fence.

@@ -5,7 +5,7 @@ use raftkv_base::{ClusterId, InstanceId, NodeId};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{DataDir, StoppedDir, Wanted};
+use crate::{DataDir, DirectoryOwner, StoppedDir, Wanted};
 
 fn wanted() -> Wanted {
     Wanted { node: NodeId::new(1).unwrap(), cluster_name: "etcd".into() }
@@ -67,7 +67,7 @@ fn a_node_starts_only_after_the_publication() {
     assert_eq!(instance(path), InstanceId(5));
     assert_eq!(fs::read_dir(path).unwrap().count(), 1, "all state is in member");
     assert!(StoppedDir::open(path).is_ok());
-    assert!(refusal(StoppedDir::open(&path.join(MEMBER))).contains("name a directory that holds it"));
+    assert!(refusal(StoppedDir::open(&path.join(MEMBER))).contains("name the directory above it"));
 }
 
 #[test]
@@ -99,6 +99,45 @@ fn a_half_wiped_member_is_refused_with_both_ways_on() {
         assert_eq!(instance(folder.path()), before);
         assert!(folder.path().join("member/snap").is_symlink());
     }
+}
+
+#[test]
+fn with_a_separate_log_the_removal_of_snap_is_a_wipe() {
+    let (folder, before) = started(Layout::InMember);
+    let open = || TakeoverDirectory::open(folder.path(), Some(&folder.path().join("volume")));
+    shell(folder.path(), "rm member/snap");
+    shell(folder.path(), refusal(open()).split_once("run: ").unwrap().1);
+    open().unwrap();
+    assert_eq!(instance(folder.path()), before);
+}
+
+#[test]
+fn a_copy_that_is_put_back_in_part_or_over_newer_data_is_refused() {
+    for (put_back, reason) in [
+        ("rm -r member; tar -xf copy member/snap member/wal", "but not its data"),
+        ("rm -r member/snap member/wal; tar -xf copy member/snap member/wal", "from different times"),
+        ("tar -xf copy", "from different times"),
+    ] {
+        let (folder, before) = started(Layout::InMember);
+        let start =
+            || open(folder.path()).and_then(|directory| directory.prepare_for_node(Layout::InMember, &wanted()));
+        shell(folder.path(), "tar -cf copy member");
+        start().unwrap();
+        shell(folder.path(), put_back);
+        assert!(refusal(start()).contains(reason), "{put_back}");
+        shell(folder.path(), "rm -r member; tar -xf copy");
+        start().unwrap();
+        assert_eq!(instance(folder.path()), before);
+    }
+}
+
+#[test]
+fn an_empty_log_folder_with_the_name_of_a_nodes_log_is_no_node() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("wal")).unwrap();
+    assert_eq!(DirectoryOwner::read(folder.path()).unwrap(), DirectoryOwner::Nobody);
+    open(folder.path()).unwrap().prepare_for_node(Layout::Flat, &wanted()).unwrap();
+    assert!(DataDir::open(folder.path(), &wanted()).is_ok());
 }
 
 #[test]

@@ -13,13 +13,13 @@
 //! | `database` | the applied index, and other facts of the database |
 //! | `v2_store`, `replay` | the members; their state after the committed entries |
 //! | `unapplied` | the first entry that the database lacks |
-//! | `left_log` | fences a log that a takeover of version 0.3.1 has left in `--wal-dir` |
+//! | `outdated_log` | fences a log that a takeover of version 0.3.1 has left in `--wal-dir` |
 //! | `decoders` | the entry points for fuzz tests |
 
 mod checksum;
 mod database;
 pub mod decoders;
-mod left_log;
+mod outdated_log;
 mod records;
 mod replay;
 mod requests;
@@ -32,7 +32,7 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use database::DatabaseFacts;
-pub(crate) use left_log::fence_left_log;
+pub(crate) use outdated_log::fence_outdated_log;
 use raftkv_backup::EtcdDatabase;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory};

@@ -92,6 +92,12 @@ fn wiped_members_join_the_survivor_of_a_lost_quorum_after_a_takeover() {
     stop_all(&mut all);
     start_raftkv(&mut all);
     stop_all(&mut all);
+    all[..2].iter_mut().for_each(Member::spawn);
+    all[0].wait_until_ready();
+    shell(&all[2], "mv data/member aside");
+    assert!(all[2].refusal().contains("has already been bootstrapped"));
+    shell(&all[2], "mv aside data/member");
+    stop_all(&mut all[..2]);
     all[0].flag("--force-new-cluster").start();
     for count in 2..=3 {
         let cluster = format!("--initial-cluster={}", initial_cluster(&all[..count]));
@@ -104,6 +110,14 @@ fn wiped_members_join_the_survivor_of_a_lost_quorum_after_a_takeover() {
     put(&all[0], "new");
     assert_eq!(keys(&all[2]), ["new", "old"]);
     assert!(all[2].data_dir().join("member/wal").is_dir());
+
+    stop_all(&mut all);
+    shell(
+        &all[2],
+        &format!("{RAFTKV} recover --new-cluster --yes --data-dir data | grep -q 'start this member as etcd'"),
+    );
+    all[2].start();
+    assert_eq!(keys(&all[2]), ["new", "old"]);
 }
 
 #[test]
@@ -205,8 +219,10 @@ fn a_kill_at_any_step_of_a_first_start_leaves_a_directory_that_starts() {
     let mut member = Member::new("one");
     shell(&member, "mkdir data");
     let kills = kill_at_each_step(&mut member, |member| {
-        if member.data_dir().join("member").read_dir().is_ok_and(|mut names| names.next().is_some()) {
+        if member.data_dir().join("member/snap").is_symlink() {
             assert_is_fenced(member);
+        } else {
+            assert!(!member.data_dir().join("member/raftkv/identity").exists());
         }
         member.start();
         member.kill();
@@ -248,7 +264,7 @@ fn a_flat_directory_without_its_fence_stops_only_if_it_has_run_as_etcd() {
     let mut member = Member::new("one");
     member.start();
     put(&member, "kept");
-    shell(&member, &format!("{RAFTKV} backup backup --server {}", member.peer_address()));
+    shell(&member, &format!("{RAFTKV} backup backup --server {} 2>/dev/null", member.peer_address()));
     member.stop();
     shell(&member, &format!("{FLATTEN}; rm member"));
     let log = member.refusal();
@@ -258,7 +274,7 @@ fn a_flat_directory_without_its_fence_stops_only_if_it_has_run_as_etcd() {
     assert_eq!(keys(&member), ["kept"]);
     member.stop();
 
-    shell(&member, &format!("rm -r data; {RAFTKV} restore backup --data-dir data"));
+    shell(&member, &format!("rm -r data; {RAFTKV} restore backup --data-dir data >/dev/null"));
     member.start();
     assert_eq!(keys(&member), ["kept"]);
 }

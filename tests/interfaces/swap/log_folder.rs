@@ -64,7 +64,11 @@ fn a_log_that_an_earlier_takeover_has_left_is_fenced_but_a_restored_log_is_not()
     let mut member = taken_over("volume");
     shell(&member, &format!("rm -r {FENCE}; {FLATTEN}"));
     shell(&member, "cp -a --sparse=always data flat");
+    // A first start without the flag moves the data into member.
+    let flag = member.flags.pop().unwrap();
     member.start();
+    member.stop();
+    member.flag(flag).start();
     member.stop();
     assert!(member.dir().join(FENCE).is_dir());
 

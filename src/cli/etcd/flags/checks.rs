@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use raftkv_disk::DataDir;
+use raftkv_disk::{DataDir, TakeoverDirectory};
 
 use super::table::Effect;
 use super::values::Kind;
@@ -43,9 +43,9 @@ fn effects(flags: &Flags) -> Result<Vec<String>, String> {
 
 /// Whether the data directory has raftkv's data, or etcd's.
 fn has_data(flags: &Flags) -> bool {
-    let data_dir = flags.data_dir();
-    DataDir::has_log(&data_dir)
-        || ["member", "member/before-raftkv"].iter().any(|folder| data_dir.join(folder).join("snap/db").is_file())
+    // A refused directory counts as one with data, so that the start reports the directory and not the flag.
+    TakeoverDirectory::examine(&flags.data_dir(), None)
+        .map_or(true, |directory| DataDir::has_log(directory.path()) || directory.database_folder().is_some())
 }
 
 /// etcd does not apply this rule to a file.

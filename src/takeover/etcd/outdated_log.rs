@@ -7,7 +7,6 @@
 use std::fs::File;
 use std::time::SystemTime;
 
-use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory, fence_log};
 
@@ -16,9 +15,8 @@ use super::{current_log_paths, lock_log, read_log};
 use crate::error::TakeoverError;
 
 /// A failure is only a warning, because the node does not need that folder.
-pub(crate) fn fence_left_log(directory: &TakeoverDirectory) {
-    let Some((identity, taken_over)) = directory.flat_node() else { return };
-    if let Err(why) = fence_if_outdated(directory, identity.node, taken_over) {
+pub(crate) fn fence_outdated_log(directory: &TakeoverDirectory) {
+    if let Err(why) = fence_if_outdated(directory) {
         let folder = directory.log_folder();
         log::warn!(
             "etcd's log in {0} gets no fence: {why}. If it is from before the takeover, etcd must never start with it again; run: \
@@ -28,12 +26,14 @@ pub(crate) fn fence_left_log(directory: &TakeoverDirectory) {
     }
 }
 
-fn fence_if_outdated(directory: &TakeoverDirectory, node: NodeId, taken_over: SystemTime) -> Result<(), TakeoverError> {
+fn fence_if_outdated(directory: &TakeoverDirectory) -> Result<(), TakeoverError> {
     let folder = directory.log_folder();
     let files = lock_log(current_log_paths(directory)?)?;
     if files.is_empty() {
         return Ok(());
     }
+    // A takeover by a later version has fenced its log, so somebody has put this log there since.
+    let (identity, taken_over) = directory.flat_origin().ok_or_else(possibly_restored)?;
     let applied = match directory.database_folder() {
         Some(snap_dir) => DatabaseFacts::read(&File::open(snap_dir.join("db"))?)?.applied,
         None => 0,
@@ -44,12 +44,16 @@ fn fence_if_outdated(directory: &TakeoverDirectory, node: NodeId, taken_over: Sy
     for (_, file) in &files {
         written = written.max(file.metadata()?.modified()?);
     }
-    let is_own = log.owner.is_some_and(|owner| owner.member >> 32 == u64::from(node.get()));
+    let is_own = log.owner.is_some_and(|owner| owner.member >> 32 == u64::from(identity.node.get()));
     let precedes_takeover = written <= taken_over && log.last_index().max(log.commit) >= applied;
     if !(is_own && precedes_takeover) && holds(Guard::RestoredLogUnfenced) {
-        return Err(TakeoverError::Refused("it may belong to a restored member".to_string()));
+        return Err(possibly_restored());
     }
     fence_log(&folder)?;
     log::info!("etcd can no longer start with its outdated log in {}", folder.display());
     Ok(())
+}
+
+fn possibly_restored() -> TakeoverError {
+    TakeoverError::Refused("it may belong to a restored member".to_string())
 }
