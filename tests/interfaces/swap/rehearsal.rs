@@ -43,8 +43,9 @@ fn a_rehearsal_reports_the_data_and_the_differences_and_changes_nothing() {
     let last_lines = Vec::from_iter(said.lines().rev().take(2));
     assert!(last_lines[1].starts_with("memory: ") && last_lines[0].starts_with("pause: "), "{said}");
 
-    let (status, said) = rehearse(&mut member, &["--rehearse", "snapshot", "--data-dir=mistyped"]);
-    assert!(status == Some(0) && said.contains("would start empty"), "{said}");
+    let (status, said) =
+        rehearse(&mut member, &["--rehearse", "snapshot", "--data-dir=mistyped", "--rehearse-client=a"]);
+    assert!(status == Some(0) && said.contains("would start EMPTY") && said.contains("not tried"), "{said}");
     assert_eq!(files(&member), before);
     put(&member, "etcd still serves");
 }
@@ -77,6 +78,7 @@ fn a_rehearsal_refuses_with_the_reason_of_the_real_start() {
         assert!(member.flag(flag).refusal().contains(reason), "{flag}");
         member.flags.pop();
     }
+    assert!(member.variable("ETCD_REHEARSE", "snapshot").refusal().contains("on the command line"));
 }
 
 #[test]

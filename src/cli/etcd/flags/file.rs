@@ -172,6 +172,7 @@ fn on_unknown(flags: &mut Flags, key: &str, value: &YamlValue) -> Result<(), Str
     if is_empty(value) {
         return Ok(());
     }
+    crate::etcd::rehearsal::refuse_other_source(key)?;
     let is_off = as_flag_value(Kind::Switch, value).is_some_and(|text| text == "false");
     if has_keys_about_security(value) || (may_be_about_security(key) && !is_off) {
         return Err(format!("the key {key:.80} is unknown here, and may be about security; correct it or remove it"));

@@ -10,7 +10,7 @@ Usage:
                              checks a migration on a file of etcdctl snapshot save, and changes nothing
   etcd --version
 
-Each flag has a variable: ETCD_DATA_DIR stands for --data-dir. raftkv manual swap explains the differences from etcd.
+Each flag of etcd has a variable: ETCD_DATA_DIR stands for --data-dir. raftkv manual swap explains the differences from etcd.
 ";
 
 /// The title of each group, the dashes before its names, and its flags.

@@ -64,6 +64,7 @@ impl Flags {
     /// Adds the variables to the flags of the command line. A file replaces both, as in etcd.
     pub fn complete(mut self, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Flags, String> {
         let variables = variables::of_etcd(environment);
+        variables.keys().try_for_each(|name| super::rehearsal::refuse_other_source(name))?;
         let in_variable = variables.get("ETCD_CONFIG_FILE").map(Path::new);
         if let Some(path) = self.path("config-file").or(in_variable) {
             let mut of_file = file::read(path)?;

@@ -154,7 +154,7 @@ pub const SECURITY: &[Flag] = &[
     flag("tls-min-version", Text, "TLS1.2", Applied("`TLS1.2` or `TLS1.3`")),
     flag("tls-max-version", Text, "", Applied("`TLS1.2` or `TLS1.3`")),
     flag("cors", List, "*", Applied("the origins whose pages may call the gateway; none unless the flag is given")),
-    flag("host-whitelist", Hosts, "*", Applied("the hosts that a URL without TLS accepts; the node's own unless the flag is given")),
+    flag("host-whitelist", Hosts, "*", Applied("the hosts that a URL without TLS accepts; without the flag, etcd's paths take any host from a request without Origin")),
     flag("enable-grpc-gateway", Switch, "true", Applied("serves the JSON gateway, and raftkv's page and `/v1/`")),
     flag("auth-token", Text, "simple", Applied("`simple`, or `jwt` with `priv-key`: tokens then end after `ttl` and with that key, but are not JWTs. An empty value stops the start")),
     flag("auth-token-ttl", Unsigned, "300", Applied("if given, a `simple` token ends this many seconds after its login")),

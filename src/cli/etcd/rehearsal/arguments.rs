@@ -41,6 +41,15 @@ impl RehearsalArgs {
     }
 }
 
+/// Refuses a variable or a key of the file that asks for a rehearsal. To ignore it would begin the real takeover.
+pub fn refuse_other_source(name: &str) -> Result<(), String> {
+    let lowercase = name.to_ascii_lowercase().replace('_', "-");
+    if [SNAPSHOT_FLAG, CLIENT_FLAG].contains(&lowercase.strip_prefix("etcd-").unwrap_or(&lowercase)) {
+        return Err(format!("{name} has no effect; remove it, and put --{SNAPSHOT_FLAG}=SNAPSHOT on the command line"));
+    }
+    Ok(())
+}
+
 fn is_flag(word: &OsStr) -> bool {
     word.as_bytes().starts_with(b"-")
 }

@@ -1,6 +1,7 @@
 //! The differences from etcd that concern one member's flags and data. The manual's page `swap` lists all differences.
 
 use raftkv_base::{counted, time_text};
+use raftkv_net::CLIENT_RULES_VARIABLE;
 use raftkv_shared::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};
 use raftkv_takeover::Rehearsal;
 
@@ -65,6 +66,12 @@ fn of_flags(flags: &Flags, setup: &Setup) -> Vec<String> {
             "reads use a leader lease, which relies on clock rates; with RAFTKV_NODE_LEASE_READS=off, they ask a quorum"
                 .to_string(),
         );
+    }
+    if flags.is_given("peer-trusted-ca-file") && flags.text("peer-trusted-ca-file") != flags.text("trusted-ca-file") {
+        differences.push(format!(
+            "raftkv's own commands use the peer URL, and need a certificate that passes the rules of both clients and peers; \
+             with {CLIENT_RULES_VARIABLE}=on, a client's certificate is enough"
+        ));
     }
     if !flags.is_given("cors") {
         differences.push("web pages of other sites can't use the client URLs, unless --cors names them".to_string());

@@ -11,7 +11,7 @@ mod differences;
 
 use std::path::{Path, PathBuf};
 
-pub use arguments::RehearsalArgs;
+pub use arguments::{RehearsalArgs, refuse_other_source};
 use log::LevelFilter;
 use parking_lot::Mutex;
 use raftkv_base::{counted, mebibytes};
@@ -36,11 +36,12 @@ pub fn run(args: &RehearsalArgs, flags: &Flags) -> Result<Exit, String> {
     let (Configuration { setup, tls, .. }, data, content) =
         check_start(&args.snapshot, flags).map_err(|why| format!("the rehearsal fails: {why}"))?;
     let mut lines = vec![describe_data(&args.snapshot, &data), describe_directory(&setup.settings.data_dir, content)];
-    lines.extend(section("clients", judge_clients(&tls, &args.clients, &data)?));
+    let clients = judge_clients(&tls, &args.clients, &data)?;
+    lines.extend(section("clients", clients.iter().map(|client| client.line.clone()).collect()));
     let warnings = [WARNINGS.lock().clone(), setup.settings.warnings.clone(), data.warnings.clone()].concat();
     lines.extend(section("warnings", warnings.iter().map(|warning| translate(warning)).collect()));
     lines.extend(section("differences from etcd", differences::list(flags, &setup, &data)));
-    lines.extend([String::new(), "no check refuses the start".to_string()]);
+    lines.extend([String::new(), conclusion(content, &clients)]);
     lines.extend(expectations(&setup, &data));
     Ok(emit((lines.join("\n") + "\n").as_bytes()))
 }
@@ -60,9 +61,12 @@ fn check_start(snapshot: &Path, flags: &Flags) -> Result<(Configuration, Rehears
     let mut configuration = Configuration::read(flags, tls::load_without_writing)?;
     let Configuration { setup, tls, .. } = &mut configuration;
     ports::check(flags, tls, setup)?;
+    let temporary_folder = std::env::temp_dir();
+    tempfile::tempfile_in(&temporary_folder)
+        .map_err(|error| format!("no file can be made in {}: {error}; set TMPDIR", temporary_folder.display()))?;
     let settings = RehearsalSettings {
         snapshot,
-        temporary_folder: &std::env::temp_dir(),
+        temporary_folder: &temporary_folder,
         name: flags.text("name"),
         peer_urls: &flags.urls("initial-advertise-peer-urls"),
         segment_bytes: setup.settings.tuning.segment_bytes,
@@ -97,26 +101,49 @@ fn describe_directory(path: &Path, content: DirectoryContent) -> String {
             "has NO data of etcd, so the member would start empty; check --data-dir and the working directory"
         }
     };
-    format!("{}: {finding}", path.display())
+    format!("{}: {finding}", path.display().to_string().escape_debug())
 }
 
-fn judge_clients(tls: &EtcdTls, chains: &[PathBuf], data: &Rehearsal) -> Result<Vec<String>, String> {
-    let describe = |chain: &PathBuf| {
-        let ClientVerdict { common_name, refusal } =
-            judge_client(tls, chain).map_err(|why| format!("--rehearse-client {}: {why}", chain.display()))?;
-        let verdict = match (refusal, common_name) {
-            (Some(why), _) => format!("REFUSED: {why}"),
-            (None, Some(name))
-                if data.requirements.has_authentication && !data.user_names.contains(&name.clone().into_bytes()) =>
-            {
-                format!("admitted, but no user has its common name {name:?}, so it needs a password")
-            }
-            (None, Some(name)) => format!("admitted, with the common name {name:?}"),
-            (None, None) => "admitted, without a common name".to_string(),
-        };
-        Ok(format!("{}: {verdict}", chain.display()))
+struct JudgedClient {
+    line: String,
+    is_refused: bool,
+}
+
+fn judge_clients(tls: &EtcdTls, chains: &[PathBuf], data: &Rehearsal) -> Result<Vec<JudgedClient>, String> {
+    let judge = |chain: &PathBuf| {
+        let verdict = judge_client(tls, chain).map_err(|why| format!("--rehearse-client: {why}"))?;
+        let is_refused = verdict.as_ref().is_some_and(|verdict| verdict.refusal.is_some());
+        Ok(JudgedClient { line: format!("{}: {}", chain.display(), describe_verdict(verdict, data)), is_refused })
     };
-    chains.iter().map(describe).collect()
+    chains.iter().map(judge).collect()
+}
+
+fn describe_verdict(verdict: Option<ClientVerdict>, data: &Rehearsal) -> String {
+    let Some(ClientVerdict { common_name, refusal }) = verdict else {
+        return "not tried, because no client URL has https://".to_string();
+    };
+    let is_user = |name: &str| data.user_names.iter().any(|user| user == name.as_bytes());
+    match (refusal, common_name) {
+        (Some(why), _) => format!("REFUSED: {why}"),
+        (None, Some(name)) if data.requirements.has_authentication && !is_user(&name) => {
+            format!("admitted, but no user has its common name {name:?}, so it needs a password")
+        }
+        (None, Some(name)) => format!("admitted, with the common name {name:?}"),
+        (None, None) => "admitted, without a common name".to_string(),
+    }
+}
+
+/// Repeats the findings that change no exit status, because a reader may see only the last lines.
+fn conclusion(content: DirectoryContent, clients: &[JudgedClient]) -> String {
+    let mut conclusion = "no check refuses the start".to_string();
+    if content == DirectoryContent::Nothing {
+        conclusion += "; this member would start EMPTY";
+    }
+    let refused_count = clients.iter().filter(|client| client.is_refused).count() as u64;
+    if refused_count > 0 {
+        conclusion += &format!("; {} would be REFUSED", counted(refused_count, "client", "clients"));
+    }
+    conclusion
 }
 
 fn section(title: &str, items: Vec<String>) -> Vec<String> {

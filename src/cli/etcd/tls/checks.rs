@@ -10,11 +10,11 @@ use raftkv_tls::{ClientVerdict, Counterpart, TlsMode};
 
 use super::EtcdTls;
 
-/// The verdict of the client URLs with TLS about the chain in a PEM file. Fails if the file has no certificate.
-pub fn judge_client(tls: &EtcdTls, chain: &Path) -> Result<ClientVerdict, String> {
-    let clients =
-        tls.clients.as_ref().ok_or("--listen-client-urls has no https:// URL, so no client shows a certificate")?;
-    clients.certificates.trust().judge_client(chain).map_err(|error| error.to_string())
+/// The verdict of the client URLs with TLS about the chain in a PEM file. `None`: there is no such URL. Fails if the file has no
+/// certificate.
+pub fn judge_client(tls: &EtcdTls, chain: &Path) -> Result<Option<ClientVerdict>, String> {
+    let verdict = tls.clients.as_ref().map(|clients| clients.certificates.trust().judge_client(chain));
+    verdict.transpose().map_err(|error| error.to_string())
 }
 
 /// Says why this member could not link with its peers. Returns warnings about faults that depend on later members, or on the
