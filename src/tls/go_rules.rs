@@ -7,12 +7,24 @@ use rustls::{CertificateError as Fault, OtherError};
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
-use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521, OID_SIG_ED25519};
+use x509_parser::oid_registry::{
+    OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521, OID_PKIX_AUTHORITY_INFO_ACCESS, OID_SIG_ED25519,
+    OID_X509_EXT_CERTIFICATE_POLICIES, OID_X509_EXT_CRL_DISTRIBUTION_POINTS, OID_X509_EXT_KEY_USAGE,
+    OID_X509_EXT_SUBJECT_ALT_NAME, Oid,
+};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::{SubjectPublicKeyInfo, X509Version};
 
 use super::verifier::Side;
 
+/// The extensions that Go parses, and webpki does not.
+const EXTENSIONS_OF_GO: [Oid<'static>; 5] = [
+    OID_PKIX_AUTHORITY_INFO_ACCESS,
+    OID_X509_EXT_CERTIFICATE_POLICIES,
+    OID_X509_EXT_CRL_DISTRIBUTION_POINTS,
+    OID_X509_EXT_KEY_USAGE,
+    OID_X509_EXT_SUBJECT_ALT_NAME,
+];
 const ANY_PURPOSE: &[usize] = &[2, 5, 29, 37, 0];
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 /// The first byte of a point that has both coordinates.
@@ -45,7 +57,9 @@ impl ExtendedKeyUsageValidator for Purpose {
 /// The predicate of a sentence about the other side's certificate.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum Violation {
-    #[error("or one of its authorities has a repeated extension, or a critical extension that etcd refuses")]
+    #[error(
+        "or one of its authorities has a repeated or malformed extension, demands a policy, or has a critical extension that etcd refuses"
+    )]
     Extension,
     #[error(
         "or one of its authorities has an unusable key; use P-256, P-384, P-521, Ed25519, or RSA with 2048 to 8192 bits"
@@ -129,11 +143,15 @@ impl Constraints {
     }
 }
 
-/// Go refuses a critical extension from which it takes no information.
+/// Go refuses a malformed extension that it knows, and a critical extension from which it takes no information.
 fn is_usable_extension(extension: &X509Extension<'_>) -> bool {
     use GeneralName::{DNSName, IPAddress, RFC822Name, URI};
     let is_known = |name: &GeneralName<'_>| matches!(name, DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_));
     match extension.parsed_extension() {
+        ParsedExtension::ParseError { .. } if EXTENSIONS_OF_GO.contains(&extension.oid) => false,
+        ParsedExtension::SubjectAlternativeName(names) if names.general_names.iter().any(is_malformed) => false,
+        // webpki checks no policies, so it can't meet this demand.
+        ParsedExtension::PolicyConstraints(demands) if demands.require_explicit_policy.is_some() => false,
         _ if !extension.critical => true,
         ParsedExtension::SubjectAlternativeName(names) => names.general_names.iter().any(is_known),
         ParsedExtension::NameConstraints(constraints) => {
@@ -145,6 +163,14 @@ fn is_usable_extension(extension: &X509Extension<'_>) -> bool {
         | ParsedExtension::ExtendedKeyUsage(_)
         | ParsedExtension::CertificatePolicies(_)
         | ParsedExtension::CRLDistributionPoints(_) => true,
+        _ => false,
+    }
+}
+
+fn is_malformed(name: &GeneralName<'_>) -> bool {
+    match name {
+        GeneralName::DNSName(text) | GeneralName::RFC822Name(text) | GeneralName::URI(text) => !text.is_ascii(),
+        GeneralName::IPAddress(bytes) => ![4, 16].contains(&bytes.len()),
         _ => false,
     }
 }

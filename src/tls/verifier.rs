@@ -152,7 +152,7 @@ impl Verifier {
         match first.verify_for_usage(self.algorithms.all, anchors, rest, now, purpose, None, Some(&check)) {
             Ok(_) => Ok(()),
             Err(webpki::Error::CaUsedAsEndEntity) if is_trusted_itself() => Ok(()),
-            Err(_) if self.rules.is_some() && is_trusted_itself() => Ok(()),
+            Err(webpki::Error::UnknownIssuer) if self.rules.is_some() && is_trusted_itself() => Ok(()),
             Err(error) => Err(refusal.take().unwrap_or_else(|| fault(error).into())),
         }
     }
