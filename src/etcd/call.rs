@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | new | the request; a stream of requests begins at once | any, as the handler decides |
 //! | waiting | what it waits for | any, as the handler decides |
-//! | asking | all answers | the same; backing off, after a transient error (see `patience`) |
+//! | asking | all answers | the same; backing off, after a transient error (see `retries`) |
 //! | asking | no answer in time, counted from the end of the wait for the scheduler | ended |
 //! | backing off | the end of a pause | asking, with the same requests |
 //! | any | [`Call::cancel`], or the client's deadline | ended |
@@ -20,7 +20,7 @@ use raftkv_shared::events::CLEAN_UP_PART;
 
 use crate::host::CallHost;
 use crate::methods::{self, CallShape, Method};
-use crate::patience::{is_transient, retry_time};
+use crate::retries::{is_transient, retry_time};
 use crate::snapshot;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};

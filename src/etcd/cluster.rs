@@ -17,7 +17,7 @@ use crate::messages::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse,
 };
 use crate::methods::request;
-use crate::patience::retry_time;
+use crate::retries::retry_time;
 use crate::state::confirm;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, wait};

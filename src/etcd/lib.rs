@@ -14,7 +14,7 @@
 //! | file | content |
 //! |---|---|
 //! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
-//! | `patience` | how long a call waits for a leader, and which requests it repeats |
+//! | `retries` | how long a call waits for a leader, and which requests it repeats |
 //! | `host`, `inbox` | the node, as a call sees it; the client's unread messages |
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
 //! | `status`, `encoding`, `answer` | errors; the frequent parts of answers; messages that are written in pieces |
@@ -40,10 +40,10 @@ mod lease;
 mod maintenance;
 pub mod messages;
 mod methods;
-mod patience;
 mod queue;
 mod range;
 mod reflection;
+mod retries;
 pub mod schema;
 mod snapshot;
 mod state;
@@ -60,5 +60,6 @@ pub use encoding::PREFIX_BYTES;
 pub use host::CallHost;
 pub use maintenance::ETCD_VERSION;
 pub use methods::{CallShape, Method};
+pub use retries::request_time;
 pub use status::{CallError, Code};
 pub use step::Answer;

@@ -9,7 +9,7 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::host::CallHost;
-use crate::patience::retry_time;
+use crate::retries::retry_time;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 

@@ -1,6 +1,7 @@
 //! The options of `raftkv node` beside etcd's flags. An option that etcd lacks comes from its `RAFTKV_NODE_*` variable.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
 use raftkv_server::node::settings::checks::TIMEOUT_OPTION_MAX;
@@ -10,8 +11,6 @@ use crate::node::args::NodeArgs;
 use crate::node::config::{Sources, variable_of};
 
 const CLUSTER_NAME: &str = "etcd";
-/// etcd gives a request this time, and two election timeouts.
-const REQUEST_BASE_MS: u64 = 5000;
 
 /// The options that etcd lacks. The variable of any other option stops the start.
 const FROM_VARIABLES: &[&str] = &[
@@ -87,7 +86,8 @@ pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
         args.election_timeout_max_ms = (2 * args.election_timeout_min_ms).min(TIMEOUT_OPTION_MAX.as_millis() as u64);
     }
     if !has_request_timeout {
-        args.request_timeout_ms = REQUEST_BASE_MS + 2 * flags.number("election-timeout").unsigned_abs();
+        let election_timeout = Duration::from_millis(flags.number("election-timeout").unsigned_abs());
+        args.request_timeout_ms = raftkv_etcd::request_time(election_timeout).as_millis() as u64;
     }
     Ok(args)
 }

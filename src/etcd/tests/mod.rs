@@ -4,8 +4,8 @@ mod leaderless;
 mod limits;
 mod node;
 mod overload;
-mod patience;
 mod resuming;
+mod retries;
 mod txn;
 
 use std::sync::atomic::Ordering::Relaxed;

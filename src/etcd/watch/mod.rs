@@ -34,8 +34,8 @@ use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::patience::retry_time;
 use crate::range::selected_in;
+use crate::retries::retry_time;
 use crate::state::{Signal, await_set, confirmation, confirmed_revision};
 use crate::status::CallError;
 use crate::step::{

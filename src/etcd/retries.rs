@@ -17,14 +17,17 @@ use crate::call::{CallOptions, Dialect};
 use crate::host::CallHost;
 use crate::methods::CallShape;
 
-/// etcd gives a request this time, and two election timeouts.
-const BASE_TIME: Duration = Duration::from_secs(5);
 /// etcd's default. raftkv's own default is shorter, but clients rely on the time that etcd gives them.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
+/// The time that etcd gives a request.
+pub fn request_time(election_timeout: Duration) -> Duration {
+    Duration::from_secs(5) + 2 * election_timeout
+}
+
 /// How long a call repeats a request.
 pub(crate) fn retry_time(node: &dyn CallHost) -> Duration {
-    BASE_TIME + 2 * node.election_timeout().max(ELECTION_TIMEOUT_MIN)
+    request_time(node.election_timeout().max(ELECTION_TIMEOUT_MIN))
 }
 
 /// Whether a call repeats `request` after the error `code`, if it has time left.
