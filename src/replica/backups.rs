@@ -9,8 +9,8 @@
 //! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
 
 use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
-use raftkv_base::Moment;
 use raftkv_base::limits::FETCH_BYTES_MAX;
+use raftkv_base::{Moment, counted};
 
 use crate::access::auditing::Auditor;
 use crate::cluster::ClusterState;
@@ -75,9 +75,10 @@ pub fn why_no_stale_image(cluster: &ClusterState, state: &StateMachine) -> Optio
 pub fn warn_of_stale_image(cluster: &ClusterState, state: &StateMachine) {
     log::warn!(
         "a client saves a snapshot without a quorum: it has the state of node {} at revision {}, may lack acknowledged \
-         writes, and does not count as the last backup",
+         writes, and does not count as the last backup. The node's log has {} after that state, which raftkv recover would keep",
         cluster.id(),
-        state.revision()
+        state.revision(),
+        counted(cluster.raft().view().last.0.saturating_sub(state.applied().0), "entry", "entries")
     );
 }
 
