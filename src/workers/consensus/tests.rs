@@ -214,6 +214,7 @@ fn time_to_lose_leader(election_timeout: Duration, pause: Duration) -> Duration 
     applied_after(&mut consensus, start + tick, None);
     let mut running = Duration::ZERO;
     while !shared.status.conditions.has(NodeCondition::LeaderLost) {
+        assert!(running < Duration::from_secs(60), "the leader never counts as lost");
         running += tick;
         applied_after(&mut consensus, start + tick + pause + running, None);
     }

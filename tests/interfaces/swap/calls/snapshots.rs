@@ -5,21 +5,14 @@ use std::process::{Command, Output};
 use rustix::process::Signal;
 
 use super::{PUT_A, gateway, leader_of, metric, running, signal};
+use crate::common::RAFTKV;
 use crate::common::site::eventually;
-use crate::common::{RAFTKV, has, skip};
+use crate::swap::programs::lacks_etcd;
 use crate::swap::tls::{self, Authority};
 use crate::swap::{Member, start_all};
 
 const WARNING: &str = "saves a snapshot without a quorum";
 const LAST_BACKUP: &str = "raftkv_backup_timestamp_seconds";
-
-fn lacks_etcd() -> bool {
-    let is_missing = !has("etcd", "--version") || !has("etcdctl", "version");
-    if is_missing {
-        skip(std::thread::current().name().unwrap(), "etcd is not installed");
-    }
-    is_missing
-}
 
 /// The deadline is shorter than the usual wait for a leader.
 fn save(member: &Member, options: &[&str], file: &str) -> Output {
