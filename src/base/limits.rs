@@ -364,8 +364,8 @@ pub const DATA_REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Hashing or copying this many bytes of a stored value counts as the work for one key.
 pub const KEY_WORK_BYTES: usize = 4096;
 
-/// Longest time that an election takes while a majority is connected. If a cluster has no leader for longer, there is
-/// another cause.
+/// Longest time that an election takes with short election timeouts, while a majority is connected. A node allows three
+/// election timeouts if that is longer. If a cluster has no leader beyond that time, there is another cause.
 pub const ELECTION_TAKES_MAX: Duration = Duration::from_secs(2);
 
 /// Shortest time between two warnings of the same kind. It limits warnings that others can trigger at will: two

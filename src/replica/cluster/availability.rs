@@ -167,7 +167,7 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
              cause, such as a full or damaged disk",
             cluster.leaderless_time(now).as_secs()
         ),
-        _ => "an election takes part of a second, try again".to_string(),
+        _ => "an election is under way, try again".to_string(),
     };
     reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", cluster.peers().describe_missing()))
 }

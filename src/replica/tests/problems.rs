@@ -133,7 +133,7 @@ fn without_a_leader_for_longer_than_an_election_takes_no_client_is_told_to_try_a
     let mut rig = Rig::start(0);
     (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
     rig.tick();
-    assert!(no_leader(&mut rig).ends_with("; an election takes part of a second, try again"));
+    assert!(no_leader(&mut rig).ends_with("; an election is under way, try again"));
     rig.now = rig.now + Duration::from_secs(7);
     rig.tick();
     let why = no_leader(&mut rig);
@@ -247,16 +247,14 @@ fn an_answer_without_a_leader_says_who_is_missing_and_whether_it_helps_to_try_ag
     assert!(why.contains("a new cluster forms once all its members have answered; node 5 at h:5: refused"), "{why}");
     assert!(why.ends_with("; start the missing nodes, and try again"), "{why}");
     forming.on_net(link_up(5));
-    assert!(
-        no_leader(&mut forming).ends_with("all peers are connected; an election takes part of a second, try again")
-    );
+    assert!(no_leader(&mut forming).ends_with("all peers are connected; an election is under way, try again"));
 
     // A cluster that has formed needs only a majority.
     let mut formed = Rig::start(0);
     formed.on_net(link_up(2));
     assert!(no_leader(&mut formed).ends_with("; start the missing nodes, and try again"));
     formed.on_net(link_up(3));
-    assert!(no_leader(&mut formed).ends_with("; an election takes part of a second, try again"));
+    assert!(no_leader(&mut formed).ends_with("; an election is under way, try again"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Decides whether a link uses TLS, and which name binds a certificate to a member. Net thread.
+//! Decides whether a link uses TLS, which name binds a certificate to a member, and when a peer needs a certificate. Net thread.
 //!
 //! | the node has | it dials with TLS | the peer's certificate needs |
 //! |---|---|---|
