@@ -114,7 +114,9 @@ fn wiped_members_join_the_survivor_of_a_lost_quorum_after_a_takeover() {
     stop_all(&mut all);
     shell(
         &all[2],
-        &format!("{RAFTKV} recover --new-cluster --yes --data-dir data | grep -q 'start this member as etcd'"),
+        &format!(
+            "{RAFTKV} recover --new-cluster --yes --data-dir data 2>&1 | grep 'start this member as etcd' >/dev/null"
+        ),
     );
     all[2].start();
     assert_eq!(keys(&all[2]), ["new", "old"]);
@@ -264,7 +266,7 @@ fn a_flat_directory_without_its_fence_stops_only_if_it_has_run_as_etcd() {
     let mut member = Member::new("one");
     member.start();
     put(&member, "kept");
-    shell(&member, &format!("{RAFTKV} backup backup --server {} 2>/dev/null", member.peer_address()));
+    shell(&member, &format!("{RAFTKV} backup backup --server {} >/dev/null 2>&1", member.peer_address()));
     member.stop();
     shell(&member, &format!("{FLATTEN}; rm member"));
     let log = member.refusal();
