@@ -149,6 +149,7 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("login", HoldHistory),
         ("login", RequireRevision(revision)),
         ("login", BeginRevisions),
+        ("login", CompareInSlices),
         ("compact", Trim(Revision(1))),
         ("compact", Compact(Revision(2))),
         ("node", ExtendLeases { now_ms: 1 }),
