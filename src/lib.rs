@@ -126,8 +126,8 @@ pub use {raftkv_backup as backup, raftkv_cli as cli, raftkv_http as http};
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub use {
-    raftkv_disk as disk, raftkv_kv as kv, raftkv_metrics as metrics, raftkv_net as net, raftkv_raft as raft,
-    raftkv_redis as redis, raftkv_replica as replica,
-    raftkv_shared::{self as shared, events, reads},
-    raftkv_threads as threads, raftkv_wire as wire, raftkv_workers as workers,
+    raftkv_disk as disk,
+    raftkv_interthread::{self as shared, events, reads},
+    raftkv_kv as kv, raftkv_metrics as metrics, raftkv_net as net, raftkv_raft as raft, raftkv_redis as redis,
+    raftkv_replica as replica, raftkv_threads as threads, raftkv_wire as wire, raftkv_workers as workers,
 };

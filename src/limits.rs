@@ -11,37 +11,37 @@
 //! rates of 64 writing clients unless a comment says otherwise.
 
 // A program with only the client has all these constants too. So this module includes the files of the other crates.
-#[path = "api/limits.rs"]
+#[path = "core/api/limits.rs"]
 mod api;
-#[path = "cli/limits.rs"]
+#[path = "program/cli/limits.rs"]
 mod cli;
 #[path = "client/limits.rs"]
 mod client;
-#[path = "disk/limits.rs"]
+#[path = "storage/disk/limits.rs"]
 mod disk;
-#[path = "http/limits.rs"]
+#[path = "protocols/http/limits.rs"]
 mod http;
-#[path = "kv/limits.rs"]
+#[path = "core/kv/limits.rs"]
 mod kv;
-#[path = "net/limits.rs"]
+#[path = "node/net/limits.rs"]
 mod net;
-#[path = "raft/limits.rs"]
+#[path = "core/raft/limits.rs"]
 mod raft;
-#[path = "redis/limits.rs"]
+#[path = "protocols/redis/limits.rs"]
 mod redis;
-#[path = "replica/limits.rs"]
+#[path = "node/replica/limits.rs"]
 mod replica;
-#[path = "server/limits.rs"]
+#[path = "node/server/limits.rs"]
 mod server;
-#[path = "threads/limits.rs"]
+#[path = "node/threads/limits.rs"]
 mod threads;
-#[path = "tls/limits.rs"]
+#[path = "protocols/tls/limits.rs"]
 mod tls;
-#[path = "watch/limits.rs"]
+#[path = "node/watch/limits.rs"]
 mod watch;
-#[path = "wire/limits.rs"]
+#[path = "protocols/wire/limits.rs"]
 mod wire;
-#[path = "workers/limits.rs"]
+#[path = "node/workers/limits.rs"]
 mod workers;
 
 use std::time::Duration;

@@ -20,7 +20,7 @@ fn main() -> ExitCode {
     }
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_name_services();
-    raftkv::cli::main(std::env::args_os(), raftkv_commit::commit!())
+    raftkv::cli::main(std::env::args_os(), raftkv_git_hash::commit!())
 }
 
 /// Looks up host names only in `/etc/hosts` and in DNS. For other sources in `nsswitch.conf`, a static glibc would load the

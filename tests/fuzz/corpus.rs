@@ -180,7 +180,7 @@ pub fn identity(random: &mut Random) -> Vec<u8> {
     [vec![random.next() as u8], disk.contents("identity").unwrap()].concat()
 }
 
-/// The kind and the payload of a chunk, as `src/disk/snapshot/format.rs` describes them.
+/// The kind and the payload of a chunk, as `src/storage/disk/snapshot/format.rs` describes them.
 pub fn image_chunk(random: &mut Random) -> Vec<u8> {
     let numbers = |random: &mut Random, bytes: usize| (0..bytes).map(|_| random.next() as u8).collect::<Vec<u8>>();
     match random.below(3) {

@@ -14,7 +14,7 @@ use loom::thread;
 #[cfg(feature = "mutants")]
 use raftkv::guard;
 
-#[path = "../../src/threads/sleeper.rs"]
+#[path = "../../src/node/threads/sleeper.rs"]
 mod sleeper;
 
 use sleeper::Sleeper;

@@ -1,6 +1,6 @@
 //! The commit that `raftkv --version` names, if the source code comes from a clone, from a package or from neither.
 
-#[path = "../../src/commit/source.rs"]
+#[path = "../../src/program/git-hash/source.rs"]
 mod source;
 
 use std::fs;

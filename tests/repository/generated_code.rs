@@ -60,7 +60,7 @@ fn the_checked_in_code_is_what_the_proto_file_makes() {
     config.boxed(".raftkv.Command.kind.transaction");
     config.bytes(["."]);
     config.out_dir(out.path()).compile_fds(compile(&["raftkv.proto"], true).file_descriptor_set()).unwrap();
-    assert_checked_in("src/api/protobuf/generated.rs", code_of(out.path(), "raftkv", "raftkv.proto").as_bytes());
+    assert_checked_in("src/core/api/protobuf/generated.rs", code_of(out.path(), "raftkv", "raftkv.proto").as_bytes());
 }
 
 #[test]
@@ -69,8 +69,11 @@ fn the_checked_in_messages_of_etcd_are_what_their_proto_files_make() {
     let mut config = prost_build::Config::new();
     config.bytes(["."]).out_dir(out.path()).compile_fds(compile(&ETCD_FILES, true).file_descriptor_set()).unwrap();
     for (package, source) in ETCD_PACKAGES.into_iter().zip(ETCD_FILES) {
-        let path = format!("src/etcd/messages/{}.rs", package.replace('.', "_"));
+        let path = format!("src/protocols/etcd/messages/{}.rs", package.replace('.', "_"));
         assert_checked_in(&path, code_of(out.path(), package, source).as_bytes());
     }
-    assert_checked_in("src/etcd/messages/descriptors.bin", &compile(&ETCD_FILES, false).encode_file_descriptor_set());
+    assert_checked_in(
+        "src/protocols/etcd/messages/descriptors.bin",
+        &compile(&ETCD_FILES, false).encode_file_descriptor_set(),
+    );
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::crates::crate_folder;
+
 /// The pure crates, each with the impure crates that it may use.
 const PURE_CRATES: &[(&str, &[&str])] = &[
     ("api", &[]),
@@ -13,8 +15,8 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("kv", &[]),
     ("raft", &[]),
     ("redis", &["parking_lot"]),
-    ("replica", &["raftkv-shared"]),
-    ("watch", &["raftkv-shared"]),
+    ("replica", &["raftkv-interthread"]),
+    ("watch", &["raftkv-interthread"]),
     ("wire", &[]),
 ];
 /// Crates of others that pure code may use. A message of `log` changes no result, and clippy denies the clock of `jiff`.
@@ -39,8 +41,13 @@ const PURE_LIBRARIES: &[&str] = &[
 const PURITY_ATTRIBUTE: &str =
     "#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]";
 /// A hint to the processor, the calls of libnghttp2, and one call of glibc. The workspace denies unsafe code in all other files.
-const UNSAFE_FILES: [&str; 5] =
-    ["src/api/prefetch.rs", "src/http2/allocator.rs", "src/http2/callbacks.rs", "src/http2/lib.rs", "src/main.rs"];
+const UNSAFE_FILES: [&str; 5] = [
+    "src/core/api/prefetch.rs",
+    "src/protocols/http2/allocator.rs",
+    "src/protocols/http2/callbacks.rs",
+    "src/protocols/http2/lib.rs",
+    "src/main.rs",
+];
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.as_ref().display()))
@@ -53,9 +60,9 @@ fn files_below(path: PathBuf) -> BTreeSet<PathBuf> {
     fs::read_dir(path).unwrap().flat_map(|entry| files_below(entry.unwrap().path())).collect()
 }
 
-/// The packages that the crate in `src/NAME` uses outside its tests.
+/// The packages that the crate `raftkv-NAME` uses outside its tests.
 fn dependencies(name: &str) -> Vec<String> {
-    let manifest = read(format!("src/{name}/Cargo.toml"));
+    let manifest = read(crate_folder(name).join("Cargo.toml"));
     let has_other_tables = manifest.contains("[dependencies.") || manifest.contains(".dependencies");
     assert!(!has_other_tables, "{name}: this test reads only the table [dependencies]");
     let table = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
@@ -90,7 +97,7 @@ fn pure_crates_depend_only_on_pure_crates() {
 fn clippy_checks_exactly_the_pure_crates() {
     let mut checked = files_below("src".into());
     checked.retain(|path| path.ends_with("lib.rs") && read(path).lines().any(|line| line == PURITY_ATTRIBUTE));
-    assert_eq!(checked, PURE_CRATES.iter().map(|(name, _)| PathBuf::from(format!("src/{name}/lib.rs"))).collect());
+    assert_eq!(checked, PURE_CRATES.iter().map(|(name, _)| crate_folder(name).join("lib.rs")).collect());
 }
 
 #[test]

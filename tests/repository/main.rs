@@ -3,6 +3,7 @@
 mod commit;
 #[path = "../common/mod.rs"]
 mod common;
+mod crates;
 mod features;
 mod generated_code;
 mod layers;

@@ -7,6 +7,8 @@ use std::path::Path;
 
 use raftkv::guard;
 
+use crate::crates::crate_folder;
+
 const TABLE: &str = include_str!("../MUTANTS.md");
 
 struct Row {
@@ -78,7 +80,9 @@ fn every_test_that_is_named_exists() {
         let words: Vec<&str> = caught_by.split(' ').collect();
         let (folder, path) = match words[..] {
             ["tools/sim"] => continue,
-            ["-p", package, "--lib", path] => (package.replace("raftkv-", "src/"), path),
+            ["-p", package, "--lib", path] => {
+                (crate_folder(package.trim_start_matches("raftkv-")).display().to_string(), path)
+            }
             ["--test", program, path] => (format!("tests/{program}"), path),
             _ => panic!("{guard}: who is {caught_by:?}?"),
         };

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::crates::{crate_folders, folders_in};
+
 const MAP: &str = include_str!("../../src/README.md");
 
 /// The texts between backticks.
@@ -34,11 +36,16 @@ fn the_map_names_only_existing_files_and_functions() {
 
 #[test]
 fn the_map_lists_every_crate() {
-    for entry in fs::read_dir("src").unwrap() {
-        let folder = entry.unwrap().path();
-        if folder.join("Cargo.toml").exists() {
-            let name = folder.file_name().unwrap().to_str().unwrap();
-            assert!(MAP.contains(&format!("\n| `{name}` |")), "src/README.md lacks the crate {name}");
-        }
+    for folder in crate_folders() {
+        let name = folder.file_name().unwrap().to_str().unwrap();
+        let package = format!("name = \"raftkv-{name}\"");
+        assert!(fs::read_to_string(folder.join("Cargo.toml")).unwrap().contains(&package), "{name} lacks {package}");
+        assert!(MAP.contains(&format!("\n| `{name}` |")), "src/README.md lacks the crate {name}");
     }
+}
+
+#[test]
+fn the_source_has_at_most_eight_folders() {
+    let folders = folders_in(Path::new("src"));
+    assert!(folders.len() <= 8, "add a new crate to the folder of its subject: {folders:?}");
 }

@@ -84,7 +84,7 @@ pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
     let guards = wanted.guards();
     if guards.is_empty() {
-        println!("there is no such guard; src/base/guard.rs has them all");
+        println!("there is no such guard; src/core/base/guard.rs has them all");
         return ExitCode::FAILURE;
     }
     let starts: Vec<(Guard, u64)> =

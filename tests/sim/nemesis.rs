@@ -5,8 +5,8 @@ use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
 use raftkv_disk::DiskRates;
+use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use raftkv_replica::MemoryUse;
-use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink as _;
 

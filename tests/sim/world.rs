@@ -11,7 +11,7 @@ use bytes::Bytes;
 use linearizability::{History, Limits};
 use raftkv_base::{Moment, NodeId, Random, Role};
 use raftkv_disk::DiskRates;
-use raftkv_shared::events::{ConnectionId, ToNet};
+use raftkv_interthread::events::{ConnectionId, ToNet};
 use raftkv_workers::consensus::ConsensusEvent;
 
 use super::agents::{Agent, EtcdAgent};

@@ -14,7 +14,7 @@
 //! | 7 | cuts the file at `place`, extends it, removes it, or replaces it by another file's content |
 //!
 //! [`seal`] then corrects the checksums of the changed sectors, like an attacker who knows the format. For this, it has
-//! its own description of the format in `src/disk`.
+//! its own description of the format in `src/storage/disk`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The target for HTTP/2 and gRPC. It runs all unsafe code of `src/http2`, so libFuzzer should run it with a sanitizer.
+//! The target for HTTP/2 and gRPC. It runs all unsafe code of `src/protocols/http2`, so libFuzzer should run it with a sanitizer.
 
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ use raftkv::reads::answer;
 use raftkv::shared::SharedState;
 use raftkv::wire;
 use raftkv_api::Answer;
+use raftkv_interthread::events::LoopId;
 use raftkv_net::{CallTag, Outgoing, Recipients, RequestContext};
-use raftkv_shared::events::LoopId;
 
 /// Connections that still work after this many turns without input are in an endless loop.
 const TURNS_MAX: usize = 100_000;

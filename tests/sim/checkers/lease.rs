@@ -1,4 +1,4 @@
-//! Leases (dissertation, section 6.4.1; `src/raft/leader_lease.rs`). While a node has a lease, three things hold:
+//! Leases (dissertation, section 6.4.1; `src/core/raft/leader_lease.rs`). While a node has a lease, three things hold:
 //!
 //! - No other node leads a later term.
 //! - The node's state has everything that any client was told.

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_interthread::events::{Lane, LoopId, Origin, ReplyAddress};
 use raftkv_net::PendingRequest;
-use raftkv_shared::events::{Lane, LoopId, Origin, ReplyAddress};
 
 use super::{Verdict, Violation, ensure};
 use crate::client::greedy::GREEDY_ADDRESS;

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
 use raftkv_base::{LogIndex, Random, Revision, Role};
-use raftkv_shared::events::ConnectionId;
+use raftkv_interthread::events::ConnectionId;
 
 pub use self::extended::is_about_cluster;
 use self::extended::is_extended;

@@ -9,9 +9,9 @@ use raftkv_api::{Answer, Reply};
 use raftkv_base::Moment;
 use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_connection};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{ConnectionId, LoopId, Origin};
 use raftkv_net::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, RequestContext};
-use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, LoopId, Origin};
 
 use super::super::world::{Event, World};
 

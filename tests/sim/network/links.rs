@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{ClusterId, LogIndex, NodeId};
+use raftkv_interthread::events::{FromNet, KnownMembers};
 use raftkv_net::{Admission, Conversation, LinkQueue, OtherSide};
-use raftkv_shared::events::{FromNet, KnownMembers};
 
 use super::super::checkers::Verdict;
 use super::super::faults::Fault;

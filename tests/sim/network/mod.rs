@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::NodeId;
-use raftkv_shared::events::FromNet;
+use raftkv_interthread::events::FromNet;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 

@@ -7,9 +7,9 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::Reply;
 use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
+use raftkv_interthread::reads::Unconfirmed;
 use raftkv_net::{Conversation, OrderedClient, OtherSide, Outgoing, ReadBatch};
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
-use raftkv_shared::reads::Unconfirmed;
 
 use super::super::checkers::{Verdict, memory};
 use super::super::client::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};

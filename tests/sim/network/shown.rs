@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use raftkv_api::{Operation, Request};
+use raftkv_interthread::events::FromNet;
 use raftkv_raft::Body;
-use raftkv_shared::events::FromNet;
 
 /// An event on one line.
 pub struct Shown<'a>(pub &'a FromNet);

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_base::limits::REQUESTS_MAX;
 use raftkv_base::{ClusterId, InstanceId, Moment, NodeId, Random};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
+use raftkv_interthread::watch_index::EngineId;
 use raftkv_net::{
     Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
     PendingRequest, Recipients, UnreadAnswer,
 };
-use raftkv_shared::SharedState;
-use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
-use raftkv_shared::watch_index::EngineId;
 use raftkv_watch::WatchEngine;
 
 use super::super::checkers::shares::Shares;

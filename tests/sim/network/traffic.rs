@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::NodeId;
+use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_net::Urgency;
-use raftkv_shared::events::{FromNet, ToNet};
 use raftkv_wire::PeerFrame;
 
 use super::super::chance::Chance;

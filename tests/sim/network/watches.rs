@@ -1,8 +1,8 @@
 //! The production watch engine, between the dispatchers of a node and its consensus.
 
 use raftkv_base::Moment;
+use raftkv_interthread::events::Deliver;
 use raftkv_net::Outgoing;
-use raftkv_shared::events::Deliver;
 use raftkv_watch::{WatchBudget, WatchEngine};
 
 use crate::faults::Fault;

@@ -255,12 +255,14 @@ fn each_request_needs_exactly_its_rights() {
             cases.push(Case::new(needs, format!("{request:?} by {route:?}"), move |attempt| send(attempt, row, route)));
         }
     }
-    let (routine, changes) =
-        (include_str!("../../../../src/api/routine.rs"), include_str!("../../../../src/api/access/changes.rs"));
+    let (routine, changes) = (
+        include_str!("../../../../src/core/api/routine.rs"),
+        include_str!("../../../../src/core/api/access/changes.rs"),
+    );
     for (source, name) in [
-        (include_str!("../../../../src/api/request.rs"), "Request"),
-        (include_str!("../../../../src/api/transaction/mod.rs"), "Action"),
-        (include_str!("../../../../src/api/expiry.rs"), "LeaseCommand"),
+        (include_str!("../../../../src/core/api/request.rs"), "Request"),
+        (include_str!("../../../../src/core/api/transaction/mod.rs"), "Action"),
+        (include_str!("../../../../src/core/api/expiry.rs"), "LeaseCommand"),
         (routine, "Instruction"),
         (routine, "RoutineCondition"),
         (changes, "AccessChange"),

@@ -1,0 +1,281 @@
+//! Notices the slow requests of a loop's clients, and builds the timelines of traced ones. Each loop has its own.
+//!
+//! A request or a run is *in flight* between its delivery to consensus and its answer. It takes a place in a table, and uses the
+//! clock readings of the stages. Reads by lease are never in flight, and cost nothing here.
+//!
+//! An answer may also wait for a client that reads slowly. A connection remembers a read for this case, until the socket
+//! has taken the answer.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Reply, Request, Span, SpanKind, Subject, TRACE_TIMELINES_MAX, Timeline};
+use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
+use raftkv_base::{Moment, NodeId};
+use raftkv_interthread::events::{InFlightId, LoopId, Origin, reply_cost_bytes};
+use raftkv_metrics::Stages;
+use raftkv_metrics::slow::{RequestSummary, RequestTiming};
+
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+
+/// Most requests in the table of one loop. The loop does not track further ones.
+const REQUESTS_MAX: usize = 8192;
+/// From this cost on, the requests in flight are bulk work, which delays the next request. It is half of the smallest window.
+const BULK_COST: u64 = 128 * 1024;
+
+#[derive(Debug, Default)]
+pub struct InFlightRequests {
+    /// `None`: the node does not measure.
+    stages: Option<Arc<Stages>>,
+    /// The places of two loops differ, because consensus files a timeline under its place.
+    first_place: u32,
+    table: Vec<InFlightRequest>,
+    free: Vec<u32>,
+    /// The requests whose answers have arrived in this turn.
+    answered: Vec<u32>,
+    /// The cost of the requests in the table.
+    cost: u64,
+}
+
+#[derive(Debug)]
+struct InFlightRequest {
+    timing: RequestTiming,
+    /// Otherwise the request waits on purpose, and is here only for its trace.
+    may_be_slow: bool,
+    /// Its part of the admission window.
+    cost: u32,
+}
+
+/// A request on its way to consensus.
+pub struct Handoff<'a> {
+    pub request: &'a Request,
+    pub origin: &'a Origin,
+    pub client: SocketAddr,
+    /// The start of this turn.
+    pub began: Moment,
+    /// The start of the request's wait for admission, or zero.
+    pub queued_at: Moment,
+    pub handed_on: Moment,
+    pub is_traced: bool,
+}
+
+/// A read whose answer the socket has not taken yet.
+#[derive(Debug)]
+pub struct UnreadAnswer {
+    summary: RequestSummary,
+    caller: Caller,
+    /// When the socket was full, and the bytes that it must still take of the output of that moment.
+    blocked: Option<(Moment, usize)>,
+}
+
+impl UnreadAnswer {
+    pub fn of(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
+        RequestSummary::of(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
+    }
+}
+
+/// Whether one such answer may fill a socket.
+pub fn is_large(reply: &Reply) -> bool {
+    reply_cost_bytes(reply) >= COUNTED_AT_ONCE_BYTES
+}
+
+impl InFlightRequests {
+    pub fn new(owner: LoopId, stages: Option<Arc<Stages>>) -> InFlightRequests {
+        InFlightRequests {
+            stages,
+            first_place: u32::from(owner.0) * REQUESTS_MAX as u32,
+            ..InFlightRequests::default()
+        }
+    }
+
+    #[inline]
+    pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
+        let &Handoff { request, origin, client, began, queued_at, handed_on, is_traced } = handoff;
+        let summary = RequestSummary::of(request);
+        let Some(stages) = self.stages.as_ref().filter(|_| summary.is_some() || is_traced) else {
+            return InFlightId::NONE;
+        };
+        if self.cost >= BULK_COST {
+            stages.recorder.note_bulk_work(handed_on);
+        }
+        let was_queued = queued_at != Moment::ZERO;
+        // Several connections share the reading `handed_on`, so it may be the older one.
+        let began = if was_queued { queued_at.min(handed_on) } else { began };
+        let arrived =
+            RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
+        let requests = match request.describe().subject {
+            Subject::Run(run) => run.len() as u32,
+            Subject::Operations(operations) => operations.len() as u32,
+            _ => origin.requests,
+        };
+        let cost = origin.charge.regular;
+        let entry = InFlightRequest {
+            timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
+            may_be_slow: summary.is_some(),
+            cost,
+        };
+        if let Some(place) = self.free.pop() {
+            self.table[place as usize % REQUESTS_MAX] = entry;
+            self.cost += u64::from(cost);
+            return InFlightId::new(place, is_traced);
+        }
+        if self.table.len() == REQUESTS_MAX {
+            return InFlightId::NONE;
+        }
+        self.table.push(entry);
+        self.cost += u64::from(cost);
+        InFlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
+    }
+
+    /// The answer has arrived. Returns the read, if its answer is large.
+    #[inline]
+    pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
+        let place = id.place()?;
+        let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[place as usize % REQUESTS_MAX];
+        timing.ready = ready.max(timing.handed_on);
+        timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
+        self.answered.push(place);
+        if timing.summary.is_write || !*may_be_slow || !is_large(reply) {
+            return None;
+        }
+        Some(UnreadAnswer { summary: timing.summary, caller: timing.caller, blocked: None })
+    }
+
+    /// The reads and writes whose answers have arrived in this turn.
+    pub fn answered(&self) -> impl Iterator<Item = &RequestTiming> {
+        let requests = self.answered.iter().map(|place| &self.table[*place as usize % REQUESTS_MAX]);
+        requests.filter(|request| request.may_be_slow).map(|request| &request.timing)
+    }
+
+    /// `written`: the loop's last reading of the clock.
+    #[inline]
+    pub fn end_turn(&mut self, written: Moment) {
+        while let Some(place) = self.answered.pop() {
+            let InFlightRequest { timing, may_be_slow, cost } = &mut self.table[place as usize % REQUESTS_MAX];
+            self.cost -= u64::from(*cost);
+            timing.ended = written.max(timing.ready);
+            if *may_be_slow && let Some(stages) = &self.stages {
+                stages.recorder.on_ended(timing);
+            }
+            self.free.push(place);
+        }
+    }
+
+    // ---- clients that read slowly --------------------------------------------------------------------------
+
+    /// The socket of a connection with an unread answer has taken `written` bytes.
+    #[cold]
+    pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
+        let left = match &mut connection.role {
+            ConnectionRole::Ordered(client) => client.conversation.requests().output().len(),
+            ConnectionRole::Multiplexed(client) => client.output.len(),
+            _ => 0,
+        };
+        let (Some(stages), Some(unread)) = (&self.stages, &mut connection.unread) else { return };
+        match &mut unread.blocked {
+            Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
+            None if left > 0 => unread.blocked = (!connection.writable).then(|| (stages.now(), left)),
+            _ => self.end_unread(connection),
+        }
+    }
+
+    /// The socket has taken the answer, or the connection has closed.
+    pub fn end_unread(&self, connection: &mut OpenConnection) {
+        if let Some(UnreadAnswer { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
+            && let Some(stages) = &self.stages
+        {
+            let blocked = RequestTiming::new(summary, connection.remote, caller, since);
+            stages.recorder.on_ended(&RequestTiming { ended: stages.now(), is_unread: true, ..blocked });
+        }
+    }
+
+    // ---- traces --------------------------------------------------------------------------------------------
+
+    /// The timeline of a traced request whose answer has just arrived. `node`: this node.
+    #[cold]
+    pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
+        let (stages, place) = (self.stages.as_ref()?, id.place()?);
+        let timing = &self.table[place as usize % REQUESTS_MAX].timing;
+        let RequestTiming { began, handed_on, ready, .. } = *timing;
+        let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
+        let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
+        timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
+        if timeline.spans.is_empty() {
+            timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));
+        }
+        timeline.spans.insert(0, timing.first_span(node));
+        timeline.spans.push(span(SpanKind::ApplyToReply, ready, now));
+        timeline.took = now.since(began);
+        Some(timeline)
+    }
+}
+
+/// The timeline of a read that the loop of `node` has answered itself.
+pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
+    let mut timeline = Timeline::default();
+    timeline.took = took;
+    timeline.spans.push(Span::new(node, SpanKind::ReadByLease, None, Duration::ZERO, took));
+    timeline
+}
+
+/// A long listing keeps the timelines of its first pages.
+pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
+    if trace.len() < TRACE_TIMELINES_MAX {
+        trace.push(timeline);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::{Operation, Outcome, WriteId};
+    use raftkv_base::{Revision, SessionId};
+    use raftkv_interthread::events::ConnectionId;
+
+    use super::*;
+
+    /// The requests of a turn are in flight together for a second. Each has the cost of bulk work.
+    fn timings_of(turns: &[&[Request]]) -> Vec<RequestTiming> {
+        let stages = Arc::new(Stages::new(|| Moment::ZERO));
+        let mut in_flight = InFlightRequests::new(LoopId::FIRST, Some(Arc::clone(&stages)));
+        let mut origin = Origin::single(ConnectionId { slot: 0, generation: 0 }, 0);
+        origin.charge.regular = BULK_COST as u32;
+        let reply = Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None };
+        let mut now = Moment(1);
+        for requests in turns {
+            for request in *requests {
+                let id = in_flight.add(&Handoff {
+                    request,
+                    origin: &origin,
+                    client: ([127, 0, 0, 1], 9).into(),
+                    began: now,
+                    queued_at: Moment::ZERO,
+                    handed_on: now,
+                    is_traced: false,
+                });
+                in_flight.on_reply(id, &reply, now);
+            }
+            now = now + Duration::from_secs(1);
+            in_flight.end_turn(now);
+        }
+        stages.recorder.unsettled().iter().map(|open| open.timing).collect()
+    }
+
+    fn deletes(count: usize) -> Request {
+        Request::Writes(vec![Operation::Delete { key: "k".into() }; count])
+    }
+
+    #[test]
+    fn a_list_counts_as_its_writes_with_and_without_a_session() {
+        let id = WriteId { session: SessionId(1), number: 1, confirmed: 0 };
+        let timings = timings_of(&[&[deletes(3)], &[deletes(5).numbered(Some(id))]]);
+        assert_eq!(Vec::from_iter(timings.iter().map(|timing| timing.requests)), [3, 5]);
+    }
+
+    #[test]
+    fn a_request_is_beside_bulk_work_only_while_other_requests_are_in_flight() {
+        let timings = timings_of(&[&[deletes(1)], &[deletes(1), deletes(1)], &[deletes(1)]]);
+        assert_eq!(Vec::from_iter(timings.iter().map(|timing| timing.is_beside_bulk_work)), [false, true, true, false]);
+    }
+}

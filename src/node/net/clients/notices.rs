@@ -1,0 +1,126 @@
+//! Delivers messages and the changes of keys to the subscribers of Redis's channels. Each loop of clients gets all notices, and serves
+//! its own subscribers.
+//!
+//! No subscriber misses a notice in silence. If it reads too slowly, loses its right, or if the node has missed notices, its connection
+//! ends. Redis's clients then connect and subscribe again.
+
+use std::collections::VecDeque;
+
+use raftkv_api::CloseReason;
+use raftkv_api::access::Need;
+use raftkv_base::limits::SMALL_CLIENT_BYTES;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{ConnectionId, LoopId};
+use raftkv_redis::{Delivery, Notice};
+
+use crate::clients::budget::TurnBudget;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
+use crate::limits::TURN_READ_COST_BYTES;
+use crate::{Memory, OrderedClient};
+
+/// The notices that wait because the publishers are faster than this thread.
+const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The unread output of one subscriber.
+const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The comparison of a byte with a pattern takes as long as the copy of this many bytes.
+const MATCHED_BYTE_COST: usize = 8;
+/// The same for a look at a subscriber of another loop.
+const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
+
+#[derive(Debug, Default)]
+pub struct Notices {
+    waiting: VecDeque<Notice>,
+    bytes: usize,
+}
+
+impl Notices {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub fn add(&mut self, mut notices: Vec<Notice>) {
+        if self.bytes > WAITING_BYTES_MAX {
+            *self = Notices::default();
+            notices = vec![Notice::Gap];
+        }
+        self.bytes += notices.iter().map(Notice::held_bytes).sum::<usize>();
+        self.waiting.extend(notices);
+    }
+
+    pub fn take(&mut self) -> Option<Notice> {
+        self.waiting.pop_front().inspect(|notice| self.bytes -= notice.held_bytes())
+    }
+}
+
+/// Names a connection in the table of channels, which all loops share.
+///
+/// ```text
+/// | 32 bits: the generation | 8 bits: the loop | 24 bits: the slot |
+/// ```
+pub fn subscriber_number(loop_id: LoopId, connection: ConnectionId) -> u64 {
+    assert!(connection.slot < 1 << 24, "descriptors and budgets allow far fewer connections");
+    u64::from(connection.generation) << 32 | u64::from(loop_id.0) << 24 | u64::from(connection.slot)
+}
+
+/// `None`: the subscriber belongs to another loop.
+fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
+    let connection = ConnectionId { slot: number as u32 & 0xff_ffff, generation: (number >> 32) as u32 };
+    (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
+}
+
+/// Writes `notice` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
+/// a subscription needs the lock that this function holds.
+pub fn deliver_notice(
+    table: &mut ConnectionTable,
+    loop_id: LoopId,
+    shared: &SharedState,
+    notice: &Notice,
+    budget: &mut TurnBudget,
+) -> Vec<(ConnectionId, CloseReason)> {
+    let (channels, mut lost) = (shared.redis.channels(), Vec::new());
+    if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notice {
+        budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
+    }
+    channels.deliver(notice, &mut |number, delivery| {
+        if let Some(id) = connection_of(number, loop_id) {
+            budget.spend(TURN_READ_COST_BYTES + delivery.message.len());
+            lost.extend(push(table, shared, id, notice, delivery).err().map(|reason| (id, reason)));
+        } else {
+            budget.spend(SKIPPED_SUBSCRIBER_COST_BYTES);
+        }
+    });
+    let missing = channels.lost_by(notice).into_iter().filter_map(|number| connection_of(number, loop_id));
+    lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
+    lost
+}
+
+/// After an error, the connection must end.
+fn push(
+    table: &mut ConnectionTable,
+    shared: &SharedState,
+    id: ConnectionId,
+    notice: &Notice,
+    delivery: &Delivery<'_>,
+) -> Result<(), CloseReason> {
+    let bytes_max = if table.memory_level() == Memory::Short { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
+    let Some(OrderedClient { conversation, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
+        return Ok(());
+    };
+    if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notice
+        && shared.served.access_changes() > 0
+        && shared.served.enforce(conversation.caller(), &Need::get(key)).is_err()
+    {
+        let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(conversation.caller());
+        return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
+    }
+
+    if conversation.requests().pending_bytes() + delivery.message.len() > bytes_max {
+        return Err(CloseReason::TooMuchUnread);
+    }
+    conversation.push(delivery);
+    table.account(id);
+    table.touch(id);
+    Ok(())
+}

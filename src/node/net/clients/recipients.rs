@@ -1,0 +1,66 @@
+//! Lets the dispatcher reach the connections of the table, and schedules the writes of their answers.
+
+use raftkv_api::Answer;
+use raftkv_base::Moment;
+use raftkv_interthread::events::ConnectionId;
+
+use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
+use crate::{CallTag, Memory, OrderedClient, Recipients, UnreadAnswer};
+
+pub struct TableRecipients<'a> {
+    pub table: &'a mut ConnectionTable,
+    /// The time at which consensus had the answers, or zero.
+    pub ready: Moment,
+}
+
+impl Recipients for TableRecipients<'_> {
+    #[inline]
+    fn ordered(&mut self, id: ConnectionId) -> Option<&mut OrderedClient> {
+        self.table.get_mut(id)?.ordered()
+    }
+
+    fn certificate_name(&self, id: ConnectionId) -> Option<String> {
+        self.table.get(id)?.transport.certificate_name()
+    }
+
+    #[inline]
+    fn on_replied(&mut self, id: ConnectionId, requests: u32) {
+        if let Some(connection) = self.table.get_mut(id) {
+            connection.unwritten.add(self.ready, requests);
+            self.table.touch(id);
+        }
+    }
+
+    fn has_input(&self, id: ConnectionId) -> bool {
+        self.table.get(id).is_some_and(OpenConnection::has_wanted_input)
+    }
+
+    fn on_resumed(&mut self, id: ConnectionId) {
+        if self.has_input(id) {
+            self.table.make_ready(id);
+        }
+    }
+
+    fn on_round_ended(&mut self, id: ConnectionId, _reads: usize, large: Option<UnreadAnswer>) -> Option<Memory> {
+        if let Some(large) = large
+            && let Some(connection) = self.table.get_mut(id)
+        {
+            connection.unread.get_or_insert(large);
+        }
+        self.table.account(id);
+        self.table.touch(id);
+        Some(self.table.memory_level())
+    }
+
+    #[inline]
+    fn on_answer(&mut self, id: ConnectionId, tag: CallTag, answer: Answer) {
+        if let Some(connection) = self.table.get_mut(id)
+            && let Some(client) = connection.multiplexed()
+        {
+            client.on_answer(tag, answer);
+            connection.unwritten.add(self.ready, 1);
+            self.table.touch(id);
+        }
+    }
+}

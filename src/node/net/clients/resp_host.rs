@@ -1,0 +1,177 @@
+//! The state that all connections in Redis's protocol share: cursors, loaded scripts, and figures. Net thread.
+//!
+//! Clients take the cursor of a `SCAN` for a number, which can't hold a key. A pool may send the next `SCAN` on another connection. So
+//! the node keeps the next key of each unfinished scan. Without it, a node must search for the key, and the key may be gone.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftkv_api::access::{Caller, Need, Right};
+use raftkv_api::redis::Cursor;
+use raftkv_api::{KeyRange, Request};
+use raftkv_base::Random;
+use raftkv_interthread::SharedState;
+use raftkv_kv::View;
+use raftkv_metrics::NetCounters;
+use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
+
+use crate::clients::bounded_cache::BoundedCache;
+use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
+
+/// The parts of its node that a [`RespHost`] uses.
+#[derive(Debug, Default)]
+pub struct HostParts {
+    pub shared: Arc<SharedState>,
+    pub counters: Arc<NetCounters>,
+    pub cluster_name: String,
+    pub seed: u64,
+}
+
+/// `unix_ms` gives the time of day.
+pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
+    let state = HostState {
+        random: Random::new(parts.seed),
+        clients: 0,
+        last_client: 0,
+        cursors: BoundedCache::new(RESP_CURSORS_BYTES_MAX),
+        scripts: BoundedCache::new(RESP_SCRIPTS_BYTES_MAX),
+    };
+    Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state) })
+}
+
+struct NetHost {
+    parts: HostParts,
+    unix_ms: fn() -> u64,
+    /// Only the loops of clients take this lock, and not for a plain read.
+    state: Mutex<HostState>,
+}
+
+/// The vtable of `RespHost` keeps this method in the program. A derived one would keep the `Debug` of the whole store there too.
+impl std::fmt::Debug for NetHost {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("NetHost").finish_non_exhaustive()
+    }
+}
+
+struct HostState {
+    random: Random,
+    clients: u64,
+    last_client: i64,
+    /// For each cursor: its key, and the cursor before it in the same scan.
+    cursors: BoundedCache<Cursor, Cursor>,
+    scripts: BoundedCache<Bytes, ()>,
+}
+
+impl PlanHost for NetHost {
+    fn unix_ms(&self) -> i64 {
+        (self.unix_ms)().cast_signed()
+    }
+
+    fn random_below(&self, bound: usize) -> usize {
+        self.state.lock().random.below(bound as u64) as usize
+    }
+
+    fn level(&self) -> u32 {
+        self.parts.shared.served.level_at_most()
+    }
+
+    fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {
+        self.state.lock().cursors.insert(cursor, Bytes::copy_from_slice(key), previous);
+    }
+
+    /// A scan keeps two cursors. So its client can repeat the last `SCAN`, and a fast scan displaces no slow one.
+    fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes> {
+        let cursors = &mut self.state.lock().cursors;
+        let (key, previous) = cursors.get(&cursor).map(|(key, previous)| (key.clone(), *previous))?;
+        cursors.remove(&previous);
+        Some(key)
+    }
+
+    fn receivers(&self, channel: &[u8]) -> usize {
+        self.parts.shared.redis.receivers(channel, self.unix_ms())
+    }
+
+    fn warn_of_flush(&self) {
+        self.parts.shared.redis.warn_of_flush(self.unix_ms());
+    }
+}
+
+impl RespHost for NetHost {
+    fn add_client(&self) -> i64 {
+        let mut state = self.state.lock();
+        state.clients += 1;
+        state.last_client += 1;
+        state.last_client
+    }
+
+    fn remove_client(&self) {
+        self.state.lock().clients -= 1;
+    }
+
+    fn cluster_name(&self) -> &str {
+        &self.parts.cluster_name
+    }
+
+    fn level_at_least(&self) -> u32 {
+        self.parts.shared.served.level()
+    }
+
+    fn script(&self, name: &[u8]) -> Option<Bytes> {
+        self.state.lock().scripts.get(name).map(|(source, ())| source.clone())
+    }
+
+    fn keep_script(&self, name: String, source: Bytes) {
+        self.state.lock().scripts.insert(name.into(), source, ());
+    }
+
+    fn forget_scripts(&self) {
+        self.state.lock().scripts = BoundedCache::new(RESP_SCRIPTS_BYTES_MAX);
+    }
+
+    fn with_channels(&self, work: &mut dyn FnMut(&mut Channels)) {
+        self.parts.shared.redis.change_channels(work);
+    }
+
+    fn figures(&self, caller: Caller) -> Option<NodeFigures> {
+        let HostParts { shared, counters, .. } = &self.parts;
+        if !shared.served.allows(caller, &Request::Storage) {
+            return None;
+        }
+        let (store, state) = (shared.served.store(), self.state.lock());
+        Some(NodeFigures {
+            data_bytes: store.view().bytes(),
+            history_bytes: store.view().history().map_or(0, |history| history.stored_bytes()),
+            clients: state.clients,
+            clients_total: state.last_client.cast_unsigned(),
+            requests_total: counters.total(|of_loop| of_loop.reads.load(Relaxed) + of_loop.writes.load(Relaxed)),
+        })
+    }
+
+    fn count(&self, range: &KeyRange) -> (usize, usize) {
+        let count = |view: View<'_>| (view.count(range), view.count_expiring(range));
+        let needs = Need { operation: "count", right: Right::Login };
+        self.parts.shared.served.read_sound(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_abandoned_scans_displace_a_slow_one() {
+        let (host, key, steps) =
+            (resp_host(HostParts::default(), || 0), [0; 4096], RESP_CURSORS_BYTES_MAX as u64 / 4096);
+        let slow = Cursor(u64::MAX);
+        host.keep_cursor(slow, b"slow", Cursor::ZERO);
+        for step in 1..=steps {
+            host.keep_cursor(Cursor(step), &key, Cursor(step - 1));
+            assert!(host.key_of_cursor(Cursor(step)).is_some());
+        }
+        assert_eq!(host.key_of_cursor(slow).unwrap(), "slow");
+        (1..=steps).for_each(|step| host.keep_cursor(Cursor(step), &key, Cursor::ZERO));
+        assert_eq!(host.key_of_cursor(slow), None);
+    }
+}

@@ -1,0 +1,112 @@
+//! Runs the loop's watch engine, and writes its pages. Runs on each event loop.
+//!
+//! The pages of a turn follow the answers to all other requests, and have a budget of their own. So a write that wakes
+//! thousands of watchers delays other clients by one budget at most. The loop reads the pages before it writes those answers, so
+//! that an event follows the acknowledgement of its write without a gap.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftkv_api::Reply;
+use raftkv_base::Moment;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{Deliver, LoopId, Origin};
+use raftkv_interthread::watch_index::EngineId;
+use raftkv_watch::{WatchBudget, WatchEngine};
+
+use crate::Outgoing;
+use crate::clients::Clients;
+use crate::connections::ConnectionTable;
+use crate::connections::work_queues::QueueKind;
+
+/// The watch engine of a loop, on the loop's clock.
+pub struct LoopWatches {
+    engine: WatchEngine,
+    /// The moment zero of `engine`.
+    began: Instant,
+    /// The pages that this turn has read and not written yet.
+    answers: Vec<(Origin, Reply)>,
+}
+
+impl LoopWatches {
+    pub fn new(loop_id: LoopId, shared: Arc<SharedState>, now: Instant) -> LoopWatches {
+        LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), shared), began: now, answers: Vec::new() }
+    }
+
+    /// See [`Outgoing::pass_on`].
+    #[inline]
+    pub fn pass_on(&mut self, now: Instant, outgoing: Outgoing, consensus: &mut dyn Deliver) {
+        outgoing.pass_on(|| Moment::ZERO + (now - self.began), &mut self.engine, consensus);
+    }
+
+    /// See [`WatchEngine::takes_reply`].
+    #[inline]
+    pub fn takes_reply(&mut self, origin: &Origin, reply: &Reply) -> bool {
+        self.engine.takes_reply(origin, reply)
+    }
+
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.engine.has_work()
+    }
+
+    #[inline]
+    pub fn deadline(&self) -> Option<Instant> {
+        if !self.engine.is_active() {
+            return None;
+        }
+        self.engine.deadline().map(|until| self.began + Duration::from_nanos(until.0))
+    }
+}
+
+impl Clients {
+    pub fn on_watch_signal(&mut self) {
+        self.watches.engine.on_signal();
+    }
+
+    #[inline]
+    pub fn read_pages(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
+        if self.watches.engine.is_active() {
+            self.serve_engine(table, consensus);
+        }
+    }
+
+    #[inline(never)]
+    fn serve_engine(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
+        let now = Moment::ZERO + (table.now() - self.watches.began);
+        let budget =
+            WatchBudget { polls_max: self.limits.turn_connections_max, bytes_max: self.limits.turn_client_bytes_max };
+        self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
+    }
+
+    #[inline]
+    pub fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        if !self.watches.answers.is_empty() {
+            self.answer_watchers(table, consensus);
+        }
+    }
+
+    #[inline(never)]
+    fn answer_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        let mut answers = std::mem::take(&mut self.watches.answers);
+        self.budget.renew();
+        for (origin, reply) in answers.drain(..) {
+            // The watcher is finished at once, unless it has its place on the list already.
+            let earlier = table.touched_count(QueueKind::Clients);
+            self.on_reply(table, origin, reply, Moment::ZERO);
+            if let Some(id) = table.take_touched_client(earlier) {
+                self.finish(table, consensus, id);
+            }
+        }
+        self.watches.answers = answers;
+    }
+
+    /// Consensus has ended. The last pages tell the watchers how far they have come. The stop refuses all other polls.
+    pub(super) fn write_last_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        self.watches.engine.stop();
+        while self.watches.has_work() {
+            self.read_pages(table, consensus);
+            self.write_pages(table, consensus);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The budget for the buffers of all connections, [`NetLimits::buffered_bytes_max`]. When it is used up, the loop reads from no client.
+//!
+//! From three quarters of the budget on, the loop reads only from clients with small buffers. If that lasts for
+//! [`NetLimits::jam_deadline`], some clients wait because others hold the memory. Then the loop closes the clients with
+//! the largest buffers.
+//!
+//! With several loops, the budget holds for all of them together. Only a loop with more than its equal share closes clients.
+//!
+//! A shortage of buffers must not delay or close a peer: the cluster needs its heartbeats.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::ConnectionId;
+
+use crate::connections::connection::OpenConnection;
+use crate::connections::earliest;
+use crate::{BudgetShare, NetLimits};
+
+/// No event reports that another loop has freed memory, or has filled it. So a loop looks again after these times.
+const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
+const FILLED_MEMORY_RETRY: Duration = Duration::from_millis(100);
+
+/// Counts the shared memory, and lists the connections that wait for it.
+pub struct MemoryBudget {
+    /// The sum of [`OpenConnection::counted_bytes`].
+    buffered_bytes: usize,
+    /// The claims of the other loops of the port.
+    others_bytes: usize,
+    /// `None`: this is the only loop of its port.
+    share: Option<BudgetShare>,
+    client_loops: usize,
+    /// Clients that wait for memory before the loop reads from them again. The key is
+    /// [`NetLimits::not_read_from_bytes`].
+    waiting_clients: BTreeMap<usize, BTreeSet<ConnectionId>>,
+
+    /// The time since which the buffers have been so full that the loop does not read from all clients.
+    scarce_since: Option<Instant>,
+}
+
+impl MemoryBudget {
+    pub(super) fn new() -> MemoryBudget {
+        MemoryBudget {
+            buffered_bytes: 0,
+            others_bytes: 0,
+            share: None,
+            client_loops: 1,
+            waiting_clients: BTreeMap::new(),
+            scarce_since: None,
+        }
+    }
+
+    pub(super) fn join_group(&mut self, share: BudgetShare, client_loops: usize) {
+        self.share = Some(share);
+        self.client_loops = client_loops;
+    }
+
+    /// Updates the claim of this loop, and learns those of the others.
+    #[inline]
+    pub(super) fn settle(&mut self) {
+        if let Some(share) = &mut self.share {
+            self.others_bytes = share.settle(self.buffered_bytes);
+        }
+    }
+
+    /// Whether the port holds more than `bytes_max`, and this loop more than its equal share. `exempt_bytes` of this loop don't count.
+    #[inline]
+    pub fn exceeds(&self, bytes_max: usize, exempt_bytes: usize) -> bool {
+        let own_bytes = self.buffered_bytes - exempt_bytes;
+        own_bytes + self.others_bytes > bytes_max && own_bytes > bytes_max / self.client_loops
+    }
+
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
+    }
+
+    /// The buffers of all loops of the port.
+    pub fn total_bytes(&self) -> usize {
+        self.buffered_bytes + self.others_bytes
+    }
+
+    /// Counts the present size of this connection's buffers.
+    pub(super) fn recount(&mut self, connection: &mut OpenConnection) {
+        let bytes = connection.buffered_bytes();
+        self.buffered_bytes = self.buffered_bytes - connection.counted_bytes + bytes;
+        connection.counted_bytes = bytes;
+        self.settle();
+    }
+
+    /// Subtracts the buffers of a closed connection.
+    pub(super) fn release(&mut self, connection: &OpenConnection) {
+        self.buffered_bytes -= connection.counted_bytes;
+        self.settle();
+    }
+
+    /// Whether the loop must not read from this client, because memory is short. If so, the client joins the waiting
+    /// clients. The loop always reads from connections in the reserve for peers: they hold little memory, and have a
+    /// short deadline.
+    pub(super) fn must_client_wait(
+        &mut self,
+        id: ConnectionId,
+        client: &mut OpenConnection,
+        limits: &NetLimits,
+    ) -> bool {
+        let from = limits.not_read_from_bytes(client.counted_bytes);
+        let is_over = self.total_bytes() >= from && client.must_be_peer_by.is_none();
+        let waits_below = (is_over && holds(Guard::BufferBounded)).then_some(from);
+        let before = std::mem::replace(&mut client.waits_below_bytes, waits_below);
+        if before != waits_below {
+            self.move_waiting_client(id, before, waits_below);
+        }
+        waits_below.is_some()
+    }
+
+    /// `before` and `after` are values of [`OpenConnection::waits_below_bytes`].
+    #[cold]
+    fn move_waiting_client(&mut self, id: ConnectionId, before: Option<usize>, after: Option<usize>) {
+        if let Some(waiting) = before.and_then(|from| self.waiting_clients.get_mut(&from)) {
+            waiting.remove(&id);
+        }
+        if let Some(from) = after {
+            self.waiting_clients.entry(from).or_default().insert(id);
+        }
+    }
+
+    /// Whether the buffers have been nearly full for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
+    pub(super) fn was_scarce_for_long(&mut self, now: Instant, limits: &NetLimits) -> bool {
+        if self.total_bytes() < limits.scarce_from_bytes() {
+            self.scarce_since = None;
+            return false;
+        }
+        let is_long = *self.scarce_since.get_or_insert(now) + limits.jam_deadline <= now;
+        if is_long {
+            self.scarce_since = None;
+        }
+        is_long
+    }
+
+    /// The next time at which the loop must look at the budget, even if no event comes.
+    #[inline]
+    pub(super) fn deadline(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
+        let scarce = self.scarce_since.map(|since| since + limits.jam_deadline);
+        if self.share.is_none() { scarce } else { earliest(scarce, self.next_retry(now, limits)) }
+    }
+
+    #[inline(never)]
+    fn next_retry(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
+        if self.waiting_clients.values().any(|waiting| !waiting.is_empty()) {
+            return Some(now + FREED_MEMORY_RETRY);
+        }
+        let holds_much = self.buffered_bytes > limits.scarce_from_bytes() / 2 / self.client_loops;
+        holds_much.then(|| now + FILLED_MEMORY_RETRY)
+    }
+
+    #[inline]
+    pub(super) fn may_have_waiting_clients(&self) -> bool {
+        !self.waiting_clients.is_empty()
+    }
+
+    /// Removes the waiting clients for which there is enough memory now.
+    pub(super) fn take_resumable(&mut self) -> Vec<ConnectionId> {
+        self.waiting_clients.split_off(&(self.total_bytes() + 1)).into_values().flatten().collect()
+    }
+}

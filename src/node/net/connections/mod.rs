@@ -1,0 +1,481 @@
+//! The table of one loop's connections. It knows which connections have work, when their deadlines pass, and how much memory they
+//! hold. It decodes no byte: `clients` and `peers` do.
+//!
+//! | file | content |
+//! |---|---|
+//! | `connection` | one connection, with its role |
+//! | `socket`, `transport` | the socket; TLS on it |
+//! | `work_queues` | the connections with work to do, peers first |
+//! | `memory_budget` | the memory that connections share |
+//! | `pauses` | detects the time for which the process was stopped |
+//!
+//! A heap has an entry for the next deadline of each connection (`OpenConnection::armed`). If the deadline moves
+//! later, the entry stays. When it is due, the loop adds an entry for the new deadline. So a connection that makes
+//! progress does not add an entry in every turn.
+//!
+//! A pause of the process postpones the deadlines (`pauses`).
+
+pub(crate) mod connection;
+mod memory_budget;
+pub(crate) mod pauses;
+pub(crate) mod socket;
+pub(crate) mod transport;
+pub(crate) mod work_queues;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use mio::{Events, Poll, Registry, Token};
+use raftkv_api::CloseReason;
+use raftkv_interthread::events::ConnectionId;
+use raftkv_interthread::fair_queue::Flow;
+use raftkv_metrics::NetCounters;
+
+use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
+use crate::connections::memory_budget::MemoryBudget;
+use crate::connections::pauses::{SLEEP_MAX, pause_in};
+use crate::connections::work_queues::{QueueKind, WorkQueues};
+use crate::listening::ConnectionPool;
+use crate::port::{PortCounts, PortHandles};
+use crate::slots::Slots;
+use crate::{BudgetShare, Memory, NetLimits};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop";
+
+/// The system calls for one service of a connection take as long as this many bytes.
+const SERVICE_COST: u64 = 4096;
+/// The cost of a service is the estimate for the next one, up to this size. Too high an estimate is not refunded.
+const ESTIMATE_MAX: u64 = 64 * 1024;
+
+const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
+
+fn token_of(id: ConnectionId) -> Token {
+    Token(id.number() as usize)
+}
+
+pub fn id_of(token: Token) -> ConnectionId {
+    ConnectionId { slot: token.0 as u32, generation: (token.0 >> 32) as u32 }
+}
+
+/// The earlier of two deadlines.
+#[inline(always)]
+pub fn earliest(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
+}
+
+pub struct ConnectionTable {
+    poll: Poll,
+    slots: Slots<ConnectionId, OpenConnection>,
+    queues: WorkQueues,
+    deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
+    memory: MemoryBudget,
+    limits: Arc<NetLimits>,
+    counts: Arc<PortCounts>,
+    counters: Arc<NetCounters>,
+    /// The start of this turn.
+    now: Instant,
+    /// A connection has closed since the last [`ConnectionTable::take_has_closed`].
+    has_closed: bool,
+}
+
+impl ConnectionTable {
+    pub fn new(poll: Poll, port: &PortHandles, counters: Arc<NetCounters>) -> ConnectionTable {
+        ConnectionTable {
+            poll,
+            slots: Slots::new(port.limits.connections_max),
+            queues: WorkQueues::default(),
+            deadlines: BinaryHeap::new(),
+            memory: MemoryBudget::new(),
+            limits: Arc::clone(&port.limits),
+            counts: Arc::clone(&port.counts),
+            counters,
+            now: Instant::now(),
+            has_closed: false,
+        }
+    }
+
+    /// From now on, the budget for buffers holds for all loops of the port together.
+    pub fn join_group(&mut self, buffers: BudgetShare, client_loops: usize) {
+        self.memory.join_group(buffers, client_loops);
+    }
+
+    pub fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    #[inline]
+    pub fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
+        self.poll.poll(events, timeout)
+    }
+
+    pub fn begin_turn(&mut self, now: Instant) {
+        if !self.deadlines.is_empty()
+            && let Some(pause) = pause_in(now.saturating_duration_since(self.now))
+        {
+            self.postpone_deadlines(pause);
+        }
+        self.now = now;
+    }
+
+    /// The entries of the heap stay, as for any deadline that moves later.
+    #[cold]
+    fn postpone_deadlines(&mut self, pause: Duration) {
+        for Reverse((by, id)) in &self.deadlines {
+            if let Some(connection) = self.slots.get_mut(*id).filter(|connection| connection.armed == Some(*by)) {
+                connection.postpone_deadlines(pause);
+            }
+        }
+    }
+
+    /// The start of this turn.
+    pub fn now(&self) -> Instant {
+        self.now
+    }
+
+    #[inline]
+    pub fn get(&self, id: ConnectionId) -> Option<&OpenConnection> {
+        self.slots.get(id)
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
+        self.slots.get_mut(id)
+    }
+
+    pub fn ids(&self) -> Vec<ConnectionId> {
+        self.slots.ids()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (ConnectionId, &OpenConnection)> {
+        self.ids().into_iter().filter_map(|id| Some((id, self.get(id)?)))
+    }
+
+    // ---- the beginning and the end of a connection ---------------------------------------------------------
+
+    /// The id that the next connection gets.
+    pub fn next_id(&self) -> ConnectionId {
+        self.slots.next_id()
+    }
+
+    /// Adds a connection that this node has dialed.
+    pub fn add_dialed(&mut self, connection: OpenConnection) -> io::Result<ConnectionId> {
+        connection.transport.socket.register(self.registry(), token_of(self.next_id()))?;
+        self.counters.open.fetch_add(1, Ordering::Relaxed);
+        Ok(self.slots.insert(connection))
+    }
+
+    /// Adds an accepted connection, which counts as open in this loop already. `None`: it is closed.
+    pub fn add_accepted(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
+        let registered = connection.transport.socket.register(self.registry(), token_of(self.next_id()));
+        let remote = connection.remote;
+        let id = self.slots.insert(connection);
+        if let Err(error) = registered {
+            log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}");
+            self.close(id, CloseReason::Broken);
+            return None;
+        }
+        // The poll would report the first bytes only in the next turn. So this saves a turn.
+        self.make_ready(id);
+        Some(id)
+    }
+
+    fn remove(&mut self, id: ConnectionId) -> Option<OpenConnection> {
+        let connection = self.slots.remove(id)?;
+        self.counters.open.fetch_sub(1, Ordering::Relaxed);
+        self.memory.release(&connection);
+        Some(connection)
+    }
+
+    /// Takes a connection out of this loop, without closing it.
+    pub fn detach(&mut self, id: ConnectionId) -> Option<OpenConnection> {
+        if self.get(id)?.transport.socket.deregister(self.poll.registry()).is_err() {
+            self.close(id, CloseReason::Broken);
+            return None;
+        }
+        let connection = self.remove(id)?;
+        let mut moved = OpenConnection::new(connection.transport, connection.remote, connection.role);
+        moved.must_be_peer_by = connection.must_be_peer_by;
+        Some(moved)
+    }
+
+    /// Closes the socket at once. `Clients::close` and `Peers::close` first end the state that depends on the connection.
+    pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        let Some(connection) = self.remove(id) else { return };
+        log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
+        self.counters.count_closed(reason);
+        self.has_closed = true;
+        if connection.pool == ConnectionPool::Monitoring {
+            return;
+        }
+        if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
+            self.counts.count_refusal(reason);
+        }
+        if connection.counts_as_client() {
+            self.counts.remove_client();
+        }
+    }
+
+    /// Whether a close has freed a descriptor and memory since the last call.
+    pub fn take_has_closed(&mut self) -> bool {
+        std::mem::take(&mut self.has_closed)
+    }
+
+    /// The connection has passed a peer's handshake, and no longer counts as a client's.
+    pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
+        let Some(connection) = self.slots.get_mut(id) else { return };
+        connection.role = ConnectionRole::Peer(peer);
+        connection.must_be_peer_by = None;
+        self.counts.remove_client();
+    }
+
+    /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
+    /// connection, and the client could lose the last answer.
+    pub fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
+        self.counts.count_refusal(reason);
+        let Some(connection) = self.slots.get_mut(id) else { return };
+        // Every lingering connection counts as a client's.
+        if connection.is_peer() {
+            self.counts.add_client();
+        }
+        let is_in_reserve = connection.must_be_peer_by.take().is_some();
+        let limits = &self.limits;
+        let wait = match reason {
+            _ if is_in_reserve => limits.reserve_hello_deadline,
+            CloseReason::BufferBudgetFull => limits.write_deadline,
+            _ => limits.linger_deadline,
+        };
+        let until = self.now + wait;
+        connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
+        self.touch(id);
+        self.make_ready(id);
+    }
+
+    // ---- work ----------------------------------------------------------------------------------------------
+
+    /// Puts the connection on the ready list. The loop serves it later in this turn or in the next one.
+    pub fn make_ready(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.slots.get_mut(id)
+            && !std::mem::replace(&mut connection.is_ready, true)
+        {
+            self.queues.of(connection).ready.push_back(id);
+        }
+    }
+
+    /// Puts the connection on the touched list. The loop then writes its output and sets its deadline, in this turn or
+    /// in the next one with enough budget.
+    pub fn touch(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.slots.get_mut(id)
+            && !std::mem::replace(&mut connection.is_touched, true)
+        {
+            self.queues.of(connection).touched.push_back(id);
+        }
+    }
+
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.queues.are_idle()
+    }
+
+    #[inline]
+    pub fn ready_count(&self, kind: QueueKind) -> usize {
+        self.queues.get(kind).ready.len()
+    }
+
+    #[inline]
+    pub fn touched_count(&self, kind: QueueKind) -> usize {
+        self.queues.get(kind).touched.len()
+    }
+
+    /// Moves the first connection of the ready list to the touched list. `None`: it has closed.
+    #[inline]
+    pub fn next_ready(&mut self, kind: QueueKind) -> Option<ConnectionId> {
+        let id = self.queues.get_mut(kind).ready.pop_front()?;
+        let connection = self.slots.get_mut(id)?;
+        connection.is_ready = false;
+        if !std::mem::replace(&mut connection.is_touched, true) {
+            self.queues.of(connection).touched.push_back(id);
+        }
+        Some(id)
+    }
+
+    /// Takes the first connection off the touched list. `None`: it has closed.
+    #[inline]
+    pub fn next_touched(&mut self, kind: QueueKind) -> Option<ConnectionId> {
+        let id = self.queues.get_mut(kind).touched.pop_front()?;
+        let connection = self.slots.get_mut(id)?;
+        connection.is_touched = false;
+        Some(id)
+    }
+
+    /// Takes the client at this place off the touched list, ahead of its turn.
+    pub fn take_touched_client(&mut self, place: usize) -> Option<ConnectionId> {
+        let id = self.queues.get_mut(QueueKind::Clients).touched.remove(place)?;
+        self.slots.get_mut(id)?.is_touched = false;
+        Some(id)
+    }
+
+    #[inline]
+    pub fn has_deferred(&self) -> bool {
+        !self.queues.deferred.is_empty()
+    }
+
+    /// Moves the clients on the ready list to the fair queue.
+    pub fn defer_ready(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
+        while let Some(id) = self.queues.get_mut(QueueKind::Clients).ready.pop_front() {
+            let Some(connection) = self.slots.get_mut(id) else { continue };
+            connection.is_ready = false;
+            if !std::mem::replace(&mut connection.is_deferred, true) {
+                self.queues.deferred.push(flow_of(id, connection), SERVICE_COST + connection.service_cost, id);
+            }
+        }
+    }
+
+    /// The same for the clients on both lists.
+    pub fn defer_all(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
+        for _ in 0..self.touched_count(QueueKind::Clients) {
+            if let Some(id) = self.next_touched(QueueKind::Clients) {
+                self.make_ready(id);
+            }
+        }
+        self.defer_ready(flow_of);
+    }
+
+    /// The deferred client whose turn has come. It may have closed.
+    pub fn next_deferred(&mut self) -> Option<(Flow, ConnectionId)> {
+        self.queues.deferred.pop()
+    }
+
+    /// The service of a deferred client has had this `cost`.
+    pub fn on_deferred_served(&mut self, flow: Flow, id: ConnectionId, cost: u64) {
+        let mut estimate = 0;
+        if let Some(connection) = self.slots.get_mut(id) {
+            connection.is_deferred = false;
+            estimate = std::mem::replace(&mut connection.service_cost, cost.min(ESTIMATE_MAX));
+        }
+        if cost > estimate + SERVICE_COST {
+            self.queues.deferred.charge(flow, cost - estimate);
+        }
+    }
+
+    // ---- memory --------------------------------------------------------------------------------------------
+
+    pub fn memory(&self) -> &MemoryBudget {
+        &self.memory
+    }
+
+    /// How full the budget of the whole port is.
+    #[inline]
+    pub fn memory_level(&self) -> Memory {
+        self.limits.memory(self.memory.total_bytes())
+    }
+
+    /// Learns the present claims of the port's other loops.
+    pub fn settle_memory(&mut self) {
+        self.memory.settle();
+    }
+
+    /// Counts the present size of this connection's buffers.
+    pub fn account(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.slots.get_mut(id) {
+            self.memory.recount(connection);
+        }
+    }
+
+    /// The client, if it has input that the loop may read now. A client that lacks only memory becomes ready again when there is enough.
+    #[inline]
+    pub fn readable_client(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
+        let connection = self.slots.get_mut(id)?;
+        (connection.has_wanted_input() && !self.memory.must_client_wait(id, connection, &self.limits))
+            .then_some(connection)
+    }
+
+    /// Makes the clients ready that have waited for memory, if there is enough now.
+    #[inline]
+    pub fn resume_waiting(&mut self) {
+        if !self.memory.may_have_waiting_clients() {
+            return;
+        }
+        for id in self.memory.take_resumable() {
+            if let Some(connection) = self.slots.get_mut(id) {
+                connection.waits_below_bytes = None;
+                self.make_ready(id);
+            }
+        }
+    }
+
+    /// See [`MemoryBudget::was_scarce_for_long`].
+    #[inline]
+    pub fn was_scarce_for_long(&mut self) -> bool {
+        self.memory.was_scarce_for_long(self.now, &self.limits)
+    }
+
+    /// The counted size of each client's buffers.
+    pub fn client_buffers(&self) -> impl Iterator<Item = (usize, ConnectionId)> {
+        self.iter()
+            .filter(|(_, connection)| connection.counts_as_client())
+            .map(|(id, client)| (client.counted_bytes, id))
+    }
+
+    // ---- deadlines -----------------------------------------------------------------------------------------
+
+    /// The next time at which the table has work without an event.
+    #[inline]
+    pub fn deadline(&self) -> Option<Instant> {
+        let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
+        earliest(of_connections, self.memory.deadline(self.now, &self.limits))
+    }
+
+    /// The next connection whose deadline has passed. Touches the multiplexed connections whose timers are due.
+    #[inline]
+    pub fn next_overdue(&mut self) -> Option<(ConnectionId, CloseReason)> {
+        while let Some(&Reverse((by, id))) = self.deadlines.peek()
+            && by <= self.now
+        {
+            self.deadlines.pop();
+            let Some(connection) = self.slots.get_mut(id) else { continue };
+            if connection.armed == Some(by) {
+                connection.armed = None;
+            }
+            let is_woken = connection.multiplexed().is_some_and(|client| client.wake_if_due(self.now));
+            match connection.deadline(&self.limits) {
+                Some((due, reason)) if due <= self.now => return Some((id, reason)),
+                _ if is_woken => self.touch(id),
+                _ => self.arm(id),
+            }
+        }
+        None
+    }
+
+    /// Updates the memory and the deadline of this connection, after the turn has read from it and written to it.
+    pub fn on_finished(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.slots.get_mut(id) {
+            self.memory.recount(connection);
+            connection.note_progress(self.now, &self.limits);
+            if connection.may_need_check() {
+                self.arm(id);
+            } else {
+                debug_assert_eq!(connection.next_check(&self.limits), None);
+            }
+        }
+    }
+
+    /// Notes the next deadline of this connection, unless an earlier one is noted already.
+    fn arm(&mut self, id: ConnectionId) {
+        let Some(connection) = self.slots.get_mut(id) else { return };
+        if let Some(by) = connection.next_check(&self.limits)
+            && connection.armed.is_none_or(|armed| by < armed)
+        {
+            connection.armed = Some(by);
+            self.deadlines.push(Reverse((by, id)));
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! One ordered connection without its socket: bytes become requests, and answers become bytes. Pure, so the
+//! simulator runs it too.
+//!
+//! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
+//! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
+//! ([`Conversation::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes.
+//!
+//! | file | content |
+//! |---|---|
+//! | `detection` | chooses the protocol by the first bytes |
+//! | `decoding` | gives each request in the input a slot |
+//! | `request_queue` | the order of requests and answers |
+//! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
+//! | `user` | the user of the connection |
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod decoding;
+mod detection;
+pub(crate) mod request_queue;
+pub(crate) mod simple_gets;
+pub(crate) mod user;
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use raftkv_api::access::Caller;
+use raftkv_api::{CloseReason, ErrorCode, Reply};
+use raftkv_base::NodeId;
+use raftkv_interthread::SharedState;
+use raftkv_redis::{Delivery, RespHost};
+use raftkv_wire::protocol::{Pacing, Protocol};
+use raftkv_wire::{Hello, input};
+
+use crate::conversation::detection::Detection;
+use crate::dispatcher::runs;
+use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
+
+/// The kind of the other side.
+#[derive(Debug)]
+pub enum OtherSide {
+    /// A client, or a side that has not shown its kind yet.
+    Client,
+    /// A peer, which has sent this hello. The conversation is over. [`Conversation::take_rest`] returns the bytes after
+    /// the hello.
+    Peer(Box<Hello>),
+}
+
+#[derive(Debug)]
+pub struct Conversation {
+    limits: Arc<NetLimits>,
+    protocol: Box<dyn Protocol>,
+    input: BytesMut,
+    /// The number of complete requests so far.
+    units: u64,
+    requests: RequestQueue,
+    /// The other side has ended its output.
+    input_ended: bool,
+    /// The conversation takes no more input. It closes for this reason after the last answer.
+    ending: Option<CloseReason>,
+    /// The conversation ends as soon as no request is open or begun.
+    is_dismissed: bool,
+    /// Requests of this connection wait for the scheduler.
+    is_input_paused: bool,
+    admits_redis: bool,
+    /// Every leader knows runs, so consecutive writes become one.
+    joins_writes: bool,
+    /// A batch of reads is open, and the output from this place on must not leave yet.
+    unconfirmed_from: Option<usize>,
+
+    /// A key with the user's home before it.
+    whole_key: Vec<u8>,
+}
+
+impl Conversation {
+    /// `answering`: the id of this node. Answers in frames contain it. `connection` names the conversation in its subscriptions.
+    pub fn new(
+        answering: NodeId,
+        limits: Arc<NetLimits>,
+        resp_host: Arc<dyn RespHost>,
+        connection: u64,
+    ) -> Conversation {
+        Conversation {
+            protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host, connection)),
+            input: BytesMut::new(),
+            units: 0,
+            input_ended: false,
+            ending: None,
+            is_dismissed: false,
+            is_input_paused: false,
+            admits_redis: true,
+            joins_writes: false,
+            unconfirmed_from: None,
+
+            requests: RequestQueue::new(Arc::clone(&limits)),
+            whole_key: Vec::new(),
+            limits,
+        }
+    }
+
+    /// Takes the bytes of one read. [`Conversation::advance`] decodes them.
+    pub fn on_bytes(&mut self, bytes: &[u8]) {
+        if self.ending.is_none() {
+            let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
+            input::append(&mut self.input, bytes, announced);
+        }
+    }
+
+    /// The other side has ended its output. It still gets its answers. A last line without an LF runs, too, unless it
+    /// is a write.
+    pub fn on_end(&mut self) {
+        self.input_ended = true;
+    }
+
+    /// All members of the cluster can read this feature level.
+    pub fn on_level(&mut self, level: u32) {
+        self.joins_writes = level >= runs::ORDERED_LEVEL;
+    }
+
+    /// Follows the changes of the cluster's users. `certificate_name` gives the common name of the client's verified certificate.
+    /// Returns the caller if the certificate has just logged it in.
+    #[inline(always)]
+    pub fn follow_access(
+        &mut self,
+        shared: &SharedState,
+        certificate_name: impl FnOnce() -> Option<String>,
+    ) -> Option<Caller> {
+        if !self.requests.user.is_behind(shared) {
+            return None;
+        }
+        self.on_access_changed(shared, certificate_name)
+    }
+
+    #[cold]
+    fn on_access_changed(
+        &mut self,
+        shared: &SharedState,
+        certificate_name: impl FnOnce() -> Option<String>,
+    ) -> Option<Caller> {
+        let (before, has_requests) = (self.caller(), !self.requests.is_idle());
+        self.requests.user.follow(shared, certificate_name().as_deref(), has_requests);
+        self.update_protocol_user();
+        Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
+    }
+
+    #[inline]
+    fn update_protocol_user(&mut self) {
+        if let Some(state) = self.requests.user.take_change() {
+            self.protocol.on_user_state(state);
+        }
+    }
+
+    pub fn caller(&self) -> Caller {
+        self.requests.user.caller()
+    }
+
+    /// The answer to the [`PendingRequest`] with this `sequence`.
+    pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &Admission) {
+        self.requests.on_reply(sequence, reply, admission);
+    }
+
+    /// Writes a message for a subscriber, after the answers to all earlier requests.
+    pub fn push(&mut self, delivery: &Delivery<'_>) {
+        if self.ending.is_some() {
+            return;
+        }
+        if self.requests.is_idle() {
+            return self.protocol.write_delivery(
+                delivery.pattern,
+                delivery.channel,
+                delivery.message,
+                self.requests.output(),
+            );
+        }
+        let mut written = BytesMut::new();
+        self.protocol.write_delivery(delivery.pattern, delivery.channel, delivery.message, &mut written);
+        self.requests.push_written(written.freeze());
+    }
+
+    /// See [`Protocol::awaits_detection`].
+    pub fn awaits_detection(&self) -> bool {
+        self.protocol.awaits_detection()
+    }
+
+    pub fn decide(&mut self) {
+        self.protocol.decide();
+    }
+
+    /// See [`Protocol::on_node_stopping`].
+    pub fn on_node_stopping(&mut self) {
+        self.protocol.on_node_stopping();
+    }
+
+    /// Ends the conversation between two requests, so that the client has nothing to repeat.
+    pub fn dismiss(&mut self) {
+        self.is_dismissed = true;
+    }
+
+    /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for a sound node.
+    pub fn admit_only_operators(&mut self) {
+        self.admits_redis = false;
+    }
+
+    /// See [`Protocol::closes_at_stop`].
+    pub fn closes_at_stop(&self) -> bool {
+        self.protocol.closes_at_stop()
+    }
+
+    /// Decodes input, encodes answers, and appends requests for the node to `pending`, as far as possible. Call it after
+    /// input, and while the queue has work. After `Err`, close the connection at once.
+    pub fn advance(
+        &mut self,
+        admission: &mut Admission,
+        pending: &mut Vec<PendingRequest>,
+    ) -> Result<OtherSide, CloseReason> {
+        assert!(self.unconfirmed_from.is_none(), "the caller ends its reads first");
+        self.requests.limit_depth(admission.pipeline_depth_max());
+        loop {
+            if let Some(hello) = self.decode(admission)? {
+                return Ok(OtherSide::Peer(hello));
+            }
+            if self.requests.is_idle() {
+                self.update_protocol_user();
+                break;
+            }
+            // Answers may free slots, and more input may wait for them.
+            let could_decode = self.may_decode();
+            self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
+            self.update_protocol_user();
+            if self.requests.is_cut() {
+                self.end(CloseReason::Stopping);
+                break;
+            }
+            if could_decode || !self.may_decode() {
+                break;
+            }
+        }
+        Ok(OtherSide::Client)
+    }
+
+    /// Whether the caller should read more input now.
+    pub fn wants_input(&self) -> bool {
+        let bytes_max = self.limits.connection_buffered_bytes_max;
+        // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
+        let has_room = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
+        // Otherwise both sides would wait until the other one reads.
+        let reads_ahead =
+            || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
+        !self.input_ended && self.ending.is_none() && ((has_room && !self.is_input_paused) || reads_ahead())
+    }
+
+    /// Whether a further request has begun to arrive.
+    pub(crate) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
+    /// Leaves further requests in the socket.
+    pub(crate) fn pause_input(&mut self) {
+        self.is_input_paused = true;
+    }
+
+    pub(crate) fn resume_input(&mut self) {
+        self.is_input_paused = false;
+    }
+
+    fn may_decode(&self) -> bool {
+        self.requests.has_room_for_request() && !self.protocol.is_paused()
+    }
+
+    /// The number of the request whose first bytes have come, if the client owes the rest.
+    pub fn unit_begun(&self) -> Option<u64> {
+        (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
+            // Each further byte begins the wait for the detection of the protocol anew.
+            self.units + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
+        })
+    }
+
+    /// Whether the incomplete frame may be a peer's hello. A hello has a shorter deadline than other frames.
+    pub fn may_be_hello(&self) -> bool {
+        self.protocol.may_be_hello(&self.input)
+    }
+
+    /// Whether the other side is known to be a client.
+    pub fn is_client(&self) -> bool {
+        self.protocol.is_client()
+    }
+
+    /// See [`Protocol::is_watching`].
+    pub fn is_watching(&self) -> bool {
+        self.protocol.is_watching()
+    }
+
+    /// See [`Protocol::cut_watch`]. Don't use the conversation after a result.
+    pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
+        self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
+    }
+
+    /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
+    pub fn may_wait(&self, sequence: u64) -> bool {
+        self.requests.is_last(sequence) && (self.ending.is_none() || self.is_watching())
+    }
+
+    pub fn requests(&mut self) -> &mut RequestQueue {
+        &mut self.requests
+    }
+
+    pub fn has_output(&self) -> bool {
+        self.requests.has_output()
+    }
+
+    /// The memory of this connection, as the bounds count it.
+    pub fn buffered_bytes(&self) -> usize {
+        self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
+    }
+
+    /// The reason to close, once all answers are written and no more input counts.
+    pub fn finished(&self) -> Option<CloseReason> {
+        if self.is_dismissed && self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused() {
+            return Some(CloseReason::Dismissed);
+        }
+        self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_cut() && !self.has_output()))
+    }
+
+    /// Requests that `Admission` counts, but that consensus never got.
+    pub fn undispatched(&self) -> usize {
+        self.requests.undispatched()
+    }
+
+    /// The answer to a client that the node does not serve. Consensus must have none of its requests.
+    pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
+        let refusal = Reply::refused(code, message, None);
+        match self.protocol.refuse(&refusal) {
+            Some(answer) => answer,
+            None => self.requests.refuse_all(&refusal, &mut *self.protocol),
+        }
+    }
+
+    pub fn input_ended(&self) -> bool {
+        self.input_ended
+    }
+
+    /// The answer to a client that did not complete its first request in time, if the input shows the cause.
+    pub fn why_too_slow(&self) -> Option<BytesMut> {
+        self.protocol.why_incomplete(&self.input)
+    }
+
+    /// The bytes after a peer's hello.
+    pub fn take_rest(&mut self) -> BytesMut {
+        std::mem::take(&mut self.input)
+    }
+
+    fn end(&mut self, reason: CloseReason) {
+        self.ending.get_or_insert(reason);
+        self.input = BytesMut::new();
+    }
+
+    /// Releases memory that an idle connection does not need. Call it after output was taken.
+    pub fn release_drained(&mut self) {
+        input::release_drained(&mut self.input);
+        self.protocol.release_drained();
+        self.requests.release_drained();
+    }
+}

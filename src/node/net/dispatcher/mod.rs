@@ -1,0 +1,261 @@
+//! Decides where each request of a loop's clients goes, and finds the receivers of each answer. Each loop has one dispatcher.
+//! It is pure: the caller brings the clock and the connections, so the simulator runs it too.
+//!
+//! ```text
+//! ordered connection ------> +- a short read under a lease ------------------> answered at once
+//! (lines, frames, RESP)      +- another short read, in a loop of a group ----> read round --+
+//! multiplexed connection --> +- a small write -----------> run, and scheduler -------------+-> take_outgoing
+//! (HTTP, gRPC)               +- any other request -------> scheduler ----------------------+
+//!
+//! Recipients <-- on_reply <-- consensus
+//! ```
+//!
+//! An *ordered* connection releases a request only when its order allows that ([`Conversation`](crate::Conversation)). The calls of
+//! *multiplexed* connections are independent, so the calls of several connections can share a request.
+//!
+//! | file | content |
+//! |---|---|
+//! | `ordered_requests` | takes the requests of ordered connections |
+//! | `replies` | passes each answer to its receivers |
+//! | `admission` | counts the requests in progress, and decides whether one more fits |
+//! | `scheduler` | the windows for admitted work, and the fair order of the other work |
+//! | `waiting` | the requests that wait for the scheduler, and the backpressure on their connections |
+//! | `scheduling` | passes each request through the scheduler |
+//! | `write_pattern` | tells light writers from bulk writers |
+//! | `local_reads` | reads the applied state, under a lease or after a confirmation |
+//! | `read_rounds` | holds reads until their confirmation |
+//! | `runs` | joins writes, and splits their answer |
+//! | `outgoing`, `recipients` | the way to consensus, and the way back |
+//! | `ordered_client` | the open poll and the held reads of an ordered connection |
+//! | `tickets`, `context` | the open requests of multiplexed connections; the interface for their protocols |
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub(crate) mod admission;
+pub(crate) mod context;
+pub(crate) mod local_reads;
+pub(crate) mod ordered_client;
+mod ordered_requests;
+pub(crate) mod outgoing;
+mod read_rounds;
+pub(crate) mod recipients;
+mod replies;
+pub(crate) mod runs;
+pub(crate) mod scheduler;
+mod scheduling;
+#[cfg(test)]
+mod tests;
+mod tickets;
+pub(crate) mod waiting;
+pub(crate) mod write_pattern;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Error, ErrorCode, Reply, Request, Subject};
+use raftkv_base::Moment;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{Charge, ConnectionId, FromNet, LoopId, Requester};
+use raftkv_metrics::NetCounters;
+
+use crate::dispatcher::outgoing::OutgoingQueue;
+use crate::dispatcher::read_rounds::ReadRounds;
+use crate::dispatcher::scheduler::Scheduler;
+use crate::dispatcher::tickets::{CallAddress, Tickets};
+use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
+use crate::{Admission, BudgetShare, Memory, Outgoing, PendingRequest};
+
+const STOPPED: &str = "this node is stopping; ask another one";
+
+/// The part of a read round that belongs to one connection.
+enum HeldReads {
+    Ordered(ConnectionId, Vec<PendingRequest>),
+    Multiplexed(CallAddress, Requester, Request),
+}
+
+pub struct Dispatcher {
+    shared: Arc<SharedState>,
+    counters: Arc<NetCounters>,
+    loop_id: LoopId,
+    admission: Admission,
+    scheduler: Scheduler<QueuedWork>,
+    waiting: WaitingRequests,
+    /// See [`Dispatcher::begin_turn`].
+    awaits_input: bool,
+    /// See [`Dispatcher::set_work_min`].
+    work_bytes_min: usize,
+    /// See [`Dispatcher::take_work_bytes`].
+    work_bytes: usize,
+    /// `None`: consensus answers all reads without a lease.
+    rounds: Option<ReadRounds<HeldReads>>,
+    tickets: Tickets,
+    /// The last user that the certificate of each multiplexed connection has logged in.
+    certified: BTreeMap<ConnectionId, Caller>,
+    outgoing: OutgoingQueue,
+    has_stopped: bool,
+}
+
+impl Dispatcher {
+    pub fn new(
+        loop_id: LoopId,
+        shared: Arc<SharedState>,
+        counters: Arc<NetCounters>,
+        requests_max: usize,
+    ) -> Dispatcher {
+        Dispatcher {
+            admission: Admission::new(requests_max, shared.refusals.clone()),
+            shared,
+            counters,
+            loop_id,
+            scheduler: Scheduler::default(),
+            waiting: WaitingRequests::default(),
+            awaits_input: false,
+            work_bytes_min: 0,
+            work_bytes: 0,
+            rounds: None,
+            tickets: Tickets::new(loop_id),
+            certified: BTreeMap::new(),
+            outgoing: OutgoingQueue::default(),
+            has_stopped: false,
+        }
+    }
+
+    /// The loop becomes one of several. It shares the limit on requests, and answers short reads also without a lease.
+    pub fn join_group(&mut self, requests: BudgetShare) {
+        self.admission.share_budget(requests);
+        self.rounds = Some(ReadRounds::new(self.loop_id));
+    }
+
+    pub fn loop_id(&self) -> LoopId {
+        self.loop_id
+    }
+
+    #[inline]
+    pub fn shared(&self) -> &SharedState {
+        &self.shared
+    }
+
+    pub fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
+    /// Whether all windows and queues are empty. Tests find lost charges with it.
+    pub fn is_drained(&self) -> bool {
+        self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
+    }
+
+    /// See [`Admission::set_memory`].
+    #[inline]
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.admission.set_memory(memory);
+    }
+
+    #[inline]
+    fn count_request(&self, request: &Request) {
+        self.counters.count_request(request);
+        self.shared.read_samples.on_request(request);
+    }
+
+    /// `reply` ends this many `requests` of clients, for which the admission has counted `admitted`.
+    #[inline]
+    fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
+        self.counters.count_reply(reply, requests);
+        self.admission.give_back(admitted as usize);
+    }
+
+    // ---- requests of multiplexed connections, which come through a `RequestContext` ------------------------
+
+    fn on_certified(&mut self, connection: ConnectionId, requester: Requester) {
+        if self.certified.insert(connection, requester.caller) != Some(requester.caller) {
+            self.outgoing.push(FromNet::Certified(requester));
+        }
+    }
+
+    #[inline]
+    fn read_by_lease(&mut self, caller: Caller, request: &Request, clock: &dyn Fn() -> Moment) -> Option<Reply> {
+        if self.has_stopped {
+            return None;
+        }
+        let reply = local_reads::read_one(&self.shared, caller, request, clock)?;
+        self.count_request(request);
+        self.counters.count_reply(&reply, 1);
+        self.work_bytes += local_reads::work_bytes(request, &reply);
+        Some(reply)
+    }
+
+    /// Starts a call that the scheduler has admitted with `charge`.
+    #[inline]
+    fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
+        let CallRequest { address, requester, request } = call;
+        if let Err(error) = self.count_call(&request) {
+            self.scheduler.on_answer(charge, &Err(error.clone()));
+            return Err(error);
+        }
+        self.tickets.set_requester(self.shared_requester(requester), &mut self.outgoing);
+        let description = request.describe();
+        if description.is_write() {
+            self.tickets.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
+        } else if let Subject::Value(_) = description.subject {
+            self.tickets.add_get(request, address, charge, &mut self.outgoing);
+        } else if description.wait().is_some() {
+            self.admission.begin_wait();
+            // The watch engine shares its work by address, also without users.
+            self.tickets.set_requester(requester, &mut self.outgoing);
+            self.tickets.add_poll(request, address, &mut self.outgoing);
+        } else {
+            self.tickets.add_read(request, address, charge, &mut self.outgoing);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn count_call(&mut self, request: &Request) -> Result<(), Error> {
+        if !self.admission.try_take(request) {
+            let message = format!("{} requests are in progress; try again later", self.admission.requests_max());
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        self.count_request(request);
+        Ok(())
+    }
+
+    /// While the cluster has no users, all clients count as one. So they all share their tickets.
+    #[inline]
+    fn shared_requester(&self, requester: Requester) -> Requester {
+        if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
+    }
+
+    fn end_wait_of_call(&mut self, connection: ConnectionId, call: u32) {
+        self.tickets.end_wait(connection, call, &mut self.outgoing);
+    }
+
+    /// The connection ends, and so do the waits of its polls.
+    pub fn close_multiplexed(&mut self, connection: ConnectionId) {
+        self.certified.remove(&connection);
+        self.tickets.end_all_waits(connection, &mut self.outgoing);
+    }
+
+    // ---- the way out ---------------------------------------------------------------------------------------
+
+    /// Closes the requests that several connections share, so that they can leave: the get, the run and the confirmation.
+    #[inline(always)]
+    pub fn end_batch(&mut self) {
+        self.tickets.end_batch(&mut self.outgoing);
+        if let Some(rounds) = &mut self.rounds
+            && let Some(confirmation) = rounds.close_round()
+        {
+            self.outgoing.push(confirmation);
+        }
+    }
+
+    #[inline]
+    pub fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// The events for consensus. Each request among them needs one call of [`Dispatcher::on_reply`].
+    #[inline]
+    pub fn take_outgoing(&mut self) -> std::vec::Drain<'_, Outgoing> {
+        self.outgoing.drain()
+    }
+}

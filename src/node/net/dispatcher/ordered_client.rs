@@ -1,0 +1,168 @@
+//! The dispatcher's record of one ordered connection. Pure. The connection table stores it, so the dispatcher needs no look-up.
+//!
+//! A later read must never show an older state than an earlier one. So while one request of the connection waits in a read round, each
+//! later request also joins a round. And after one request of a round has gone on to consensus, all later ones follow it.
+
+use std::net::IpAddr;
+
+use raftkv_api::{ErrorCode, IfNotLeading, Reply, Subject, Timeline};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester};
+use raftkv_interthread::status::NodeCondition;
+
+use crate::dispatcher::outgoing::OutgoingQueue;
+use crate::dispatcher::waiting::OrderedQueue;
+use crate::{Admission, Conversation, PendingRequest};
+
+#[derive(Debug)]
+pub struct OrderedClient {
+    pub conversation: Conversation,
+    /// The timelines so far, while the client traces its requests.
+    pub(crate) trace: Option<Vec<Timeline>>,
+    /// The requests that wait for the scheduler.
+    pub(super) queue: OrderedQueue,
+    loop_id: LoopId,
+    id: ConnectionId,
+    remote: IpAddr,
+    /// The sequence of the poll that may wait for a change.
+    waiting_poll: Option<u64>,
+    /// The node may keep a set of watches for this connection.
+    has_watch_set: bool,
+    /// The number of its batches in read rounds.
+    held_batches: u32,
+    /// A request of an earlier held batch has gone to consensus.
+    is_diverted: bool,
+}
+
+fn may_be_held(read: &PendingRequest) -> bool {
+    read.if_not_leading == IfNotLeading::Read && read.request.describe().is_short_read()
+}
+
+impl OrderedClient {
+    pub fn new(loop_id: LoopId, id: ConnectionId, remote: IpAddr, conversation: Conversation) -> OrderedClient {
+        OrderedClient {
+            conversation,
+            trace: None,
+            queue: OrderedQueue::default(),
+            loop_id,
+            id,
+            remote,
+            waiting_poll: None,
+            has_watch_set: false,
+            held_batches: 0,
+            is_diverted: false,
+        }
+    }
+
+    pub(super) fn id(&self) -> ConnectionId {
+        self.id
+    }
+
+    fn address(&self) -> ReplyAddress {
+        ReplyAddress::Connection(self.loop_id, self.id)
+    }
+
+    pub(super) fn requester(&self) -> Requester {
+        Requester::new(self.conversation.caller(), self.remote)
+    }
+
+    /// The origin of the poll that may wait for a change.
+    pub(crate) fn waiting_poll(&self) -> Option<Origin> {
+        self.waiting_poll.map(|sequence| Origin::new(self.address(), sequence))
+    }
+
+    #[inline]
+    pub(super) fn origin_of(&self, pending: &PendingRequest) -> Origin {
+        let &PendingRequest { sequence, requests, admitted, .. } = pending;
+        Origin { requests, admitted, requester: self.requester(), ..Origin::new(self.address(), sequence) }
+    }
+
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        pending: PendingRequest,
+        charge: Charge,
+        admission: &mut Admission,
+        outgoing: &mut OutgoingQueue,
+    ) {
+        let origin = Origin { charge, ..self.origin_of(&pending) };
+        let PendingRequest { sequence, request, if_not_leading, .. } = pending;
+        let description = request.describe();
+        self.has_watch_set |= matches!(description.subject, Subject::WatchSet(_));
+        let is_first_poll = matches!(description.subject, Subject::Changes(_)) && self.waiting_poll.is_none();
+        if (is_first_poll || description.wait().is_some()) && self.waiting_poll.replace(sequence).is_none() {
+            admission.begin_wait();
+        }
+        outgoing.push_request(self.id, origin, request, if_not_leading);
+    }
+
+    #[inline]
+    pub(super) fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &mut Admission) {
+        if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
+            admission.end_wait();
+        }
+        self.conversation.on_reply(sequence, reply, admission);
+    }
+
+    /// A request has failed with `code`. A node that can't serve lets its clients go, after all their answers.
+    #[cold]
+    pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
+        if shared.status.is_stopping() {
+            self.conversation.on_node_stopping();
+        }
+        let must_leave = shared.status.conditions.has(NodeCondition::Removed)
+            || (shared.status.conditions.has(NodeCondition::Isolated) && self.conversation.closes_at_stop());
+        if must_leave && code == ErrorCode::NoLeader {
+            self.conversation.dismiss();
+        }
+    }
+
+    /// Ends the wait of a poll that would delay a later answer, or the end of the connection.
+    #[inline]
+    pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
+        if self.waiting_poll.is_some_and(|sequence| !self.conversation.may_wait(sequence)) {
+            self.end_wait(admission, outgoing);
+        }
+    }
+
+    fn end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
+        if self.waiting_poll.take().is_some() {
+            admission.end_wait();
+            outgoing.end_wait(self.address());
+        }
+    }
+
+    pub(super) fn end_watches(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
+        self.end_wait(admission, outgoing);
+        if std::mem::take(&mut self.has_watch_set) {
+            outgoing.end_watch_set(self.address());
+        }
+    }
+
+    /// Whether the batch that begins with `first` waits in a read round. A traced request needs its way through consensus.
+    pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
+        if self.held_batches == 0 {
+            let may_begin = self.trace.is_none()
+                && first.may_read_locally
+                && may_be_held(first)
+                && shared.served.may_read_unseen(self.conversation.caller(), &first.request);
+            if !may_begin {
+                return false;
+            }
+            self.is_diverted = false;
+        }
+        self.held_batches += 1;
+        true
+    }
+
+    /// How many requests at the front of a held batch the loop may answer itself.
+    pub(super) fn answerable(&self, held: &[PendingRequest]) -> usize {
+        if self.is_diverted { 0 } else { held.iter().take_while(|read| may_be_held(read)).count() }
+    }
+
+    /// The round of a batch is over, and the requests in `rest` go to consensus.
+    pub(super) fn end_hold(&mut self, rest: &[PendingRequest]) {
+        self.held_batches -= 1;
+        self.is_diverted |= !rest.is_empty();
+    }
+}

@@ -1,0 +1,154 @@
+//! Passes each answer of consensus to its receivers, and ends the read rounds. Pure.
+
+use raftkv_api::{ErrorCode, Reply};
+use raftkv_base::Moment;
+use raftkv_interthread::events::{Charge, ConnectionId, Origin, ReplyAddress, TicketId};
+use raftkv_interthread::users::UnmatchedCertificate;
+
+use super::{Dispatcher, HeldReads, STOPPED, local_reads};
+use crate::clients::in_flight::is_large;
+use crate::dispatcher::read_rounds::{Confirmation, ReadRounds};
+use crate::{PendingRequest, Recipients, UnreadAnswer};
+
+impl Dispatcher {
+    /// The connection that waits for the answer to `address`; the first one, if several share it.
+    pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
+        let ReplyAddress::Ticket(_, ticket) = address else { return address.connection() };
+        self.tickets.calls(ticket)?.first().map(|(connection, _)| *connection)
+    }
+
+    /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
+    #[inline]
+    pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
+        self.scheduler.on_answer(origin.charge, &reply.result);
+        match origin.address {
+            ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
+            ReplyAddress::Ticket(_, ticket) => self.answer_ticket(ticket, reply, recipients),
+            ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
+        }
+    }
+
+    #[inline]
+    pub(super) fn answer_connection(
+        &mut self,
+        id: ConnectionId,
+        origin: &Origin,
+        mut reply: Reply,
+        recipients: &mut impl Recipients,
+    ) {
+        // Consensus has finished the request, even if the connection is closed.
+        self.count_reply(&reply, origin.requests, origin.admitted);
+        if let Err(error) = &mut reply.result
+            && let Some(client) = recipients.ordered(id)
+        {
+            client.on_error(error.code, &self.shared);
+            if error.code == ErrorCode::LoginRequired
+                && origin.requester.caller.is_anonymous()
+                && let Some(name) = recipients.certificate_name(id)
+            {
+                UnmatchedCertificate::new(name, &self.shared).revise(error);
+            }
+        }
+        if let Some(client) = recipients.ordered(id) {
+            client.on_reply(origin.sequence, reply, &mut self.admission);
+            recipients.on_replied(id, origin.requests);
+        }
+    }
+
+    fn answer_ticket(&mut self, ticket: TicketId, reply: Reply, recipients: &mut impl Recipients) {
+        let Some(calls) = self.tickets.calls(ticket).map(|calls| calls.len() as u32) else { return };
+        self.count_reply(&reply, calls, calls);
+        self.tickets.answer(ticket, reply.result, &mut self.admission, recipients);
+    }
+
+    #[inline(never)]
+    fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
+        let Some(rounds) = &mut self.rounds else { return };
+        rounds.on_reply(origin, reply);
+        while let Some((round, confirmation)) = self.rounds.as_mut().and_then(ReadRounds::take_answered) {
+            self.end_round(round, &confirmation, recipients);
+        }
+    }
+
+    /// Answers the reads of a round. Those that the state can't answer go to consensus.
+    fn end_round(&mut self, round: Vec<HeldReads>, confirmation: &Confirmation, recipients: &mut impl Recipients) {
+        let mut replies = Vec::new();
+        for held in round {
+            match held {
+                HeldReads::Ordered(id, batch) => self.end_held_batch(id, batch, confirmation, &mut replies, recipients),
+                HeldReads::Multiplexed((id, tag), requester, read) => {
+                    local_reads::read_confirmed(
+                        &self.shared,
+                        requester.caller,
+                        confirmation,
+                        None,
+                        [&read],
+                        &mut replies,
+                    );
+                    if let Some(reply) = replies.pop() {
+                        self.count_reply(&reply, 1, 1);
+                        recipients.on_answer(id, tag, reply.result);
+                    } else {
+                        self.tickets.set_requester(requester, &mut self.outgoing);
+                        self.tickets.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
+                    }
+                }
+            }
+        }
+    }
+
+    /// `replies` is empty scratch space.
+    fn end_held_batch(
+        &mut self,
+        id: ConnectionId,
+        mut batch: Vec<PendingRequest>,
+        confirmation: &Confirmation,
+        replies: &mut Vec<Reply>,
+        recipients: &mut impl Recipients,
+    ) {
+        let Some(client) = recipients.ordered(id) else { return self.discard(&mut batch) };
+        if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
+            client.on_error(error.code, &self.shared);
+        }
+        let caller = client.conversation.caller();
+        let answerable = client.answerable(&batch);
+        let mut answered = 0;
+        let mut large = None;
+        while answered < answerable {
+            let reads = &batch[answered..answerable];
+            let requests = reads.iter().map(|read| &read.request);
+            local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
+            if replies.is_empty() {
+                break;
+            }
+            answered += replies.len();
+            for (read, reply) in reads.iter().zip(replies.drain(..)) {
+                if large.is_none() && is_large(&reply) {
+                    large = UnreadAnswer::of(&read.request, caller);
+                }
+                self.answer_locally(client, read, reply);
+            }
+        }
+        batch.drain(..answered);
+        client.end_hold(&batch);
+        self.send(client, &mut batch, &|| Moment::ZERO);
+        client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
+        if let Some(memory) = recipients.on_round_ended(id, answered, large) {
+            self.set_memory(memory);
+        }
+    }
+
+    /// Consensus has ended. Answers all open calls of multiplexed connections, and refuses further ones.
+    pub fn stop(&mut self, recipients: &mut impl Recipients) {
+        self.end_batch();
+        self.outgoing.drain();
+        self.has_stopped = true;
+        self.refuse_waiting(recipients);
+        let held = self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default();
+        self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
+        for ticket in self.tickets.ids() {
+            let code = if self.tickets.is_write(ticket) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };
+            self.answer_ticket(ticket, Reply::refused(code, STOPPED, None), recipients);
+        }
+    }
+}

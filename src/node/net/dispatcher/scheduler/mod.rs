@@ -1,0 +1,167 @@
+//! Decides when a request may go to consensus. Pure.
+//!
+//! Consensus, the disks and the links serve requests in the order of their arrival. So each loop admits only the *window* of work
+//! that keeps them busy. Further requests wait here in a [`FairQueue`], and their connections stay unread. A follower forwards only
+//! admitted requests, so the leader never has to stop reading a link.
+//!
+//! Each [`Lane`] has its own window and queue. While a lane's window has room, a request touches neither the queue nor the clock.
+//!
+//! | file | content |
+//! |---|---|
+//! | `demand` | the lane and the cost of a request |
+//! | `window` | counts the admitted cost |
+//! | `delay_control` | sizes a window by measured delays |
+
+mod delay_control;
+pub(crate) mod demand;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::time::Duration;
+
+use raftkv_api::{Answer, ErrorCode};
+use raftkv_base::Moment;
+use raftkv_interthread::events::{Charge, Lane};
+use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
+
+pub use self::delay_control::Objective;
+use self::demand::Demand;
+use self::window::AdmissionWindow;
+pub use self::window::WindowPart;
+
+/// A multiplexed connection's turn covers its first calls up to this cost. With a quarter of it, a flood of gRPC has 0.92 times the
+/// rate, and a light writer beside it has 1.4 times the p99.
+const CALLS_QUANTUM: u64 = 128 * 1024;
+/// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
+/// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
+const STALL_TIME: Duration = Duration::from_millis(500);
+/// Consensus hangs if the cluster time stands still for this long. All lanes have then stalled, so that the protocols time out.
+const HANG_TIME: Duration = Duration::from_secs(8);
+
+/// The position of a waiter in the scheduler.
+pub type LanePosition = (Lane, QueuePosition);
+
+pub struct Scheduler<W> {
+    lanes: [LaneState<W>; Lane::ALL.len()],
+    needs_tick: bool,
+    /// The last cluster time, and the first tick that has seen it.
+    cluster_second: Option<(u64, Moment)>,
+}
+
+struct LaneState<W> {
+    window: AdmissionWindow,
+    queue: FairQueue<W>,
+    /// The kinds of answers since the last tick.
+    has_served: bool,
+    has_failed: bool,
+    served_at: Moment,
+    is_stalled: bool,
+}
+
+impl<W> Default for Scheduler<W> {
+    fn default() -> Scheduler<W> {
+        let lanes = Lane::ALL.map(|lane| LaneState {
+            window: AdmissionWindow::new(lane),
+            queue: FairQueue::with_quantum(CALLS_QUANTUM),
+            has_served: false,
+            has_failed: false,
+            served_at: Moment::ZERO,
+            is_stalled: false,
+        });
+        Scheduler { lanes, needs_tick: false, cluster_second: None }
+    }
+}
+
+impl<W> Scheduler<W> {
+    /// `None`: the request must wait.
+    #[inline]
+    pub fn try_admit(&mut self, demand: Demand) -> Option<Charge> {
+        let LaneState { window, queue, .. } = &mut self.lanes[demand.lane as usize];
+        let room = window.room_for(demand.cost()).filter(|_| queue.is_empty())?;
+        Some(self.admit(room, demand))
+    }
+
+    /// Admits a request of the waiter for which [`Scheduler::next`] has found `room`.
+    #[inline]
+    pub fn admit(&mut self, room: WindowPart, demand: Demand) -> Charge {
+        let charge = self.lanes[demand.lane as usize].window.take(room, demand.cost());
+        self.needs_tick |= charge.timed > 0;
+        charge
+    }
+
+    pub fn enqueue(&mut self, lane: Lane, flow: Flow, cost: u64, waiter: W) -> LanePosition {
+        self.needs_tick = true;
+        (lane, self.lanes[lane as usize].queue.push(flow, cost, waiter))
+    }
+
+    pub fn remove(&mut self, (lane, position): LanePosition) -> Option<W> {
+        self.lanes[lane as usize].queue.remove(position)
+    }
+
+    /// Each charge must return here once.
+    #[inline]
+    pub fn on_answer(&mut self, charge: Charge, answer: &Answer) {
+        if charge == Charge::NONE {
+            return;
+        }
+        let lane = &mut self.lanes[charge.lane as usize];
+        lane.window.give_back(charge, answer.is_ok());
+        match answer {
+            Ok(_) => lane.has_served = true,
+            Err(error) => {
+                lane.has_failed |=
+                    matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown)
+            }
+        }
+    }
+
+    /// Whether a request waits or is timed.
+    #[inline]
+    pub fn needs_tick(&self) -> bool {
+        self.needs_tick
+    }
+
+    /// Call it before and after the calls of [`Scheduler::next`] in a batch.
+    pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
+        self.needs_tick = false;
+        self.cluster_second.take_if(|(second, _)| *second != cluster_second);
+        let (_, seen_at) = *self.cluster_second.get_or_insert((cluster_second, now));
+        for lane in &mut self.lanes {
+            if std::mem::take(&mut lane.has_served) {
+                lane.served_at = now;
+            }
+            lane.is_stalled = std::mem::take(&mut lane.has_failed) && now.since(lane.served_at) >= STALL_TIME;
+            lane.is_stalled |= now.since(seen_at) >= HANG_TIME;
+            self.needs_tick |= lane.window.tick(now, cluster_second, objective) || !lane.queue.is_empty();
+        }
+    }
+
+    /// Whether several users or addresses compete for a window that still serves.
+    pub fn is_contended(&self) -> bool {
+        self.lanes.iter().all(|lane| !lane.is_stalled)
+            && self.lanes.iter().any(|lane| !lane.queue.is_empty() && lane.queue.has_several_clients())
+    }
+
+    /// The next waiters whose window has room. They belong to one connection.
+    pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
+        self.lanes.iter_mut().find_map(|lane| {
+            let room =
+                lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(WindowPart::Regular))?;
+            Some((lane.queue.pop_batch(), room))
+        })
+    }
+
+    /// The next waiter, without regard to the windows.
+    pub fn take_any(&mut self) -> Option<W> {
+        self.lanes.iter_mut().find_map(|lane| lane.queue.pop()).map(|(_, waiter)| waiter)
+    }
+
+    pub fn is_drained(&self) -> bool {
+        self.lanes.iter().all(|lane| lane.window.is_empty() && lane.queue.is_empty())
+    }
+
+    pub fn window_of(&self, lane: Lane) -> u64 {
+        self.lanes[lane as usize].window.limit()
+    }
+}

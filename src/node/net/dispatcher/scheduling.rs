@@ -1,0 +1,282 @@
+//! Passes each request through the scheduler: at once if its window has room, and otherwise in its turn. Pure.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request};
+use raftkv_base::Moment;
+use raftkv_interthread::events::{Charge, ConnectionId, Lane, Requester};
+use raftkv_interthread::fair_queue::Flow;
+
+use super::scheduler::demand::Demand;
+use super::scheduler::{Objective, WindowPart};
+use super::waiting::{CallRequest, QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
+use super::write_pattern::{LIGHT_BYTES_MAX, StepWrites, WritePattern};
+use super::{HeldReads, STOPPED};
+use crate::{Dispatcher, OrderedClient, PendingRequest, Recipients};
+
+impl Dispatcher {
+    #[inline]
+    pub fn waiting(&self) -> &WaitingRequests {
+        &self.waiting
+    }
+
+    /// The cost that this loop may have with consensus in `lane`.
+    pub fn window_of(&self, lane: Lane) -> u64 {
+        self.scheduler.window_of(lane)
+    }
+
+    /// A tick of the scheduler follows each change of these figures, so other turns need not publish them.
+    pub(crate) fn publish_gauges(&self) {
+        self.counters.waiting_requests.store(self.waiting.count(), Relaxed);
+        self.counters.read_window_bytes.store(self.window_of(Lane::Reads) as usize, Relaxed);
+        self.counters.write_window_bytes.store(self.window_of(Lane::Writes) as usize, Relaxed);
+    }
+
+    pub fn flow_of(&mut self, requester: Requester, id: ConnectionId) -> Flow {
+        self.waiting.flow_of(&self.shared, requester, id)
+    }
+
+    /// Lets each request count as at least this much work, so that the few requests of a test fill the windows.
+    pub fn set_work_min(&mut self, bytes: usize) {
+        self.work_bytes_min = bytes;
+    }
+
+    /// The work that requests have asked for since the last call, apart from their own bytes.
+    #[inline]
+    pub fn take_work_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.work_bytes)
+    }
+
+    #[inline]
+    fn assess(&mut self, request: &Request) -> Option<Demand> {
+        let demand = Demand::of(request)?;
+        self.work_bytes += demand.work_bytes;
+        Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
+    }
+
+    #[inline]
+    fn note_light_write(&self) {
+        self.shared.light_writers.note_own(self.shared.status.cluster_second());
+    }
+
+    /// A multiplexed connection has submitted `writes` in one step.
+    #[inline]
+    pub(crate) fn classify_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
+        if writes.count > 0
+            && pattern.on_step(writes, self.shared.status.cluster_second())
+            && !self.waiting.has_backlog(id)
+        {
+            self.note_light_write();
+        }
+    }
+
+    /// `None`: the request must wait.
+    #[inline]
+    fn try_admit(&mut self, demand: Option<Demand>) -> Option<Charge> {
+        demand.map_or(Some(Charge::NONE), |demand| self.scheduler.try_admit(demand))
+    }
+
+    pub(super) fn send(
+        &mut self,
+        client: &mut OrderedClient,
+        pending: &mut Vec<PendingRequest>,
+        clock: &dyn Fn() -> Moment,
+    ) {
+        let mut queued_at = None;
+        let answer_bytes = client.conversation.requests().last_answer_bytes();
+        if (1..=LIGHT_BYTES_MAX).contains(&client.conversation.requests().writing_bytes())
+            && !client.conversation.has_input()
+        {
+            self.note_light_write();
+        }
+        for next in pending.drain(..) {
+            self.count_request(&next.request);
+            let demand = self.assess(&next.request).map(|demand| demand.expecting(answer_bytes));
+            if client.queue.is_empty()
+                && let Some(charge) = self.try_admit(demand)
+            {
+                client.send(next, charge, &mut self.admission, &mut self.outgoing);
+            } else {
+                let since = *queued_at.get_or_insert_with(clock);
+                self.waiting.push_ordered(&mut client.queue, QueuedRequest { pending: next, demand, since });
+            }
+        }
+        if queued_at.is_some() {
+            self.await_turn(client);
+        }
+    }
+
+    fn await_turn(&mut self, client: &mut OrderedClient) {
+        let id = client.id();
+        let flow = self.flow_of(client.requester(), id);
+        client.queue.schedule(id, flow, &mut self.scheduler);
+        client.conversation.pause_input();
+    }
+
+    /// A call that still waits at its `deadline` gets `timeout`.
+    #[inline]
+    pub(super) fn submit_call(
+        &mut self,
+        call: CallRequest,
+        deadline: Option<Moment>,
+        writes: &mut StepWrites,
+        clock: &dyn Fn() -> Moment,
+    ) -> Result<(), Error> {
+        if self.has_stopped {
+            return Err(Error::new(ErrorCode::ShuttingDown, STOPPED));
+        }
+        let Some(demand) = self.assess(&call.request) else { return self.start_call(call, Charge::NONE) };
+        if self.rounds.is_some()
+            && call.request.describe().is_short_read()
+            && self.shared.served.may_read_unseen(call.requester.caller, &call.request)
+        {
+            self.count_call(&call.request)?;
+            let held = HeldReads::Multiplexed(call.address, self.shared_requester(call.requester), call.request);
+            self.rounds.as_mut().expect("it was checked above").add(held);
+            return Ok(());
+        }
+        if demand.lane == Lane::Writes {
+            writes.count += 1;
+            writes.cost_bytes += demand.cost() as usize;
+        }
+        match self.scheduler.try_admit(demand) {
+            Some(charge) => self.start_call(call, charge),
+            None => self.queue_call(QueuedCall { call, demand, since: clock(), deadline }),
+        }
+    }
+
+    fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
+        if !self.waiting.has_room_for(&queued) {
+            self.shared.refusals.count(CapacityLimit::Queues);
+            let message =
+                format!("{} MiB of requests wait for their turn; try again later", self.waiting.bytes() >> 20);
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        let flow = self.flow_of(queued.call.requester, queued.call.address.0);
+        self.waiting.push_call(flow, queued, &mut self.scheduler);
+        Ok(())
+    }
+
+    /// Drops the waiting requests of a call, which then get no answer. Returns their number.
+    pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
+        let mut withdrawn = 0;
+        while let Some(position) = self.waiting.find_call(id, call)
+            && let Some(QueuedWork::Call(queued)) = self.scheduler.remove(position)
+        {
+            self.waiting.forget_call(&queued);
+            withdrawn += 1;
+        }
+        withdrawn
+    }
+
+    /// Only one read of a connection waits here. After its admission, the rest of the room waits for the next turn, which reads the
+    /// connection again. Otherwise a client with many connections would take all the room that a commit frees.
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.awaits_input = false;
+    }
+
+    /// Admits the waiting requests for which the answers have made room. Call it before each [`Dispatcher::end_batch`].
+    #[inline]
+    pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
+        if self.scheduler.needs_tick() {
+            self.admit_in_turn(clock(), recipients);
+            self.publish_gauges();
+        }
+    }
+
+    #[inline(never)]
+    fn admit_in_turn(&mut self, now: Moment, recipients: &mut impl Recipients) {
+        if self.shared.status.is_stopping() {
+            return self.refuse_waiting(recipients);
+        }
+        let second = self.shared.status.cluster_second();
+        let objective =
+            if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
+        self.scheduler.tick(now, second, objective);
+        self.tickets.end_batch(&mut self.outgoing);
+        let is_contended = self.scheduler.is_contended();
+        self.awaits_input &= is_contended;
+        while !self.awaits_input
+            && let Some((batch, room)) = self.scheduler.next()
+        {
+            for work in batch {
+                match work {
+                    QueuedWork::Ordered { id, requests } => {
+                        let has_resumed = self.admit_ordered(id, requests, room, recipients);
+                        self.awaits_input = is_contended && has_resumed && recipients.has_input(id);
+                    }
+                    QueuedWork::Call(queued) => self.admit_call(*queued, room, now, recipients),
+                }
+            }
+        }
+        self.tickets.end_batch(&mut self.outgoing);
+        self.outgoing.set_queued_at(Moment::ZERO);
+        self.scheduler.tick(now, second, objective);
+    }
+
+    /// Returns whether the connection has no waiting requests left.
+    fn admit_ordered(
+        &mut self,
+        id: ConnectionId,
+        requests: usize,
+        room: WindowPart,
+        recipients: &mut impl Recipients,
+    ) -> bool {
+        let client = recipients.ordered(id).expect("the close of a connection ends its wait");
+        for QueuedRequest { pending, demand, since } in self.waiting.take_ordered(&mut client.queue, requests) {
+            let charge = demand.map_or(Charge::NONE, |demand| self.scheduler.admit(room, demand));
+            self.outgoing.set_queued_at(since);
+            client.send(pending, charge, &mut self.admission, &mut self.outgoing);
+        }
+        client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
+        if !client.queue.is_empty() {
+            self.await_turn(client);
+            return false;
+        }
+        client.conversation.resume_input();
+        recipients.on_resumed(id);
+        true
+    }
+
+    fn admit_call(&mut self, queued: QueuedCall, room: WindowPart, now: Moment, recipients: &mut impl Recipients) {
+        self.waiting.forget_call(&queued);
+        let (id, tag) = queued.call.address;
+        let started = if queued.deadline.is_some_and(|deadline| deadline <= now) {
+            Err(Error::new(
+                ErrorCode::Timeout,
+                "the call has reached its deadline before its turn; nothing was changed",
+            ))
+        } else {
+            let charge = self.scheduler.admit(room, queued.demand);
+            self.outgoing.set_queued_at(queued.since);
+            self.start_call(queued.call, charge)
+        };
+        if let Err(error) = started {
+            recipients.on_answer(id, tag, Err(error));
+        }
+    }
+
+    /// The node stops. Consensus would refuse the waiting requests too, but it may have ended already.
+    #[cold]
+    pub(super) fn refuse_waiting(&mut self, recipients: &mut impl Recipients) {
+        let refusal = || Reply::refused(ErrorCode::ShuttingDown, STOPPED, None);
+        while let Some(work) = self.scheduler.take_any() {
+            match work {
+                QueuedWork::Call(queued) => {
+                    self.waiting.forget_call(&queued);
+                    let (id, tag) = queued.call.address;
+                    recipients.on_answer(id, tag, refusal().result);
+                }
+                QueuedWork::Ordered { id, .. } => {
+                    let client = recipients.ordered(id).expect("the close of a connection ends its wait");
+                    client.conversation.resume_input();
+                    let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
+                    for origin in Vec::from_iter(queued.iter().map(|queued| client.origin_of(&queued.pending))) {
+                        self.answer_connection(id, &origin, refusal(), recipients);
+                    }
+                }
+            }
+        }
+    }
+}

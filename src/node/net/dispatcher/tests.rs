@@ -1,0 +1,369 @@
+//! The dispatcher, without a loop.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use raftkv_api::{
+    Answer, ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, Request, WatchPoll,
+};
+use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
+use raftkv_base::{LeaseId, Moment, NodeId, Revision};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
+
+use crate::clients::resp_host::resp_host;
+use crate::{
+    BudgetShare, CallTag, Conversation, Dispatcher, OrderedClient, Outgoing, PortState, Recipients, Remote,
+    RequestContext,
+};
+
+fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
+    let shared = Arc::<SharedState>::default();
+    shared.served.publish_level(level);
+    (Dispatcher::new(LoopId::FIRST, Arc::clone(&shared), Arc::default(), requests_max), shared)
+}
+
+fn connection(slot: u32) -> ConnectionId {
+    ConnectionId { slot, generation: 0 }
+}
+
+/// The node's clock shows 100.
+fn ask(dispatcher: &mut Dispatcher, slot: u32, call: u32, request: Request) -> Option<Answer> {
+    RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), crate::Remote::LOCAL).ask(
+        CallTag { call, part: 0 },
+        Default::default(),
+        request,
+    )
+}
+
+fn get() -> Request {
+    Request::Get { key: "k".into(), revision: None }
+}
+
+fn put() -> Request {
+    Request::Write(Operation::Put { key: "k".into(), value: "v".into() })
+}
+
+fn poll() -> Request {
+    Request::Changes(Box::new(WatchPoll::signal(KeyRange::default(), Revision(1), Duration::from_secs(1))))
+}
+
+fn requests(dispatcher: &mut Dispatcher) -> Vec<(Origin, Request)> {
+    let request = |event| match event {
+        Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } => (origin, request),
+        other => panic!("{other:?}"),
+    };
+    take_events(dispatcher).map(request).collect()
+}
+
+fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = Outgoing> {
+    dispatcher.end_batch();
+    dispatcher.take_outgoing()
+}
+
+#[derive(Default)]
+struct Connections {
+    ordered: Option<OrderedClient>,
+    /// The slot of each multiplexed connection, with its answer.
+    answers: Vec<(u32, Answer)>,
+}
+
+impl Recipients for Connections {
+    fn ordered(&mut self, _: ConnectionId) -> Option<&mut OrderedClient> {
+        self.ordered.as_mut()
+    }
+
+    fn has_input(&self, _: ConnectionId) -> bool {
+        true
+    }
+
+    fn on_answer(&mut self, id: ConnectionId, _: CallTag, answer: Answer) {
+        self.answers.push((id.slot, answer));
+    }
+}
+
+fn answer(dispatcher: &mut Dispatcher, origin: Origin, outcome: Outcome) -> Vec<(u32, Answer)> {
+    let mut connections = Connections::default();
+    dispatcher.on_reply(&origin, Reply { result: Ok(outcome), leader: None }, &mut connections);
+    connections.answers
+}
+
+/// An ordered connection that has sent `input`.
+fn ordered(dispatcher: &mut Dispatcher, input: &[u8]) -> OrderedClient {
+    let conversation =
+        Conversation::new(NodeId::new(1).unwrap(), Arc::default(), resp_host(Default::default(), || 0), 0);
+    let mut client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, conversation);
+    let mut pending = Vec::new();
+    client.conversation.on_bytes(input);
+    dispatcher.advance(&mut client, &mut pending).unwrap();
+    dispatcher.submit(&mut client, &mut pending, &|| Moment(100));
+    client
+}
+
+fn value_at(revision: u64) -> Outcome {
+    Outcome::Value { revision: Revision(revision), found: None }
+}
+
+#[test]
+fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, get())), [None, None]);
+    let [(first, _)] = requests(&mut dispatcher)[..] else { panic!("two gets are one request") };
+    ask(&mut dispatcher, 3, 1, get());
+    let [(second, _)] = requests(&mut dispatcher)[..] else { panic!("a later get needs a later answer") };
+    assert_eq!(answer(&mut dispatcher, first, value_at(1)), [(1, Ok(value_at(1))), (2, Ok(value_at(1)))]);
+    assert_eq!(answer(&mut dispatcher, second, value_at(2)), [(3, Ok(value_at(2)))]);
+}
+
+#[test]
+fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    // Three such requests fill the window.
+    dispatcher.set_work_min(1 << 20);
+    for call in 1..=5 {
+        let clock = || Moment(call.into());
+        let caller = raftkv_api::access::Caller(call.into());
+        let mut context =
+            RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &clock, Remote::LOCAL);
+        assert_eq!(context.ask(CallTag { call, part: 0 }, caller, put()), None);
+    }
+    dispatcher.admit_waiting(|| Moment(100), &mut Connections::default());
+    assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 2);
+    for (origin, _) in requests(&mut dispatcher) {
+        answer(&mut dispatcher, origin, Outcome::Run(vec![Ok(Outcome::Put { revision: Revision(1) })]));
+    }
+    dispatcher.admit_waiting(|| Moment(200), &mut Connections::default());
+    assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 0);
+    let since = |event| if let Outgoing::Event { queued_at, .. } = event { Some(queued_at.0) } else { None };
+    assert_eq!(take_events(&mut dispatcher).filter_map(since).collect::<Vec<_>>(), [4, 5]);
+}
+
+#[test]
+fn a_get_is_answered_at_once_only_before_the_end_of_the_lease() {
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10);
+    shared.served.publish(Some(Moment(101)));
+    assert_eq!(ask(&mut dispatcher, 1, 1, get()), Some(Ok(value_at(0))));
+    shared.served.publish(Some(Moment(100)));
+    assert_eq!(ask(&mut dispatcher, 1, 2, get()), None);
+}
+
+#[test]
+fn the_writes_of_several_connections_are_one_run_once_all_members_can_read_it() {
+    for (level, count) in [(RUNS_LEVEL, 2), (ETCD_LEVEL, 1)] {
+        let (mut dispatcher, _) = dispatcher(level, 10);
+        assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, put())), [None, None]);
+        let sent = requests(&mut dispatcher);
+        assert_eq!(sent.len(), count);
+        if let [(origin, Request::Run(_))] = sent[..] {
+            let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
+            let results = Outcome::Run(vec![first.clone(), second.clone()]);
+            assert_eq!(answer(&mut dispatcher, origin, results), [(1, first), (2, second)]);
+        }
+    }
+}
+
+#[test]
+fn requests_beyond_the_limit_get_busy_and_waiting_polls_do_not_count() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 1);
+    assert!((1..=5).all(|call| ask(&mut dispatcher, 1, call, poll()).is_none()));
+    assert_eq!(ask(&mut dispatcher, 1, 6, get()), None);
+    assert_eq!(ask(&mut dispatcher, 2, 1, put()).unwrap().unwrap_err().code, ErrorCode::Busy);
+    let (origin, _) = requests(&mut dispatcher).pop().unwrap();
+    answer(&mut dispatcher, origin, value_at(1));
+    assert_eq!(ask(&mut dispatcher, 2, 1, put()), None);
+}
+
+#[test]
+fn a_close_ends_the_waits_of_its_own_connection() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    for (slot, call) in [(1, 1), (2, 1), (1, 3)] {
+        ask(&mut dispatcher, slot, call, poll());
+    }
+    let sent = requests(&mut dispatcher);
+    dispatcher.close_multiplexed(connection(1));
+    let ended = |event| if let Outgoing::EndWait(address) = event { address } else { panic!("{event:?}") };
+    assert_eq!(take_events(&mut dispatcher).map(ended).collect::<Vec<_>>(), [sent[0].0.address, sent[2].0.address]);
+}
+
+#[test]
+fn at_the_stop_an_open_write_is_unknown_and_a_later_one_is_refused() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    ask(&mut dispatcher, 1, 1, get());
+    ask(&mut dispatcher, 2, 1, put());
+    let mut connections = Connections::default();
+    dispatcher.stop(&mut connections);
+    let codes: Vec<_> =
+        connections.answers.into_iter().map(|(slot, answer)| (slot, answer.unwrap_err().code)).collect();
+    assert_eq!(codes, [(1, ErrorCode::ShuttingDown), (2, ErrorCode::OutcomeUnknown)]);
+    assert_eq!(ask(&mut dispatcher, 2, 2, put()).unwrap().unwrap_err().code, ErrorCode::ShuttingDown);
+}
+
+#[test]
+fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 2);
+    shared.served.publish_soundness(true);
+    dispatcher.join_group(BudgetShare::new(2, 1));
+    let mut frame = BytesMut::new();
+    raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frame)), answers: Vec::new() };
+    assert_eq!(ask(&mut dispatcher, 1, 1, get()), None);
+    assert_eq!(ask(&mut dispatcher, 1, 2, get()).unwrap().unwrap_err().code, ErrorCode::Busy);
+    let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("both reads wait for one request") };
+    assert_eq!(origin.address, ReplyAddress::Confirmation(LoopId::FIRST));
+    dispatcher.on_reply(&origin, Reply { result: Ok(value_at(0)), leader: None }, &mut connections);
+    assert_eq!(connections.answers, [(1, Ok(value_at(0)))]);
+    assert_eq!(dispatcher.admission().requests(), 0);
+}
+
+#[test]
+fn a_closed_connection_gives_back_each_request_once() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 100);
+    let mut client = ordered(&mut dispatcher, b"GET k\nPUT k 1\nPUT k 2\n");
+    assert_eq!(dispatcher.admission().requests(), 3);
+    for _ in 0..2 {
+        dispatcher.close_ordered(&mut client, &mut Vec::new());
+        assert_eq!(dispatcher.admission().requests(), 1, "consensus still has the get");
+    }
+    let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("the writes have waited for the get") };
+    answer(&mut dispatcher, origin, value_at(1));
+    assert_eq!(dispatcher.admission().requests(), 0);
+}
+
+/// Three writes of connection 9 fill the window, and each further request counts as large.
+fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
+    let (mut dispatcher, shared) = dispatcher(RUNS_LEVEL, 100);
+    dispatcher.set_work_min(1 << 20);
+    (1..=3).for_each(|call| assert_eq!(ask(&mut dispatcher, 9, call, put()), None));
+    let origins = Vec::from_iter(requests(&mut dispatcher).into_iter().map(|(origin, _)| origin));
+    assert_eq!(origins.len(), 3);
+    (dispatcher, shared, origins)
+}
+
+/// Answers a write, and returns the requests that take its room.
+fn make_room(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
+    answer(dispatcher, origin, Outcome::Put { revision: Revision(1) });
+    dispatcher.admit_waiting(|| Moment(200), connections);
+    requests(dispatcher)
+}
+
+#[test]
+fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
+    let client = ordered(&mut dispatcher, b"PUT k 1\nLEASE KEEP 7\n");
+    assert!(!client.conversation.wants_input());
+    ask(&mut dispatcher, 9, 4, put());
+    ask(&mut dispatcher, 9, 5, keep.clone());
+    assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == keep));
+    let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
+    let admitted = make_room(&mut dispatcher, origins[0], &mut connections);
+    let admitted = [admitted, make_room(&mut dispatcher, origins[1], &mut connections)].concat();
+    let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
+    assert!(matches!(&own[..], [(_, Request::Run(_)), (_, second)] if *second == keep), "{own:?}");
+    assert!(connections.ordered.unwrap().conversation.wants_input());
+}
+
+#[test]
+fn a_waiting_request_is_dropped_with_its_connection_its_call_or_its_deadline() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let mut client = ordered(&mut dispatcher, b"PUT k 1\n");
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), Remote::LOCAL);
+    for call in [1, 2] {
+        context.ask_until(CallTag { call, part: 0 }, Default::default(), put(), Some(Moment(200)));
+    }
+    assert_eq!(context.withdraw(1), 1);
+    dispatcher.close_ordered(&mut client, &mut Vec::new());
+    let mut connections = Connections::default();
+    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
+    assert_eq!((dispatcher.waiting().bytes(), dispatcher.admission().requests()), (0, 2));
+}
+
+/// Sends `request` from 127.0.0.`host`, on a new connection each time, until it gets `busy`. Returns the number of waiting calls.
+fn queue_until_busy(dispatcher: &mut Dispatcher, host: u8, request: &Request) -> usize {
+    let remote = Remote { address: [127, 0, 0, host].into(), ..Remote::LOCAL };
+    let before = dispatcher.waiting().count();
+    for slot in before as u32..20_000 {
+        let mut context =
+            RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), remote);
+        if let Some(answer) = context.ask(CallTag { call: 9, part: 0 }, Default::default(), request.clone()) {
+            assert_eq!(answer.unwrap_err().code, ErrorCode::Busy);
+            return dispatcher.waiting().count() - before;
+        }
+    }
+    panic!("the waiting calls have no bound");
+}
+
+#[test]
+fn beyond_the_limit_of_waiting_calls_small_ones_have_a_reserve_and_a_clean_up_is_exempt() {
+    let (mut dispatcher, _, _) = full_dispatcher();
+    let [small, large] =
+        [15_000, 1 << 20].map(|bytes| Request::Write(Operation::Put { key: "k".into(), value: vec![0; bytes].into() }));
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &large)), [128, 0]);
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &small)), [62, 62], "1 MiB for each client");
+    let last = connection(dispatcher.waiting().count() as u32 - 1);
+    assert_eq!(dispatcher.withdraw_call(last, 9), 1);
+    assert_eq!([1, 2].map(|host| queue_until_busy(&mut dispatcher, host, &small)), [0, 1]);
+    assert_eq!((3..100).find(|host| queue_until_busy(&mut dispatcher, *host, &small) == 0), Some(17));
+
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), Remote::LOCAL);
+    assert_eq!(context.ask(CallTag { call: 1, part: CLEAN_UP_PART }, Default::default(), put()), None);
+    assert!(context.is_queued(1));
+}
+
+#[test]
+fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
+    let (mut dispatcher, shared, origins) = full_dispatcher();
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    ask(&mut dispatcher, 1, 1, put());
+    shared.status.publish_stopping();
+    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
+    let mut client = connections.ordered.unwrap();
+    dispatcher.advance(&mut client, &mut Vec::new()).unwrap();
+    assert!(client.conversation.requests().output().starts_with(b"ERR shutting_down"));
+}
+
+#[test]
+fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
+    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10_000);
+    ordered(&mut dispatcher, &b"PUT k 1\n".repeat(1000));
+    ordered(&mut dispatcher, b"GET k\n");
+    assert!(!shared.light_writers.has_any(0));
+    ordered(&mut dispatcher, b"PUT k 1\n");
+    assert_eq!([1, 2].map(|second| shared.light_writers.has_any(second)), [true, false]);
+}
+
+#[test]
+fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resumed_connection() {
+    let (mut dispatcher, _, origins) = full_dispatcher();
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    let remote = Remote { address: [127, 0, 0, 2].into(), ..Remote::LOCAL };
+    let larger = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1000].into() });
+    let mut context =
+        RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
+    context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
+    answer(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
+    assert!(matches!(make_room(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::Run(_))]));
+    dispatcher.begin_turn();
+    dispatcher.admit_waiting(|| Moment(200), &mut connections);
+    assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));
+}
+
+#[test]
+fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10_000);
+    let client = ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
+    let mut connections = Connections { ordered: Some(client), ..Connections::default() };
+    // The first answers tell the connection that its values are small.
+    for (origin, _) in requests(&mut dispatcher) {
+        dispatcher.on_reply(&origin, Reply { result: Ok(value_at(1)), leader: None }, &mut connections);
+    }
+    let mut pending = Vec::new();
+    dispatcher.advance(&mut connections.ordered.unwrap(), &mut pending).unwrap();
+    assert_eq!(pending.len(), 32);
+}

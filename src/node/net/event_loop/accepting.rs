@@ -1,0 +1,251 @@
+//! Accepts connections within the limit of the port, and moves them to the loop that serves them.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use raftkv_api::{CapacityLimit, CloseReason};
+use raftkv_interthread::events::ConnectionId;
+use raftkv_wire::Hello;
+
+use crate::clients::multiplexed::idle_connections;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::socket::Socket;
+use crate::event_loop::group::GroupMessage;
+use crate::event_loop::listener::{Accepted, Listener};
+use crate::listening::{ConnectionPool, MONITORING_CONNECTIONS_MAX};
+use crate::port::PortKind;
+use crate::{LoopRole, Net};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::clients::accepting";
+
+impl Net {
+    /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
+    /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
+    /// may need two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too,
+    /// because only an accepted client can get this answer.
+    ///
+    /// The HTTP port has no reserve. There, the longest idle connection gives way. The first loop of a group can't see the
+    /// idle connections, so it accepts one more and then searches.
+    fn may_take_another(&self) -> bool {
+        let reserve = match (self.port.kind, &self.group) {
+            (PortKind::Ordered, _) => 2 * self.peers.count().max(1),
+            (PortKind::Multiplexed, Some(_)) => 1,
+            (PortKind::Multiplexed, None) => {
+                return self.port.counts.clients() < self.port.limits.connections_max
+                    || idle_connections(&self.table).next().is_some();
+            }
+        };
+        self.port.counts.clients() < self.port.limits.connections_max + reserve
+    }
+
+    fn has_room(&self, pool: ConnectionPool) -> bool {
+        pool == ConnectionPool::Monitoring || self.may_take_another()
+    }
+
+    /// A connection waits to be accepted. At a full port, its client sees no difference from a refusal.
+    pub(super) fn on_listener_event(&mut self, listener: usize) {
+        self.listeners.on_ready(listener);
+        if !self.has_room(self.listeners.get(listener).pool) {
+            self.port.counts.count_refusal(CloseReason::TooManyConnections);
+        }
+    }
+
+    #[inline]
+    pub(super) fn may_accept(&self) -> bool {
+        self.listeners.is_any_ready() && self.next_listener().is_some()
+    }
+
+    #[inline(never)]
+    fn next_listener(&self) -> Option<usize> {
+        self.listeners.next_ready(self.table.now(), |pool| self.has_room(pool))
+    }
+
+    pub(super) fn maybe_accept(&mut self) {
+        if !self.listeners.is_any_ready() {
+            return;
+        }
+        for _ in 0..self.port.limits.turn_accepts_max {
+            let Some(listener) = self.next_listener() else { return };
+            match self.listeners.accept(listener, self.table.now(), self.port.limits.accept_retry) {
+                Accepted::Connection(socket, remote) => self.on_accepted(listener, socket, remote),
+                Accepted::Nothing => {}
+                Accepted::OutOfDescriptors => {
+                    self.port.shared.refusals.count(CapacityLimit::OpenFiles);
+                    self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
+                    return;
+                }
+            }
+        }
+    }
+
+    fn on_accepted(&mut self, listener: usize, socket: Socket, remote: SocketAddr) {
+        let Listener { tls, pool, .. } = self.listeners.get(listener);
+        let transport = match tls.admit(socket, remote, self.port.kind, self.port.limits.connections_max) {
+            Ok(transport) => transport,
+            Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
+                return self.port.shared.refusals.count(CapacityLimit::Address);
+            }
+            Err(error) => return log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
+        };
+        self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        let role = ConnectionRole::Arriving { since: (self.port.clock)(), listener };
+        let mut connection = OpenConnection::new(transport, remote, role);
+        connection.pool = *pool;
+        match pool {
+            ConnectionPool::Clients => self.take_client(connection),
+            ConnectionPool::Monitoring => self.take_monitoring(connection),
+        }
+    }
+
+    /// These few connections stay in the loop that accepts them. A new one never waits, so silent ones can't block a probe.
+    fn take_monitoring(&mut self, connection: OpenConnection) {
+        self.monitoring.retain(|id| self.table.get(*id).is_some());
+        if self.monitoring.len() >= MONITORING_CONNECTIONS_MAX {
+            let is_idle = |id: &ConnectionId| self.table.get(*id).and_then(OpenConnection::idle_since).is_some();
+            let displaced = self.monitoring.iter().copied().find(is_idle).unwrap_or(self.monitoring[0]);
+            self.close(displaced, CloseReason::TooManyConnections);
+        }
+        self.counters.open.fetch_add(1, Ordering::Relaxed);
+        let id = self.add_client(connection);
+        self.monitoring.extend(id);
+    }
+
+    fn take_client(&mut self, mut connection: OpenConnection) {
+        self.port.counts.add_client();
+        if self.port.kind == PortKind::Multiplexed && self.port.counts.clients() >= self.port.limits.connections_max {
+            self.report_full();
+        }
+        if self.port.counts.is_overfull() && self.port.kind == PortKind::Multiplexed {
+            self.make_room();
+        } else if self.port.counts.is_overfull() {
+            connection.must_be_peer_by = Some(self.table.now() + self.port.limits.reserve_hello_deadline);
+            self.report_full();
+        }
+        if let Some(group) = &self.group {
+            group.send_accepted(connection);
+        } else {
+            self.counters.open.fetch_add(1, Ordering::Relaxed);
+            self.add_client(connection);
+        }
+        if !self.may_take_another() {
+            self.listeners.rearm(self.table.registry());
+            self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn report_full(&mut self) {
+        if !self.full_warnings.allows(self.table.now()) {
+            return;
+        }
+        let slots = self.port.limits.connections_max;
+        if self.port.kind == PortKind::Multiplexed {
+            log::warn!(target: LOG_TARGET,
+                "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
+                 --http-connections-max and the limit on open files, or find the clients that hold the connections"
+            );
+        } else {
+            log::warn!(target: LOG_TARGET,
+                "net: all {slots} connections for clients are taken, and further clients are refused; raise \
+                 --connections-max, or find the clients that hold the connections"
+            );
+        }
+    }
+
+    // ---- idle connections of the HTTP port -----------------------------------------------------------------
+
+    fn make_room(&mut self) {
+        if let Some(group) = &mut self.group {
+            group.begin_idle_search(self.table.now() + self.port.limits.accept_retry);
+        } else {
+            self.close_longest_idle();
+        }
+    }
+
+    fn close_longest_idle(&mut self) {
+        let longest = idle_connections(&self.table).min();
+        if let Some((_, id)) = longest {
+            self.close(id, CloseReason::TooManyConnections);
+        }
+    }
+
+    /// The last search of a group may have found no idle connection. The first loop searches again at this time, while a connection waits.
+    #[inline]
+    pub(super) fn next_idle_search(&self) -> Option<Instant> {
+        let group = self.group.as_ref()?;
+        let needs_room =
+            self.port.kind == PortKind::Multiplexed && self.listeners.is_any_ready() && self.port.counts.is_overfull();
+        needs_room.then(|| group.next_search())
+    }
+
+    pub(super) fn maybe_search_idle_again(&mut self) {
+        if self.next_idle_search().is_some_and(|at| at <= self.table.now()) {
+            self.make_room();
+        }
+    }
+
+    // ---- between the loops of a group ----------------------------------------------------------------------
+
+    #[inline(never)]
+    pub(super) fn on_group_message(&mut self, message: GroupMessage) {
+        match message {
+            GroupMessage::Client(connection) => _ = self.add_client(*connection),
+            GroupMessage::Peer(connection, hello) => {
+                self.counters.open.fetch_add(1, Ordering::Relaxed);
+                if let Some(id) = self.add_connection(*connection) {
+                    self.peers.on_hello(&mut self.table, &mut *self.consensus, id, &hello);
+                }
+            }
+            GroupMessage::Room => self.listeners.retry_now(),
+            GroupMessage::FindIdle(longest) => {
+                if let Some(group) = &self.group {
+                    group.continue_idle_search(longest, idle_connections(&self.table).map(|(since, _)| since).min());
+                }
+            }
+            GroupMessage::CloseIdle if self.port.counts.is_overfull() => self.close_longest_idle(),
+            GroupMessage::CloseIdle => {}
+        }
+    }
+
+    fn add_client(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
+        if let ConnectionRole::Arriving { listener, .. } = connection.role
+            && self.role() != Some(LoopRole::Handshakes)
+        {
+            connection.role = self.clients.open(self.table.next_id(), connection.remote.ip(), listener);
+        }
+        self.add_connection(connection)
+    }
+
+    fn add_connection(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
+        let is_checked = connection.transport.is_checked_with_current_files();
+        let id = self.table.add_accepted(connection)?;
+        // A reload has come while no loop had the connection.
+        if !is_checked {
+            self.certificate_checks.check_soon(id);
+        }
+        Some(id)
+    }
+
+    /// Passes the connection to a loop of clients once its TLS handshake is complete.
+    #[inline(never)]
+    pub(super) fn serve_arriving(&mut self, id: ConnectionId) {
+        if self.clients.serve_arriving(&mut self.table, id)
+            && let Some(group) = &self.group
+            && let Some(connection) = self.table.detach(id)
+        {
+            group.send_client(LoopRole::Clients, connection);
+        }
+    }
+
+    #[cold]
+    pub(super) fn on_hello(&mut self, id: ConnectionId, hello: Box<Hello>) {
+        let Some(group) = &self.group else {
+            return self.peers.on_hello(&mut self.table, &mut *self.consensus, id, &hello);
+        };
+        if let Some(connection) = self.table.detach(id) {
+            group.send_peer(connection, hello);
+        }
+    }
+}

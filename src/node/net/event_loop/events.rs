@@ -1,0 +1,89 @@
+//! Takes the events of a turn from the poll and from the inbox, and passes each to its component.
+
+use mio::event::Event;
+use mio::{Events, Token};
+use raftkv_api::CloseReason;
+use raftkv_interthread::events::{ConnectionId, ToNet};
+
+use super::{FIRST_LISTENER, Net, WAKER};
+use crate::LoopMessage;
+use crate::connections::id_of;
+use crate::peers::ForwardedRequest;
+
+impl Net {
+    pub(super) fn note_events(&mut self) {
+        let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
+        for event in &events {
+            self.saturation.counts.events += 1;
+            match event.token() {
+                token @ Token(..FIRST_LISTENER) => self.note_event(id_of(token), event),
+                WAKER => {}
+                Token(number) => self.on_listener_event(number - FIRST_LISTENER),
+            }
+        }
+        self.events = events;
+    }
+
+    /// Does nothing if the connection has closed, even if another connection uses its slot.
+    fn note_event(&mut self, id: ConnectionId, event: &Event) {
+        let Some(connection) = self.table.get_mut(id) else { return };
+        // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
+        if event.is_error() && connection.ordered().is_some_and(|client| client.conversation.is_watching()) {
+            return self.close(id, CloseReason::Broken);
+        }
+        let has_ended = event.is_read_closed() || event.is_error();
+        connection.input_ended |= has_ended;
+        connection.readable |= event.is_readable() || has_ended;
+        connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+        self.table.make_ready(id);
+    }
+
+    pub(super) fn take_messages(&mut self) {
+        self.messages_taken = 0;
+        if !self.inbox.is_empty() {
+            self.drain_inbox();
+        }
+    }
+
+    #[inline(never)]
+    fn drain_inbox(&mut self) {
+        for _ in 0..self.port.limits.turn_events_max {
+            let Some(message) = self.inbox.drain().next() else { return };
+            self.messages_taken += 1;
+            match message {
+                LoopMessage::Event(event) => self.on_event(event),
+                LoopMessage::Drain => self.clients.begin_drain(&mut self.table),
+                LoopMessage::FromGroup(message) => self.on_group_message(message),
+                LoopMessage::Resolved(_) if self.stopping.is_some() => {}
+                LoopMessage::Resolved(resolved) => {
+                    self.peers.on_resolved(&mut self.table, &mut *self.consensus, resolved)
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn on_event(&mut self, event: ToNet) {
+        let Net { port, table, peers, clients, consensus, .. } = self;
+        let consensus = &mut **consensus;
+        match event {
+            ToNet::Reply { origin, mut reply, ready } => {
+                port.tls.add_certificate_facts(&mut reply, &port.roster, &port.shared);
+                clients.on_reply(table, origin, reply, ready);
+            }
+            ToNet::WatchSignal(_) => clients.on_watch_signal(),
+            ToNet::Notices(notices) => clients.add_notices(notices),
+            ToNet::Dismiss(dismissal) => clients.on_dismissal(table, dismissal),
+            ToNet::Send { message } => peers.on_send(table, consensus, message),
+            ToNet::Forward { to, id, term, caller, request } => {
+                peers.on_forward(table, consensus, to, ForwardedRequest { id, term, caller, request })
+            }
+            ToNet::ForwardReply { to, id, reply } => peers.on_forward_reply(table, consensus, to, id, reply),
+            ToNet::Tell { to, note } => peers.on_tell(table, consensus, to, note),
+            ToNet::ExchangeCounts => peers.exchange_counts(table, consensus),
+            ToNet::SetMembers { members } => peers.on_set_members(table, consensus, members),
+            ToNet::SetClusterId { cluster } => peers.on_set_cluster_id(table, consensus, cluster),
+            ToNet::Stop => self.on_stop(),
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The event loop of the net thread: the steps of a turn and their order.
+//!
+//! ```text
+//! one turn:  poll without sleeping for a short time, if the load is light (`spin`)
+//!            sleep in poll until an event or the next deadline; don't sleep while the lists hold work
+//!            note which sockets became readable or writable
+//!            take events from the inbox (answers, messages for peers)      bounded
+//!            peers: read and deliver; connect, check deadlines; write        bounded for each peer
+//!            check open connections against reloaded certificates            bounded
+//!            accept connections                                              bounded
+//!            clients: read and deliver; under overload, in fair shares       bounded for all clients together
+//!            wake consensus, if anything was delivered
+//!            close connections whose deadline has passed
+//!            watchers: read their pages from the history                     bounded
+//!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
+//!            watchers: write these pages
+//!            close the largest clients, if the buffers were nearly full for too long
+//!            wake consensus, if anything was delivered since
+//!            make connections ready that waited for memory or credit, if there is enough now
+//! ```
+//!
+//! Other orders gain at most 5 % of the write rate: answers before requests, appends between two clients, or a wake of
+//! consensus after each 16 KiB of requests.
+//!
+//! | file | content |
+//! |---|---|
+//! | `setup` | builds the loops of a port |
+//! | `sleeping` | waits for the next event or deadline |
+//! | `events` | takes the events of the poll and of the inbox |
+//! | `serving` | chooses the connections to read and to write |
+//! | `accepting`, `listener` | accepts connections, and moves them to their loop |
+//! | `group` | several loops for one port, if the operator asks for them |
+//! | `saturation` | tells the operator when a port needs more loops |
+//!
+//! The loop owns the poll, all sockets and the inbox. It waits only in the poll: never for a disk, a name server, a
+//! lock or another thread. Each step does a limited amount of work and leaves the rest to the next turn.
+
+mod accepting;
+mod events;
+pub(crate) mod group;
+mod listener;
+mod saturation;
+mod serving;
+mod setup;
+mod sleeping;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use mio::{Events, Token, Waker};
+use raftkv_api::CloseReason;
+use raftkv_interthread::events::{ConnectionId, Deliver, LoopId};
+use raftkv_metrics::NetCounters;
+use raftkv_threads::{Inbox, Spin};
+
+use crate::clients::Clients;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::event_loop::group::LoopGroup;
+use crate::event_loop::listener::Listeners;
+use crate::event_loop::saturation::Saturation;
+use crate::listening::LISTENERS_MAX;
+use crate::peers::Peers;
+use crate::port::PortHandles;
+use crate::tls::CertificateChecks;
+use crate::warning_limit::WarningLimit;
+use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop";
+
+const WAKER: Token = Token(usize::MAX);
+/// The tokens of the listeners begin here.
+const FIRST_LISTENER: usize = WAKER.0 - LISTENERS_MAX;
+/// The loop asks whether it is saturated only in one of this many turns.
+const TURNS_PER_SAMPLE: u64 = 256;
+/// A turn for deferred clients has this fraction of the budgets, because each write waits for about four turns.
+pub(crate) const DEFERRED_TURN_PARTS: usize = 4;
+
+/// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
+pub struct Net {
+    id: LoopId,
+    port: PortHandles,
+    /// `None`: this is the only loop of its port.
+    group: Option<Box<LoopGroup>>,
+    table: ConnectionTable,
+    peers: Peers,
+    clients: Clients,
+    consensus: Box<dyn Deliver>,
+    inbox: Inbox<LoopMessage, Waker>,
+    /// The sending end of `inbox`.
+    mailbox: Mailbox,
+    /// Number of messages that the last turn took from the inbox.
+    messages_taken: usize,
+    events: Events,
+    spin: Spin,
+    listeners: Listeners,
+    /// The connections of the pool for monitoring, the oldest first. Some may have closed.
+    monitoring: Vec<ConnectionId>,
+    full_warnings: WarningLimit,
+    certificate_checks: CertificateChecks,
+    counters: Arc<NetCounters>,
+    saturation: Saturation,
+    /// Set by `ToNet::Stop`: the loop ends at this time, even if some output is not written yet.
+    stopping: Option<Instant>,
+}
+
+impl Net {
+    /// Call this before [`Net::run`], which consumes the `Net`.
+    pub fn counters(&self) -> Arc<NetCounters> {
+        Arc::clone(&self.counters)
+    }
+
+    pub fn roster(&self) -> SharedRoster {
+        self.port.roster.clone()
+    }
+
+    pub fn serves_clients(&self) -> bool {
+        matches!(self.role(), None | Some(LoopRole::Clients))
+    }
+
+    /// Runs the loop. Returns after `ToNet::Stop`, or when the system's poll fails.
+    pub fn run(mut self) -> io::Result<()> {
+        if let Some(group) = &mut self.group {
+            group.prepare_thread();
+        }
+        while !self.is_stopped() {
+            self.turn()?;
+        }
+        for id in self.table.ids() {
+            self.close(id, CloseReason::Stopping);
+        }
+        Ok(())
+    }
+
+    /// `None`: this is the only loop of its port.
+    pub fn role(&self) -> Option<LoopRole> {
+        self.group.as_ref().map(|group| group.role())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn table(&self) -> &ConnectionTable {
+        &self.table
+    }
+
+    pub(crate) fn turn(&mut self) -> io::Result<()> {
+        self.sleep()?;
+        self.begin_turn();
+        self.note_events();
+        self.take_messages();
+        self.serve_peers();
+        self.recheck_certificates();
+        self.maybe_accept();
+        self.serve_clients();
+        self.clients.serve_subscribers(&mut self.table);
+        self.end_batch();
+        self.close_overdue();
+        self.clients.read_pages(&self.table, &mut *self.consensus);
+        self.finish_clients();
+        self.clients.write_pages(&mut self.table, &mut *self.consensus);
+        if self.table.was_scarce_for_long() {
+            self.clients.evict_largest(&mut self.table);
+        }
+        // Some requests waited for an answer that came in this turn. `finish_clients` has released them just now.
+        self.end_batch();
+        self.end_turn();
+        Ok(())
+    }
+
+    fn begin_turn(&mut self) {
+        let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
+        let now = Instant::now();
+        self.table.begin_turn(now);
+        if self.group.is_some() {
+            self.settle_budgets();
+            self.maybe_search_idle_again();
+        }
+        if turns.is_multiple_of(TURNS_PER_SAMPLE) && self.saturation.is_due(now) && self.serves_clients() {
+            self.saturation.sample(now, turns);
+        }
+        #[cfg(feature = "mutants")]
+        crate::mutants::begin_turn(self.port.clock);
+        self.peers.credit().begin_turn();
+        self.clients.begin_turn(now);
+    }
+
+    /// Passes on all that the clients have brought, and lets consensus wake.
+    #[inline(always)]
+    fn end_batch(&mut self) {
+        while let Some((id, hello)) = self.clients.take_hello() {
+            self.on_hello(id, hello);
+        }
+        self.clients.end_batch(&mut self.table, &mut *self.consensus);
+        self.consensus.turn_ends();
+    }
+
+    /// The waiting connections resume last, so that they see all memory that this turn has freed. Otherwise, the thread could sleep
+    /// although they have work.
+    fn end_turn(&mut self) {
+        let has_closed = self.table.take_has_closed();
+        if has_closed {
+            // The listener may have waited for a free descriptor.
+            self.listeners.retry_now();
+        }
+        if has_closed || self.group.is_some() {
+            self.settle_budgets();
+        }
+        self.table.resume_waiting();
+        self.peers.credit().resume_waiting(&mut self.table);
+        self.clients.end_turn(&mut self.table);
+        self.counters.watchers.store(self.clients.admission().waiting_polls(), Ordering::Relaxed);
+        self.counters.set_buffered(self.table.memory().buffered_bytes());
+    }
+
+    #[inline(never)]
+    fn settle_budgets(&mut self) {
+        self.table.settle_memory();
+        self.clients.note_memory(&self.table);
+    }
+
+    /// Closes the connections that have lost their right since their handshake.
+    fn recheck_certificates(&mut self) {
+        if self.port.tls.settings().is_none() {
+            return;
+        }
+        for id in self.certificate_checks.due_for_check(&self.port.tls, self.table.now(), || self.table.ids()) {
+            let Some(connection) = self.table.get(id) else { continue };
+            let Err(error) = connection.transport.recheck() else { continue };
+            self.port.tls.report(connection.remote, &error);
+            match connection.role {
+                ConnectionRole::Dialed { peer, .. } => self.peers.lose_link(
+                    &mut self.table,
+                    &mut *self.consensus,
+                    peer,
+                    CloseReason::Unauthenticated,
+                    &error.to_string(),
+                ),
+                _ => self.close(id, CloseReason::Unauthenticated),
+            }
+        }
+    }
+
+    fn close_overdue(&mut self) {
+        while let Some((id, reason)) = self.table.next_overdue() {
+            if self.table.get(id).is_some_and(OpenConnection::is_peer) {
+                self.peers.close(&mut self.table, &mut *self.consensus, id, reason);
+            } else {
+                self.clients.end_overdue(&mut self.table, &mut *self.consensus, id, reason);
+            }
+        }
+    }
+
+    /// Closes a connection at once. While the loop runs, a link ends by [`Peers::lose_link`] instead.
+    fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        if self.table.get(id).is_some_and(OpenConnection::is_peer) {
+            self.peers.close(&mut self.table, &mut *self.consensus, id, reason);
+        } else {
+            self.clients.close(&mut self.table, id, reason);
+        }
+    }
+
+    fn on_stop(&mut self) {
+        log::debug!(target: LOG_TARGET, "net: stopping");
+        self.listeners.stop(self.table.registry());
+        self.clients.stop(&mut self.table, &mut *self.consensus);
+        self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);
+
+        for id in self.table.ids() {
+            self.table.touch(id);
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let Some(by) = self.stopping else { return false };
+        let writing = self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.has_output();
+        by <= self.table.now() || (!writing && self.inbox.is_empty() && self.table.is_idle())
+    }
+}

@@ -1,0 +1,165 @@
+//! Builds the loops of a port, before any of them runs.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use mio::{Events, Poll, Waker};
+use raftkv_clock::unix_ms;
+use raftkv_interthread::events::{Deliver, KnownMembers, LoopId, PeerCredit};
+use raftkv_metrics::NetCounters;
+use raftkv_threads::{Spin, inbox_with};
+
+use super::WAKER;
+use crate::clients::multiplexed::{MultiplexedPort, ProtocolFactory};
+use crate::clients::ordered::OrderedPort;
+use crate::clients::resp_host::resp_host;
+use crate::clients::{ClientPort, Clients};
+use crate::connections::ConnectionTable;
+use crate::event_loop::group::{GroupMember, LoopGroup};
+use crate::event_loop::listener::{Listener, Listeners};
+use crate::event_loop::saturation::Saturation;
+use crate::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
+use crate::peers::Peers;
+use crate::port::{PortHandles, PortKind};
+use crate::tls::{CertificateChecks, TlsPolicy};
+use crate::warning_limit::WarningLimit;
+use crate::{BudgetShare, HostParts, LoopRole, Mailbox, Me, Net, NetConfig, SharedRoster};
+
+const EVENTS_AT_ONCE: usize = 1024;
+
+/// The settings in which the loops of a port differ.
+struct LoopSettings {
+    id: LoopId,
+    me: Me,
+    listeners: Vec<Listener>,
+    spin: Spin,
+    seed: u64,
+    counters: Arc<NetCounters>,
+    clients: ClientPort,
+    peer_credit: PeerCredit,
+}
+
+impl Net {
+    /// The first loop of the node's own port. It calls `consensus`, which must not block.
+    pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
+        let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
+        let NetConfig { me, optional_addresses, listeners, spin, seed, shared, .. } = config;
+        let listener = |socket| Listener { socket, tls: port.tls.clone(), pool: ConnectionPool::Clients };
+        let listeners = listeners.into_iter().map(|socket| ListeningSocket::tcp(socket).map(listener));
+        let listeners = listeners.collect::<io::Result<_>>()?;
+        let counters = Arc::<NetCounters>::default();
+        let parts = HostParts { shared, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
+        let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
+        let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
+        let (mut net, mailbox) = Net::build(port, settings, consensus)?;
+        net.peers.add_optional_addresses(optional_addresses);
+        Ok((net, mailbox))
+    }
+
+    /// The first loop of the HTTP port. `config` names no peers and no listeners. Each loop of the port calls `after_drain` once, and
+    /// the last call must make the node stop.
+    pub fn multiplexed(
+        config: NetConfig,
+        listeners: Vec<ListenerSettings>,
+        open: ProtocolFactory,
+        (roster, counters): (SharedRoster, Arc<NetCounters>),
+        consensus: Box<dyn Deliver>,
+        after_drain: Arc<dyn Fn() + Send + Sync>,
+    ) -> io::Result<(Net, Mailbox)> {
+        let port = PortHandles::new(PortKind::Multiplexed, &config, roster);
+        let NetConfig { me, spin, seed, .. } = config;
+        let listener = |ListenerSettings { socket, tls, pool }| {
+            let tls = match pool {
+                ConnectionPool::Clients => port.tls.for_listener(tls),
+                ConnectionPool::Monitoring => TlsPolicy::new(tls),
+            };
+            Listener { socket, tls, pool }
+        };
+        let listeners = listeners.into_iter().map(listener).collect();
+        let clients = ClientPort::Multiplexed(MultiplexedPort::new(&port, open, after_drain));
+        let peer_credit = PeerCredit::default();
+        let settings =
+            LoopSettings { id: LoopId::FIRST_OF_HTTP, me, listeners, spin, seed, counters, clients, peer_credit };
+        Net::build(port, settings, consensus)
+    }
+
+    fn build(port: PortHandles, settings: LoopSettings, consensus: Box<dyn Deliver>) -> io::Result<(Net, Mailbox)> {
+        let LoopSettings { id, me, listeners, spin, seed, counters, clients, peer_credit } = settings;
+        let poll = Poll::new()?;
+        let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
+        let listeners = Listeners::new(listeners, poll.registry())?;
+        let net = Net {
+            id,
+            table: ConnectionTable::new(poll, &port, Arc::clone(&counters)),
+            peers: Peers::new(me, &port, mailbox.clone(), peer_credit, seed),
+            clients: Clients::new(id, &port, clients, Arc::clone(&counters)),
+            port,
+            group: None,
+            consensus,
+            inbox,
+            mailbox: mailbox.clone(),
+            messages_taken: 0,
+            events: Events::with_capacity(EVENTS_AT_ONCE),
+            spin,
+            listeners,
+            monitoring: Vec::new(),
+            full_warnings: WarningLimit::default(),
+            certificate_checks: CertificateChecks::default(),
+            counters,
+            saturation: Saturation::new(Instant::now()),
+            stopping: None,
+        };
+        Ok((net, mailbox))
+    }
+
+    /// Makes this the first loop of a group with `client_loops` loops for clients. Returns the further loops, in the order of their
+    /// ids. With one loop for clients, this loop serves them itself, and there are no further loops.
+    pub fn add_loops(
+        &mut self,
+        client_loops: usize,
+        mut to_consensus: impl FnMut() -> Box<dyn Deliver>,
+    ) -> io::Result<Vec<(Net, Mailbox)>> {
+        if client_loops == 1 {
+            return Ok(Vec::new());
+        }
+        let for_handshakes = self.port.tls.settings().is_some().then_some(LoopRole::Handshakes);
+        let roles = for_handshakes.into_iter().chain(std::iter::repeat_n(LoopRole::Clients, client_loops));
+        let (mut members, mut further) = (vec![self.as_member(LoopRole::First)], Vec::new());
+        for (id, role) in (self.id.0 + 1..).map(LoopId).zip(roles) {
+            let (net, mailbox) = self.further_loop(id, role, to_consensus())?;
+            members.push(net.as_member(role));
+            further.push((net, mailbox));
+        }
+        let counters = further.iter().map(|(net, _)| net.counters()).collect();
+        assert!(self.counters.further.set(counters).is_ok(), "a port gets its loops once");
+        self.port.counts.set_acceptor(self.mailbox.clone());
+        let members: Arc<[GroupMember]> = members.into();
+        let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
+        let buffers = BudgetShare::new(self.port.limits.buffered_bytes_max, members.len());
+        for (own_place, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
+            net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_place, &net.port.shared)));
+            net.table.join_group(buffers.clone(), client_loops);
+            net.clients.join_group(requests.clone());
+        }
+        Ok(further)
+    }
+
+    fn as_member(&self, role: LoopRole) -> GroupMember {
+        GroupMember { role, mailbox: self.mailbox.clone(), counters: self.counters() }
+    }
+
+    fn further_loop(&self, id: LoopId, role: LoopRole, consensus: Box<dyn Deliver>) -> io::Result<(Net, Mailbox)> {
+        let settings = LoopSettings {
+            id,
+            me: Me { known: KnownMembers::default(), ..self.peers.me().clone() },
+            listeners: Vec::new(),
+            spin: if role == LoopRole::Clients { self.spin } else { Spin::OFF },
+            seed: 0,
+            counters: Arc::default(),
+            clients: self.clients.port_for_further_loop(&self.port),
+            peer_credit: PeerCredit::default(),
+        };
+        Net::build(self.port.clone(), settings, consensus)
+    }
+}

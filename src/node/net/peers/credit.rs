@@ -1,0 +1,68 @@
+//! The backpressure on peers. While their messages in the inbox of consensus fill [`crate::NetLimits::peer_credit_bytes_max`], the loop
+//! reads from no peer.
+
+use std::time::Instant;
+
+use raftkv_interthread::events::{ConnectionId, PeerCredit};
+
+use crate::connections::ConnectionTable;
+use crate::limits::PEER_CREDIT_RETRY;
+
+pub struct InboundCredit {
+    credit: PeerCredit,
+    bytes_max: usize,
+    /// The connections that wait for credit before the loop reads from them again.
+    waiting: Vec<ConnectionId>,
+    /// The size of the messages since the start of the last turn.
+    turn_bytes: usize,
+}
+
+impl InboundCredit {
+    pub fn new(credit: PeerCredit, bytes_max: usize) -> InboundCredit {
+        InboundCredit { credit, bytes_max, waiting: Vec::new(), turn_bytes: 0 }
+    }
+
+    pub fn begin_turn(&mut self) {
+        self.turn_bytes = 0;
+    }
+
+    pub fn turn_bytes(&self) -> usize {
+        self.turn_bytes
+    }
+
+    /// Counts a peer's message. Consensus gives the credit back.
+    pub fn take(&mut self, bytes: usize) {
+        self.turn_bytes += bytes;
+        self.credit.take(bytes);
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.credit.taken_bytes() >= self.bytes_max
+    }
+
+    /// Whether the loop must not read from this peer now. If so, the peer waits for [`InboundCredit::resume_waiting`].
+    pub fn must_wait(&mut self, id: ConnectionId) -> bool {
+        let must_wait = self.is_used_up();
+        if must_wait && !self.is_waiting(id) {
+            self.waiting.push(id);
+        }
+        must_wait
+    }
+
+    pub fn is_waiting(&self, id: ConnectionId) -> bool {
+        self.waiting.contains(&id)
+    }
+
+    #[inline]
+    pub fn resume_waiting(&mut self, table: &mut ConnectionTable) {
+        if !self.waiting.is_empty() && !self.is_used_up() {
+            self.waiting.drain(..).for_each(|id| table.make_ready(id));
+        }
+    }
+
+    /// No event reports that consensus has given credit back, so the loop looks again at this time.
+    #[inline]
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        (!self.waiting.is_empty()).then(|| now + PEER_CREDIT_RETRY)
+    }
+}

@@ -1,0 +1,448 @@
+//! The rules for a link between two nodes. The node that connects and the node that accepts check the same rules. Pure.
+//!
+//! A link is only for two nodes of the same cluster, and each must expect the other. Both sides check this before the
+//! first message, so that no message can reach another cluster, another node or an incompatible version. The refused
+//! node logs the reason. So each reason names the mistake and the node that made it.
+//!
+//! A *guest* is a node that this one does not expect, because its log lacks the latest members. A guest gets a link, too.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+use std::sync::Arc;
+
+use raftkv_api::PeerStatus;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
+use raftkv_base::url::Url;
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, is_same_address};
+use raftkv_interthread::events::{ClusterSign, KnownMembers, OtherCluster};
+use raftkv_wire::{Hello, HelloReply, Identity};
+
+/// Most characters of a peer's reason that the log shows.
+const REASON_CHARS_MAX: usize = 500;
+
+/// The identity that this node sends in handshakes, and compares with the identity of peers.
+#[derive(Clone, Debug)]
+pub struct Me {
+    pub id: NodeId,
+    /// Identifies the node's data directory.
+    pub instance: InstanceId,
+    /// The name that the operator gave the cluster. Nodes refuse peers whose cluster has another name.
+    pub cluster_name: String,
+    /// `None` until the node knows the first entry of the log. After that, the id never changes.
+    pub cluster: Option<ClusterId>,
+    /// The address at which other nodes reach this node, as `HOST:PORT`.
+    pub advertise: Arc<str>,
+    /// The amount of data for which the node has memory, in bytes. 0: it does not say.
+    pub data_bytes_max: u64,
+    pub known: KnownMembers,
+    /// The URL of the node's HTTP port. Empty: it has none.
+    pub http_url: String,
+}
+
+impl Me {
+    /// The other members.
+    pub fn peers(&self) -> impl Iterator<Item = &Member> {
+        self.known.members.all().filter(|member| member.id != self.id)
+    }
+
+    /// Empty for a node without a profile, and for a guest.
+    pub fn peer_urls(&self, id: NodeId) -> &[Url] {
+        self.known.members.peer_urls(id)
+    }
+
+    /// Whether this node has computed its id from its options, or has got it from the cluster.
+    fn has_profile(&self) -> bool {
+        self.known.members.profiles.contains_key(&self.id)
+    }
+
+    /// The lowest feature level that can read the known members.
+    fn level_min(&self) -> u32 {
+        if self.known.members.profiles.is_empty() { PEER_PROTOCOL_LEVEL_MIN } else { PROFILES_LEVEL }
+    }
+
+    pub fn hello(&self, to: NodeId) -> Hello {
+        Hello::new(self.identity(), to)
+    }
+
+    pub fn welcome(&self) -> HelloReply {
+        HelloReply { from: self.identity(), refusal: None, removed_at: LogIndex::ZERO }
+    }
+
+    pub fn refusal(&self, why: String) -> HelloReply {
+        HelloReply { from: self.identity(), refusal: Some(why), removed_at: LogIndex::ZERO }
+    }
+
+    /// A process without the right certificate learns nothing about the cluster.
+    pub fn refusal_of_unauthenticated(&self, why: String) -> HelloReply {
+        let (cluster_name, address, founders, members_index) = Default::default();
+        let from = Identity {
+            cluster: None,
+            instance: InstanceId(0),
+            http_url: String::new(),
+            cluster_name,
+            address,
+            founders,
+            members_index,
+            data_bytes_max: 0,
+            ..self.identity()
+        };
+        HelloReply { from, ..self.refusal(why) }
+    }
+
+    /// Refuses `hello`, and tells a node that was removed since when.
+    pub fn refusal_of(&self, hello: &Hello, why: String) -> HelloReply {
+        HelloReply { removed_at: self.removed_at(&hello.from).unwrap_or_default(), ..self.refusal(why) }
+    }
+
+    /// The ids in the options of a node whose cluster has not formed.
+    fn founders(&self) -> Vec<NodeId> {
+        let KnownMembers { members, index, .. } = &self.known;
+        if *index > LogIndex::ZERO || members.voters.is_empty() || self.cluster.is_some() {
+            return Vec::new();
+        }
+        let mut founders: Vec<NodeId> = members.voters.iter().map(|member| member.id).collect();
+        founders.push(self.id);
+        founders.sort_unstable();
+        founders.dedup();
+        founders
+    }
+
+    /// Whether this node waits until a cluster takes it in.
+    fn is_joining(&self) -> bool {
+        self.cluster.is_none() && self.known.index == LogIndex::ZERO && self.known.members.voters.is_empty()
+    }
+
+    /// The committed entry since which another node of this cluster is no member. `None`: it is one, or may become one.
+    fn removed_at(&self, other: &Identity) -> Option<LogIndex> {
+        let is_known =
+            self.known.members.all().any(|member| (member.id, member.instance) == (other.id, Some(other.instance)));
+        let was_member =
+            other.members_index > LogIndex::ZERO && self.cluster.is_some() && other.cluster == self.cluster;
+        let committed = self.known.committed;
+        (!is_known && was_member && committed > other.members_index && committed == self.known.index)
+            .then_some(committed)
+    }
+
+    /// Whether another node knows later members than this one, and is one of them. This node may need it: perhaps only that
+    /// node can lead.
+    fn is_guest(&self, other: &Identity) -> bool {
+        // A new node records its cluster only when its log names it as a member.
+        let in_log = (self.known.index > LogIndex::ZERO).then_some(self.known.members.cluster);
+        let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
+        // A removed node can claim any index, but its certificate fixes its id.
+        let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
+        is_same && other.members_index > self.known.committed && !is_retired
+    }
+
+    fn identity(&self) -> Identity {
+        Identity {
+            id: self.id,
+            level: PEER_PROTOCOL_LEVEL,
+            level_min: self.level_min(),
+            cluster_name: self.cluster_name.clone(),
+            cluster: self.cluster,
+            instance: self.instance,
+            address: self.advertise.clone(),
+            data_bytes_max: self.data_bytes_max,
+            members_index: match self.known.members.get(self.id) {
+                Some(own) if own.instance == Some(self.instance) => self.known.index,
+                Some(_) => LogIndex::ZERO,
+                // The log may name the node no longer. It was a member before that entry.
+                None => self.known.index.prev(),
+            },
+            founders: self.founders(),
+            http_url: self.http_url.clone(),
+            takes_addresses: true,
+        }
+    }
+
+    /// The accepting node checks the hello of the node that connects. The error is written for the log of that node.
+    pub fn check_hello(&self, hello: &Hello, peers: &[NodeId]) -> Result<(), String> {
+        let (me, from) = (self.id, hello.from.id);
+        if !holds(Guard::HelloChecked) {
+            return Ok(());
+        }
+        if hello.to != me {
+            let or_flags = if self.has_profile() { ", or --initial-cluster or its token differs" } else { "" };
+            return Err(format!(
+                "this is node {me}, and node {from} dialed it as node {}: one address is wrong{or_flags}",
+                hello.to
+            ));
+        }
+        if from == me {
+            return Err(format!("node {from} says that it is node {me}, which is this one: two nodes share an id"));
+        }
+        self.check_founders(&hello.from)?;
+        if let Some(at) = self.removed_at(&hello.from) {
+            let members: Vec<String> = self.known.members.voters.iter().map(|member| member.id.to_string()).collect();
+            return Err(format!(
+                "node {from} with data directory {} is no member of the cluster since log entry {at}; the voters are nodes {}",
+                hello.from.instance,
+                members.join(", ")
+            ));
+        }
+        if !peers.contains(&from) && !self.is_guest(&hello.from) {
+            let known: Vec<String> = peers.iter().map(NodeId::to_string).collect();
+            let known = if known.is_empty() {
+                "it has none".to_string()
+            } else {
+                format!("its peers are {}", known.join(", "))
+            };
+            return Err(format!("node {me} has no peer {from}; {known}. A new node joins a cluster with --join"));
+        }
+        self.check_common(&hello.from)
+    }
+
+    /// Whether a member of another cluster takes this node for its peer, while this node is alone in its own cluster.
+    pub fn other_cluster(&self, hello: &Hello) -> Option<OtherCluster> {
+        let from = &hello.from;
+        let cluster = from.cluster.filter(|cluster| Some(*cluster) != self.cluster)?;
+        let is_alone = self.peers().next().is_none() && !self.is_joining();
+        let names_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
+        // A member with a profile loses its id and its cluster's name with its directory. Only its address stays.
+        let means_this_node = names_this_node || (self.has_profile() && hello.expects_directory);
+        if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
+            return None;
+        }
+        // The directory records its cluster a moment after the log does.
+        if self.known.index > LogIndex::ZERO && self.known.members.cluster == cluster {
+            return None;
+        }
+        let sign = if hello.expects_directory { ClusterSign::Lists } else { ClusterSign::Dials };
+        let address = printable(&from.address).replace(char::is_control, " ").into();
+        Some(OtherCluster { node: from.id, address, cluster: cluster.to_string(), sign })
+    }
+
+    /// Whether the log lists `peer` with a data directory at `address`.
+    pub fn expects_directory(&self, peer: NodeId, address: &str) -> bool {
+        let member = self.known.members.get(peer);
+        member.is_some_and(|member| member.instance.is_some() && self.known.members.lists_at(member, address))
+    }
+
+    /// The node that connects to `peer` checks the answer.
+    pub fn check_reply(&self, reply: &HelloReply, peer: NodeId) -> Result<(), String> {
+        if let Some(why) = reason(reply) {
+            return Err(format!("{}: {why}", PeerStatus::REFUSES));
+        }
+        if reply.from.id != peer {
+            return Err(format!("node {} answers there instead of node {peer}: one address is wrong", reply.from.id));
+        }
+        self.check_founders(&reply.from)?;
+        self.check_common(&reply.from)
+    }
+
+    /// Nodes with different lists of members could form two clusters, or one that nobody wanted.
+    fn check_founders(&self, other: &Identity) -> Result<(), String> {
+        let (ours, theirs) = (self.founders(), &other.founders);
+        if ours.is_empty() || theirs.is_empty() || ours == *theirs || !holds(Guard::SameFounders) {
+            return Ok(());
+        }
+        if self.has_profile() {
+            return Err(format!("nodes {} and {} differ in --initial-cluster, so no cluster forms", self.id, other.id));
+        }
+        let missing = |from: &[NodeId], other: &[NodeId]| -> Vec<String> {
+            other.iter().filter(|id| !from.contains(id)).map(NodeId::to_string).collect()
+        };
+        let without = |node: NodeId, missing: &[String]| {
+            let options: Vec<String> = missing.iter().map(|id| format!("--peer {id}=...")).collect();
+            (!missing.is_empty()).then(|| format!("node {node} was started without {}", options.join(" and ")))
+        };
+        let sides = [without(self.id, &missing(&ours, theirs)), without(other.id, &missing(theirs, &ours))];
+        let sides: Vec<String> = sides.into_iter().flatten().collect();
+        Err(format!("the nodes don't agree on the members, so no cluster forms: {}", sides.join(", and ")))
+    }
+
+    fn check_common(&self, other: &Identity) -> Result<(), String> {
+        let (me, id) = (self.id, other.id);
+        if other.level < self.level_min() || other.level_min > PEER_PROTOCOL_LEVEL {
+            let theirs = format!("node {id} speaks peer protocol {} to {}", other.level_min, other.level);
+            let ours = format!("node {me} speaks {} to {PEER_PROTOCOL_LEVEL}", self.level_min());
+            return Err(format!("{theirs}, and {ours}: upgrade the older one"));
+        }
+        if other.cluster_name != self.cluster_name {
+            let names = (printable(&other.cluster_name), printable(&self.cluster_name));
+            return Err(format!("node {id} is in cluster {:?}, and node {me} in {:?} (--cluster)", names.0, names.1));
+        }
+        if let Some(why) = self.another_cluster(id, other.cluster) {
+            return Err(why);
+        }
+        if let Some(address) = self.new_address_of(other) {
+            return Err(format!(
+                "node {id} has moved to {address}, and the process at {} may run on an older copy of its data directory: stop \
+                 that process. If it is the right one, run raftkv member move {id} {}. Without a leader, start it at {address}",
+                printable(&other.address),
+                printable(&other.address)
+            ));
+        }
+        if other.instance == self.instance {
+            return Err(format!(
+                "nodes {id} and {me} both run on data directory {}, or on copies of it: start each node with its own \
+                 directory, and keep both",
+                self.instance
+            ));
+        }
+        Ok(())
+    }
+
+    /// The address to which `other` has moved, if this process does not know of the move. Its directory may lack entries that
+    /// the node has acknowledged at its new address, so its vote could cost them.
+    fn new_address_of(&self, other: &Identity) -> Option<&str> {
+        let members = &self.known.members;
+        let moved = members.moved.iter().find(|moved| moved.id == other.id)?;
+        let address = &members.get(other.id)?.address;
+        let is_unaware = other.members_index <= moved.after && holds(Guard::MovedCopyRefused);
+        (is_same_address(&moved.from, &other.address) && is_unaware && other.cluster == self.cluster).then_some(address)
+    }
+
+    /// The reason why a node of cluster `theirs` is not in this node's cluster, if both ids are known. A node that does
+    /// not know its id yet is not refused for it.
+    pub fn another_cluster(&self, id: NodeId, theirs: Option<ClusterId>) -> Option<String> {
+        let (ours, theirs) = (self.cluster?, theirs?);
+        let sentence = || {
+            let me = self.id;
+            format!(
+                "node {id} belongs to cluster id {theirs}, and node {me} to {ours}: their data have nothing in common"
+            )
+        };
+        (ours != theirs).then(sentence)
+    }
+}
+
+/// The reason for which the peer refuses the link. This node's log shows it, so it is shortened and control characters
+/// are replaced. Any program may have written it.
+pub fn reason(reply: &HelloReply) -> Option<String> {
+    let why = reply.refusal.as_ref()?;
+    Some(why.chars().take(REASON_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect())
+}
+
+fn printable(name: &str) -> String {
+    name.chars().take(64).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::{Members, Moved};
+
+    use super::*;
+
+    fn node(id: u32) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn me(id: u32) -> Me {
+        let (instance, cluster) = (InstanceId(u128::from(id)), Some(ClusterId(7)));
+        let (cluster_name, advertise, known) = ("test".into(), "h:1".into(), KnownMembers::default());
+        Me {
+            id: node(id),
+            instance,
+            cluster_name,
+            cluster,
+            advertise,
+            http_url: String::new(),
+            data_bytes_max: 0,
+            known,
+        }
+    }
+
+    fn refused(change: impl FnOnce(&mut Hello)) -> String {
+        let mut hello = me(2).hello(node(1));
+        change(&mut hello);
+        me(1).check_hello(&hello, &[node(2), node(3)]).expect_err("it was accepted")
+    }
+
+    #[test]
+    fn a_peer_that_means_this_node_is_welcome_also_while_a_cluster_id_is_unknown() {
+        let peers = [node(2), node(3)];
+        assert_eq!(me(1).check_hello(&me(2).hello(node(1)), &peers), Ok(()));
+        assert_eq!(me(2).check_reply(&me(1).welcome(), node(1)), Ok(()));
+        for (ours, theirs) in [(None, Some(ClusterId(7))), (Some(ClusterId(7)), None), (None, None)] {
+            let (mut one, mut two) = (me(1), me(2));
+            (one.cluster, two.cluster) = (ours, theirs);
+            assert_eq!(one.check_hello(&two.hello(node(1)), &peers), Ok(()));
+            assert_eq!(two.check_reply(&one.welcome(), node(1)), Ok(()));
+        }
+    }
+
+    #[test]
+    fn every_other_hello_is_refused_with_what_is_wrong() {
+        assert!(refused(|hello| hello.to = node(3)).contains("dialed it as node 3"));
+        assert!(refused(|hello| hello.from.id = node(1)).contains("two nodes share an id"));
+        assert!(refused(|hello| hello.from.id = node(9)).contains("no peer 9; its peers are 2, 3"));
+        assert!(refused(|hello| hello.from.level = 0).contains("peer protocol"));
+        assert!(refused(|hello| (hello.from.level, hello.from.level_min) = (99, 99)).contains("peer protocol"));
+        assert!(refused(|hello| hello.from.cluster_name = "prod".into()).contains("in cluster \"prod\""));
+        assert!(refused(|hello| hello.from.cluster = Some(ClusterId(8))).contains("cluster id"));
+        assert!(refused(|hello| hello.from.instance = InstanceId(1)).contains("both run on data directory"));
+    }
+
+    #[test]
+    fn nodes_whose_options_name_different_members_form_no_cluster() {
+        let founder = |id: u32, others: &[u32]| {
+            let member = |id: &u32| Member { id: node(*id), instance: None, address: "h:1".into() };
+            let members = Arc::new(Members::of(ClusterId(1), others.iter().map(member).collect()));
+            Me { cluster: None, known: KnownMembers { members, ..KnownMembers::default() }, ..me(id) }
+        };
+        let (one, two, peers) = (founder(1, &[2, 3]), founder(2, &[1]), [node(2), node(3)]);
+        let why = one.check_hello(&two.hello(node(1)), &peers).expect_err("one node does not know node 3");
+        assert!(why.contains("node 2 was started without --peer 3=..."), "{why}");
+        assert!(two.check_reply(&one.welcome(), node(1)).is_err());
+        assert_eq!(one.check_hello(&founder(2, &[1, 3]).hello(node(1)), &peers), Ok(()));
+    }
+
+    #[test]
+    fn a_new_node_with_the_beginning_of_the_log_hears_a_leader_that_joined_later() {
+        let known = |ids: &[u32], index: u64| {
+            let instance = |id: u32| Some(InstanceId(u128::from(id)));
+            let member = |id: &u32| Member { id: node(*id), instance: instance(*id), address: "h:1".into() };
+            let members = Arc::new(Members::of(ClusterId(7), ids.iter().map(member).collect()));
+            KnownMembers { members, index: LogIndex(index), committed: LogIndex(index) }
+        };
+        let leader = Me { known: known(&[5, 6], 9), ..me(5) };
+        let new = Me { cluster: None, known: known(&[2, 3], 1), ..me(1) };
+        assert_eq!(new.check_hello(&leader.hello(node(1)), &[node(2), node(3)]), Ok(()));
+        let mut foreign = leader.hello(node(1));
+        foreign.from.cluster = Some(ClusterId(8));
+        assert!(new.check_hello(&foreign, &[node(2), node(3)]).is_err());
+    }
+
+    #[test]
+    fn an_older_copy_at_the_old_address_of_a_moved_node_gets_no_link() {
+        let known = |address: &str, index: u64| {
+            let member = |id: u32| Member {
+                id: node(id),
+                instance: Some(InstanceId(u128::from(id))),
+                address: if id == 2 { address.into() } else { "h:1".into() },
+            };
+            let moved =
+                Vec::from_iter((index > 3).then_some(Moved { id: node(2), from: "old:2".into(), after: LogIndex(3) }));
+            let members = Members { moved, ..Members::of(ClusterId(7), vec![member(1), member(2)]) };
+            KnownMembers { members: members.into(), index: LogIndex(index), committed: LogIndex(index) }
+        };
+        let one = Me { known: known("new:2", 8), ..me(1) };
+        let two = |address: &str, index| Me { advertise: address.into(), known: known(address, index), ..me(2) };
+        let answers = |two: &Me| {
+            let dialed = one.check_reply(&two.welcome(), node(2));
+            assert_eq!(one.check_hello(&two.hello(node(1)), &[node(2)]), dialed);
+            dialed
+        };
+        let why = answers(&two("old:2", 3)).expect_err("it may lack what node 2 has acknowledged since");
+        assert!(why.contains("has moved to new:2") && why.contains("raftkv member move 2 old:2"), "{why}");
+        assert_eq!(answers(&two("new:2", 3)), Ok(()), "the log with its new address follows");
+        assert_eq!(answers(&two("newer:2", 3)), Ok(()), "it has moved again");
+        assert_eq!(answers(&two("old:2", 8)), Ok(()), "it has moved back");
+    }
+
+    #[test]
+    fn the_dialer_holds_the_answer_to_the_same_rules() {
+        let refused = |change: &dyn Fn(&mut HelloReply)| {
+            let mut reply = me(1).welcome();
+            change(&mut reply);
+            me(2).check_reply(&reply, node(1)).expect_err("it was accepted")
+        };
+        assert!(refused(&|reply| reply.from.id = node(3)).contains("node 3 answers there instead of node 1"));
+        assert!(refused(&|reply| reply.from.cluster = Some(ClusterId(8))).contains("cluster id"));
+        assert!(refused(&|reply| reply.from.cluster_name = "prod".into()).contains("in cluster \"prod\""));
+        assert_eq!(refused(&|reply| reply.refusal = Some("not\ntoday".into())), "it refuses: not today");
+    }
+}

@@ -1,0 +1,333 @@
+//! Receives messages from peers, and decides which connections belong to peers. Net thread.
+//!
+//! A peer sends on a connection that it has opened to this node. The loop treats each accepted connection as a client's
+//! until its first frame is a peer's hello. This node sends on connections of its own: see
+//! [`crate::peers::links`].
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use raftkv_api::CloseReason;
+use raftkv_api::incident::PeerNote;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::FRAME_BYTES_MAX;
+use raftkv_base::{Member, NodeId, is_dialable};
+use raftkv_interthread::cluster_events::ClusterEventKind;
+use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
+use raftkv_wire::{Hello, HelloReply, Identity, PeerFrame};
+
+use super::duplicates;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
+use crate::peers::Peers;
+use crate::peers::duplicates::{DuplicateDetector, Holder, LinkOwner, ProcessIdentity};
+use crate::peers::links::Link;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::peers";
+
+/// Most different refusals that the log reports. Without this limit, any program could fill the log.
+const REFUSALS_LOGGED_MAX: usize = 64;
+
+impl Peers {
+    /// Handles the hello of a process that claims to be a peer.
+    pub fn on_hello(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        hello: &Hello,
+    ) {
+        let now = table.now();
+        let peers: Vec<NodeId> = self.links.keys().copied().collect();
+        let Some(connection) = table.get_mut(id) else { return };
+        // In this order, a node that catches up between the two checks still refuses.
+        let too_early = self.why_too_early(connection);
+        let unproved = self.why_unproved(connection);
+        let remote = connection.remote;
+        let certified =
+            unproved.map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
+        let is_credible = self.tls.is_credible(&connection.transport) || !holds(Guard::ClusterSignCertified);
+        if let Err(why) = certified {
+            self.tls.report(remote, &std::io::Error::other(why.clone()));
+            return self.refuse_hello(table, id, &self.me.refusal_of_unauthenticated(why));
+        }
+        if hello.asks_members {
+            return self.report_members(table, id);
+        }
+        if let Err(mut why) = self.me.check_hello(hello, &peers) {
+            if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
+                consensus.deliver(FromNet::OtherCluster(Box::new(other)));
+                why = format!(
+                    "node {} is a cluster of its own: it was restored, or has started without its data; {why}",
+                    self.me.id
+                );
+            }
+            if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
+                log::warn!(target: LOG_TARGET, "net: a peer's handshake from {remote} is refused: {why}");
+            }
+            let reply = self.me.refusal_of(hello, why);
+            return self.refuse_hello(table, id, &reply);
+        }
+        // The signs of another cluster count even now, because a single member waits for them before it leads.
+        if let Some(why) = too_early {
+            return self.refuse_hello(table, id, &self.me.refusal(why));
+        }
+        let from = hello.from.id;
+        let (instance, address) = (hello.from.instance, hello.from.address.clone());
+        let process = ProcessIdentity { instance, address, host: remote.ip().to_canonical() };
+        let older = match self.arbitrate(table, consensus, hello, &process) {
+            Ok(older) => older,
+            Err(why) => return self.refuse_hello(table, id, &self.me.refusal(why)),
+        };
+        self.note_address(table, consensus, &hello.from);
+        let Some(connection) = table.get_mut(id) else { return };
+        let ConnectionRole::Introduced { input } = &mut connection.role else { return };
+        let (input, mut output) = (std::mem::take(input), BytesMut::new());
+        raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);
+        let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, now);
+        table.make_peer(id, PeerInput { from, cluster, process, attempt, heard_at, input, output });
+        self.inbound.insert(from, id);
+        self.note_process(hello);
+        self.shared.redis.change_channels(|channels| channels.peers_mut().forget(from));
+        consensus.deliver(FromNet::InboundUp { peer: from });
+        // The older connection ends before the first message of the new one is delivered. So no older message can
+        // follow a newer one.
+        if let Some((older, why)) = older {
+            self.supersede(table, older, why);
+        }
+        table.touch(id);
+        self.take_peer_frames(table, consensus, id);
+    }
+
+    fn note_process(&mut self, hello: &Hello) {
+        if let Some(attempt) = hello.attempt
+            && self.links.contains_key(&hello.from.id)
+            && self.processes.insert(hello.from.id, attempt.process).is_some_and(|last| last != attempt.process)
+        {
+            self.shared.cluster_events.add((self.clock)(), hello.from.id, ClusterEventKind::Restarted);
+        }
+    }
+
+    /// A node that knows later members than this one gets a link, too, so that this node can answer it.
+    fn note_address(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, from: &Identity) {
+        let now = table.now();
+        if let Some(link) = self.links.get_mut(&from.id) {
+            if !self.duplicates.get(&from.id).is_some_and(DuplicateDetector::has_duplicate) {
+                link.is_announced_at(&from.address);
+                link.on_inbound_hello(now);
+            }
+            return;
+        }
+        if is_dialable(&from.address) {
+            self.set_link(
+                table,
+                consensus,
+                Member { id: from.id, instance: Some(from.instance), address: from.address.clone() },
+            );
+        }
+    }
+
+    fn refuse_hello(&mut self, table: &mut ConnectionTable, id: ConnectionId, reply: &HelloReply) {
+        let mut output = BytesMut::new();
+        raftkv_wire::encode_hello_reply(reply, &mut output);
+        table.linger(id, output, CloseReason::HelloRefused);
+    }
+
+    /// Decides between `hello` and a connection of the same peer that is still open. Returns that connection, with the reason
+    /// for its end. The error is the reason for which `hello` is refused.
+    fn arbitrate(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        hello: &Hello,
+        process: &ProcessIdentity,
+    ) -> Result<Option<(ConnectionId, String)>, String> {
+        let now = table.now();
+        let from = hello.from.id;
+        let Some(&older) = self.inbound.get(&from) else { return Ok(None) };
+        let Some(ConnectionRole::Peer(input)) = table.get(older).map(|connection| &connection.role) else {
+            return Ok(None);
+        };
+        let replaced = format!("another connection of node {from} replaces this one");
+        if let Some((held, new)) = input.attempt.zip(hello.attempt).filter(|(held, new)| held.process == new.process) {
+            return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
+        }
+        let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
+        let owner = self.choose_owner(table, consensus, from, &holder, process);
+        // The delayed hello of a process that has ended looks like a second process, but only once.
+        let has_duplicate =
+            holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
+        let why = if has_duplicate { duplicates::describe(from, &holder.process, process) } else { replaced };
+        match owner {
+            LinkOwner::Newcomer => Ok(Some((older, why))),
+            LinkOwner::Holder => Err(why),
+        }
+    }
+
+    /// Decides whether `newcomer` gets the link of `peer` that `holder` has.
+    fn choose_owner(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        holder: &Holder,
+        newcomer: &ProcessIdentity,
+    ) -> LinkOwner {
+        let now = table.now();
+        let reached = self.links.get(&peer).and_then(Link::reached);
+        let detector = self.duplicates.entry(peer).or_default();
+        let was_known = detector.has_duplicate();
+        let owner = detector.choose_owner(now, holder, newcomer, reached);
+        let is_discovered = detector.has_duplicate() && !was_known;
+        if detector.has_duplicate() {
+            let text = duplicates::describe(peer, &holder.process, newcomer);
+            if self.duplicate_warnings.allows(now) {
+                let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
+                log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
+            }
+            consensus.deliver(FromNet::DuplicateId { node: peer, text });
+        }
+        if is_discovered {
+            self.on_duplicate(table, consensus, peer);
+        }
+        owner
+    }
+
+    /// Ends the older link of a peer that has a newer one, and sends `why` as the reason. The reason matters only if
+    /// the older link belongs to another process.
+    fn supersede(&mut self, table: &mut ConnectionTable, older: ConnectionId, why: String) {
+        let Some(connection) = table.get_mut(older) else { return };
+        let ConnectionRole::Peer(peer) = &mut connection.role else { return };
+        let mut output = std::mem::take(&mut peer.output);
+        raftkv_wire::encode_hello_reply(&self.me.refusal(why), &mut output);
+
+        table.linger(older, output, CloseReason::Superseded);
+    }
+
+    pub fn serve_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let now = table.now();
+        let mut read_bytes = 0;
+        while read_bytes < self.limits.turn_peer_bytes_max {
+            let Some(connection) = table.get_mut(id) else { return };
+            if !connection.readable {
+                return;
+            }
+            if self.credit.must_wait(id) {
+                return;
+            }
+            // The link may be older than the authentication.
+            if let Some(why) = self.why_unproved(connection) {
+                self.tls.report(connection.remote, &std::io::Error::other(why));
+                return self.close(table, consensus, id, CloseReason::Unauthenticated);
+            }
+            match connection.read(&mut self.chunk) {
+                Ok(None) => return,
+                Ok(Some(0)) => return self.close(table, consensus, id, CloseReason::Finished),
+                Ok(Some(length)) => {
+                    read_bytes += length;
+                    let ConnectionRole::Peer(peer) = &mut connection.role else { return };
+                    peer.heard_at = now;
+                    if let Some(link) = self.links.get(&peer.from) {
+                        link.counters.count_received(length);
+                    }
+                    let announced = raftkv_wire::input::announced_bytes(&peer.input, FRAME_BYTES_MAX);
+                    raftkv_wire::input::append(&mut peer.input, &self.chunk[..length], announced);
+                    self.take_peer_frames(table, consensus, id);
+                }
+                Err(error) => {
+                    log::debug!(target: LOG_TARGET, "net: a peer at {} can't be read: {error}", connection.remote);
+                    return self.close(table, consensus, id, CloseReason::Broken);
+                }
+            }
+        }
+    }
+
+    /// Delivers all complete frames in the input of this connection.
+    fn take_peer_frames(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        while let Some(connection) = table.get_mut(id) {
+            let ConnectionRole::Peer(peer) = &mut connection.role else { return };
+            let frame = match raftkv_wire::input::take_frame(&mut peer.input, FRAME_BYTES_MAX) {
+                Ok(None) => break,
+                Ok(Some(frame)) => raftkv_wire::decode_peer(frame, peer.from, self.me.id, peer.process.instance),
+                Err(error) => Err(error),
+            };
+            let from = peer.from;
+            match frame {
+                Ok(frame) => self.on_peer_frame(consensus, from, frame),
+                Err(why) => {
+                    log::warn!(target: LOG_TARGET, "net: the link from node {from} at {} is closed: {why}", connection.remote);
+                    return self.close(table, consensus, id, CloseReason::BadFrame);
+                }
+            }
+        }
+        table.account(id);
+    }
+
+    fn on_peer_frame(&mut self, consensus: &mut dyn Deliver, from: NodeId, frame: PeerFrame) {
+        let event = match frame {
+            PeerFrame::Raft(message) => FromNet::Raft { message },
+            PeerFrame::Forward { id, term, caller, request } => FromNet::Forwarded { from, id, term, caller, request },
+            PeerFrame::ForwardReply { id, reply } => FromNet::ForwardReply { from, id, reply },
+            PeerFrame::Note(note) => {
+                self.measure_round_trip(from, &note);
+                FromNet::Told { from, note }
+            }
+            PeerFrame::Reached(peers) => return self.on_reached(peers),
+            PeerFrame::Subscribers(report) => {
+                return self.shared.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
+            }
+        };
+        self.credit.take(event.credit_bytes());
+        consensus.deliver(event);
+    }
+
+    /// Each peer sends a few fitness reports a second, so no request pays for this reading of the clock.
+    fn measure_round_trip(&self, from: NodeId, note: &PeerNote) {
+        if let PeerNote::FitnessReport(report) = note
+            && let Some(echo) = report.echo
+            && let Some(link) = self.links.get(&from)
+        {
+            link.counters.round_trips.record((self.clock)().since(echo));
+        }
+    }
+
+    /// Another node says where it reaches its peers.
+    fn on_reached(&mut self, peers: Vec<(NodeId, Arc<str>)>) {
+        for (peer, address) in peers {
+            if let Some(link) = self.links.get_mut(&peer)
+                && !self.duplicates.get(&peer).is_some_and(DuplicateDetector::has_duplicate)
+            {
+                link.is_reached_at(address);
+            }
+        }
+    }
+
+    pub fn finish_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let Some(connection) = table.get_mut(id) else { return };
+        if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {
+            log::debug!(target: LOG_TARGET, "net: a peer at {} can't be written: {error}", connection.remote);
+            return self.close(table, consensus, id, CloseReason::Broken);
+        }
+        if (connection.readable && !self.credit.is_waiting(id)) || connection.may_write_more() {
+            table.make_ready(id);
+        }
+    }
+
+    /// Closes a connection on which a peer sends to this node.
+    pub fn close(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        reason: CloseReason,
+    ) {
+        if let Some(OpenConnection { role: ConnectionRole::Peer(peer), .. }) = table.get(id)
+            && self.inbound.get(&peer.from) == Some(&id)
+        {
+            self.inbound.remove(&peer.from);
+            consensus.deliver(FromNet::InboundDown { peer: peer.from });
+        }
+        table.close(id, reason);
+    }
+}

@@ -1,0 +1,138 @@
+//! Decides whether a link uses TLS, which name binds a certificate to a member, and when a peer needs a certificate. Net thread.
+//!
+//! | the node has | it dials with TLS | the peer's certificate needs |
+//! |---|---|---|
+//! | one set of certificates | always; each second time while TLS is optional | the peer's node name |
+//! | [`SplitTls`] | if the peer's URL has TLS | the host of a listed URL; the node name if the own certificate has one |
+//!
+//! SAFETY: the address in a hello counts only for an id that this node does not list. Otherwise a certificate for any host
+//! could claim the id of any member.
+
+use std::io;
+use std::net::IpAddr;
+
+use raftkv_api::CloseReason;
+use raftkv_api::access::AccessMode;
+use raftkv_base::url::Url;
+use raftkv_base::{NodeId, is_same_address};
+use raftkv_interthread::events::Deliver;
+use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
+use raftkv_tls::{PeerName, TlsMode};
+
+use crate::SplitTls;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
+use crate::connections::transport::Transport;
+use crate::peers::Peers;
+
+impl Peers {
+    /// Checks that the other side of an accepted connection may speak as `peer`, which says that it runs at `announced`.
+    pub fn certify(&self, transport: &mut Transport, peer: NodeId, announced: &str) -> Result<(), String> {
+        let Some(split) = self.tls.split() else { return transport.certify(peer) };
+        if split.encrypts_peers() && !transport.is_encrypted() {
+            return Err(format!("node {peer} has connected without TLS, which this peer URL requires"));
+        }
+        let mut addresses: Vec<&str> = self.me.peer_urls(peer).iter().map(|url| url.address.as_str()).collect();
+        if addresses.is_empty() {
+            addresses.push(self.me.known.members.get(peer).map_or(announced, |member| &member.address));
+        }
+        transport.admit_peer(peer, peer_name(split, self.me.id, peer, &addresses))
+    }
+
+    /// A peer names the callers of its requests. So while authentication is on, most peers need a certificate.
+    #[inline]
+    pub fn why_unproved(&self, peer: &OpenConnection) -> Option<String> {
+        if self.shared.served.access_mode() != AccessMode::On || !self.needs_proof(peer) {
+            return None;
+        }
+        let advice = self.tls.unverified_peers().advice();
+        Some(format!("authentication is on, so this peer must connect by TLS with a certificate; {advice}"))
+    }
+
+    /// A single member that replays its log may yet find that authentication is on. It needs no peer to catch up.
+    pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
+        let rule = self.tls.unverified_peers();
+        let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
+        (is_early && self.needs_proof(peer)).then(|| {
+            format!(
+                "this single member takes no peer without a certificate until it has applied its log; {}",
+                rule.advice()
+            )
+        })
+    }
+
+    fn needs_proof(&self, peer: &OpenConnection) -> bool {
+        let rule = self.tls.unverified_peers();
+        !peer.transport.has_certificate()
+            && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))
+    }
+
+    /// The members have changed. A guest may have become a member with another host, or a member may have moved.
+    pub(super) fn certify_again(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        address: &str,
+    ) {
+        let Some(&id) = self.inbound.get(&peer).filter(|_| self.tls.split().is_some()) else { return };
+        let Some(connection) = table.get_mut(id) else { return };
+        if let Err(why) = self.certify(&mut connection.transport, peer, address) {
+            self.tls.report(connection.remote, &io::Error::other(why));
+            self.close(table, consensus, id, CloseReason::Unauthenticated);
+        }
+    }
+
+    /// Begins TLS on the new connection to `peer`, if the link needs it.
+    pub(super) fn maybe_encrypt(&mut self, transport: &mut Transport, peer: NodeId) -> io::Result<()> {
+        let link = self.links.get_mut(&peer).ok_or(io::ErrorKind::NotFound)?;
+        let Some(split) = self.tls.split() else {
+            let tls = self.tls.settings().filter(|tls| tls.mode != TlsMode::Optional || !link.has_tried_tls);
+            link.has_tried_tls = tls.is_some();
+            return tls.map_or(Ok(()), |tls| transport.encrypt(tls, PeerName::Node(peer)));
+        };
+        let url = dialed_url(self.me.peer_urls(peer), &link.dialed);
+        if !url.map_or(split.encrypts_peers(), |url| url.scheme.has_tls()) {
+            return Ok(());
+        }
+        let Some(tls) = &split.peers else {
+            return Err(io::Error::other("its URL needs TLS, and this node has no certificate for peers"));
+        };
+        let address = url.map_or(&**link.addresses.listed(), |url| &url.address);
+        transport.encrypt(tls, peer_name(split, self.me.id, peer, &[address]))
+    }
+}
+
+fn is_trusted_source(rule: UnverifiedPeers, source: IpAddr) -> bool {
+    rule == UnverifiedPeers::Trusted || source.to_canonical().is_loopback()
+}
+
+fn peer_name(split: &SplitTls, own: NodeId, peer: NodeId, addresses: &[&str]) -> PeerName {
+    if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::of_addresses(addresses) }
+}
+
+/// The listed URL whose rules hold at the address `dialed`. An unlisted address gets the rules of the strictest URL.
+fn dialed_url<'a>(listed: &'a [Url], dialed: &str) -> Option<&'a Url> {
+    listed.iter().rev().max_by_key(|url| (is_same_address(&url.address, dialed), url.scheme.has_tls()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_operator_can_trust_a_peer_without_a_certificate_on_another_machine() {
+        let [remote, local] = ["192.0.2.1", "::ffff:127.0.0.1"].map(|text| text.parse().unwrap());
+        for rule in [UnverifiedPeers::OnLoopback, UnverifiedPeers::OnLoopbackOrAbsent] {
+            assert!(!is_trusted_source(rule, remote) && is_trusted_source(rule, local));
+        }
+        assert!(is_trusted_source(UnverifiedPeers::Trusted, remote));
+    }
+
+    #[test]
+    fn an_unlisted_address_changes_neither_the_host_nor_the_need_for_tls() {
+        let listed = ["http://a:1", "https://b:1", "https://c:1"].map(|text| text.parse::<Url>().unwrap());
+        let hosts = ["a:1", "c:1", "moved:1"].map(|dialed| dialed_url(&listed, dialed).unwrap().host());
+        assert_eq!(hosts, ["a", "c", "b"]);
+    }
+}

@@ -1,0 +1,409 @@
+//! Opens the links to peers: the look-up, the connection and the handshake. Opens them again after a failure. Net
+//! thread.
+//!
+//! [`resolve`] looks up names on threads of its own, because this thread must never wait for a name server. This file
+//! sends no messages of consensus: see [`super::sending`].
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_api::{CloseReason, PeerStatus};
+use raftkv_base::limits::HELLO_BYTES_MAX;
+use raftkv_base::{LogIndex, Member, NodeId, is_same_address};
+use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
+use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
+
+use super::{LinkState, Up};
+use crate::connections::ConnectionTable;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::socket::Socket;
+use crate::connections::transport::Transport;
+use crate::peers::dial::{Resolved, resolve};
+use crate::peers::duplicates::ProcessIdentity;
+use crate::peers::links::Link;
+use crate::peers::{Peers, duplicates, handshake};
+use crate::{LinkQueue, Urgency};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::peers::links::connecting";
+
+const UNEXPECTED: &str = "it sent unexpected data";
+
+impl Peers {
+    /// Sets the address of `member`, and adds a link if there is none.
+    pub fn set_link(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, member: Member) {
+        let now = table.now();
+        let peer = member.id;
+        self.certify_again(table, consensus, peer, &member.address);
+        let mut new = Link::new(member.clone(), &self.limits, now);
+        if let Some(link) = self.links.get_mut(&peer) {
+            if is_same_address(link.addresses.listed(), &member.address) {
+                // The same address in another form. The connection stays, and the next one uses the new form.
+                link.addresses.rewrite(member.address);
+                return;
+            }
+            let why = format!("its address has changed; until now it was {}", link.addresses.listed());
+            new.addresses = link.addresses.relisted(member.address, &link.dialed);
+            self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+        }
+        self.links.insert(peer, new);
+    }
+
+    /// Two processes run as `peer`. All nodes must choose the same one, so they return to the address that the operator
+    /// has named.
+    pub fn on_duplicate(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        link.addresses.reset();
+        if !is_same_address(&link.dialed, link.addresses.next()) {
+            let why = format!("two processes run as this node; this address counts: {}", link.addresses.next());
+            self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+        }
+    }
+
+    /// Handles all links whose deadline has passed.
+    pub fn handle_due_links(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        let now = table.now();
+
+        let due = |(id, link): (&NodeId, &Link)| (link.deadline(&self.limits)? <= now).then_some(*id);
+        let due: Vec<NodeId> = self.links.iter().filter_map(due).collect();
+        for peer in due {
+            let Some(link) = self.links.get_mut(&peer) else { continue };
+            match link.state {
+                LinkState::Waiting { .. } => self.dial(peer),
+                LinkState::Resolving => {}
+                LinkState::Connecting { .. } => {
+                    self.on_connect_failed(table, consensus, peer, "no answer to the connection request")
+                }
+                LinkState::Handshaking { .. } => {
+                    self.lose_link(table, consensus, peer, CloseReason::TooSlow, "no answer to the handshake")
+                }
+                LinkState::Up(_) => {
+                    self.lose_link(table, consensus, peer, CloseReason::Unread, "it has accepted no data for too long");
+                }
+            }
+        }
+    }
+
+    fn dial(&mut self, peer: NodeId) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        link.dial += 1;
+        link.state = LinkState::Resolving;
+        link.dialed = link.addresses.next().clone();
+        resolve(peer, link.dial, &link.dialed, &self.mailbox);
+    }
+
+    pub fn on_resolved(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, resolved: Resolved) {
+        let Some(link) = self.links.get(&resolved.peer) else { return };
+        if link.dial != resolved.dial || !matches!(link.state, LinkState::Resolving) {
+            return;
+        }
+        match resolved.addresses {
+            Ok(addresses) => {
+                self.connect_next(table, consensus, resolved.peer, addresses.into(), "its name has no address")
+            }
+            Err(why) => self.lose_link(table, consensus, resolved.peer, CloseReason::Broken, &why),
+        }
+    }
+
+    /// Connects to the first of `addresses` for which the system accepts the attempt. `why`: the error of the previous
+    /// address.
+    fn connect_next(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        mut addresses: VecDeque<SocketAddr>,
+        why: &str,
+    ) {
+        let now = table.now();
+        let mut why = why.to_string();
+        while let Some(address) = addresses.pop_front() {
+            let connecting = Socket::connect(address).and_then(|socket| {
+                let role = ConnectionRole::Dialed { peer, input: BytesMut::new() };
+                let mut connection = OpenConnection::new(Transport::plain(socket), address, role);
+                connection.readable = false;
+                connection.writable = false;
+                table.add_dialed(connection)
+            });
+            match connecting {
+                Ok(connection) => {
+                    let until = now + self.limits.dial_deadline;
+                    if let Some(link) = self.links.get_mut(&peer) {
+                        link.state = LinkState::Connecting { connection, rest: addresses, until };
+                    }
+                    return;
+                }
+                Err(error) => why = error.to_string(),
+            }
+        }
+        self.lose_link(table, consensus, peer, CloseReason::Broken, &why);
+    }
+
+    /// An address has failed. Tries the next one.
+    fn on_connect_failed(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId, why: &str) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        if let LinkState::Connecting { connection, rest, .. } = &mut link.state {
+            let (connection, rest) = (*connection, std::mem::take(rest));
+            table.close(connection, CloseReason::Broken);
+            self.connect_next(table, consensus, peer, rest, why);
+        }
+    }
+
+    /// Closes a link that has failed or never came up, and tells consensus. After a pause, the node connects again.
+    pub fn lose_link(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        reason: CloseReason,
+        why: &str,
+    ) {
+        let now = table.now();
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        let connection = link.connection();
+        if !link.is_up() && link.dialed == *link.addresses.next() {
+            link.addresses.on_failure();
+        }
+        let is_flapping = link.note_loss(now);
+        let pause = if link.has_own_cluster || matches!(link.state, LinkState::Connecting { .. }) {
+            link.backoff.short_pause(&mut self.random)
+        } else {
+            link.backoff.pause(&mut self.random)
+        };
+        link.state = LinkState::Waiting { until: now + pause };
+        link.queue = LinkQueue::new(self.limits.link_queue_bytes_max);
+        link.stalled_since = None;
+        log::debug!(target: LOG_TARGET, "net: no link to node {peer} at {}: {why}", link.dialed);
+        if is_flapping && reason == CloseReason::Broken && self.flap_warnings.allows(now) {
+            let (flaps, id) = (link.flaps, self.me.id);
+            log::warn!(target: LOG_TARGET,
+                "net: node {peer} at {} accepts this node's link and ends it again, {flaps} times in a row: {why}. \
+                 Either node {peer} restarts again and again, or another process runs as node {id}, and each of the \
+                 two takes the link from the other",
+                link.dialed
+            );
+        }
+        if let Some(connection) = connection {
+            table.close(connection, reason);
+        }
+        consensus.deliver(FromNet::LinkDown { peer, why: why.to_string() });
+    }
+
+    // ---- the handshake, and other input --------------------------------------------------------------------
+
+    /// The socket of a link has become readable or writable.
+    pub fn serve_dialed(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+    ) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        if let LinkState::Connecting { .. } = link.state {
+            self.maybe_send_hello(table, consensus, id, peer);
+        }
+        // One read in each turn is enough, because the peer sends hardly anything here. If input is left, the
+        // connection stays on the ready list.
+        let Some(connection) = table.get_mut(id) else { return };
+        if !connection.readable {
+            return;
+        }
+        match connection.read(&mut self.chunk) {
+            Ok(None) if connection.readable => table.make_ready(id),
+            Ok(None) => {}
+            Ok(Some(0)) => self.lose_link(table, consensus, peer, CloseReason::Broken, "it closed the connection"),
+            Ok(Some(length)) => {
+                self.on_dialed_input(table, consensus, id, peer, length);
+                table.make_ready(id);
+            }
+            Err(error) => self.lose_link(table, consensus, peer, CloseReason::Broken, &error.to_string()),
+        }
+    }
+
+    fn maybe_send_hello(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+    ) {
+        let now = table.now();
+        let Some(connection) = table.get_mut(id) else { return };
+        match connection.transport.socket.connected(self.limits.link_write_deadline) {
+            Ok(false) => (connection.readable, connection.writable) = (false, false),
+            Ok(true) => {
+                connection.writable = true;
+                if let Err(error) = self.maybe_encrypt(&mut connection.transport, peer) {
+                    return self.on_connect_failed(table, consensus, peer, &error.to_string());
+                }
+                let Some(link) = self.links.get_mut(&peer) else { return };
+                self.attempt.number += 1;
+                let expects_directory = self.me.expects_directory(peer, &link.dialed);
+                let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
+                let until = now + self.limits.hello_deadline;
+                link.state = LinkState::Handshaking { connection: id, until };
+                let queued = link.queue.push(Urgency::Control, |out| raftkv_wire::encode_hello(&hello, out));
+                queued.expect("a hello fits an empty queue");
+            }
+            Err(error) => self.on_connect_failed(table, consensus, peer, &error.to_string()),
+        }
+    }
+
+    /// Handles the answer to this node's hello. Later, the peer may send the reason for which it ends the link. All
+    /// other input breaks the link.
+    fn on_dialed_input(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+        length: usize,
+    ) {
+        let Some(connection) = table.get_mut(id) else { return };
+        let ConnectionRole::Dialed { input, .. } = &mut connection.role else { return };
+        if input.len() + length > 2 * HELLO_BYTES_MAX {
+            return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
+        }
+        raftkv_wire::input::append(input, &self.chunk[..length], 0);
+        // `lose_link` removes the connection, which ends this loop.
+        while let Some(frame) = self.take_dialed_frame(table, id) {
+            let is_up = self.links.get(&peer).is_some_and(Link::is_up);
+            match frame.and_then(raftkv_wire::decode_hello_reply) {
+                Ok(reply) if is_up => self.on_link_ended(table, consensus, peer, &reply),
+                Ok(reply) => self.on_hello_reply(table, consensus, id, peer, &reply),
+                Err(_) if is_up => self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED),
+                Err(why) => {
+                    let why = format!("its answer to the handshake is not valid ({why}): is it a raftkv node?");
+                    self.lose_link(table, consensus, peer, CloseReason::BadFrame, &why);
+                }
+            }
+        }
+    }
+
+    fn take_dialed_frame(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> Option<Result<Bytes, BadFrame>> {
+        let ConnectionRole::Dialed { input, .. } = &mut table.get_mut(id)?.role else { return None };
+        raftkv_wire::input::take_frame(input, HELLO_BYTES_MAX).transpose()
+    }
+
+    fn on_hello_reply(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+        reply: &HelloReply,
+    ) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            let is_alone = reply.from.members_index == LogIndex(1);
+            link.has_own_cluster = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
+        }
+        let Err(why) = self.me.check_reply(reply, peer) else {
+            return self.on_welcome(table, consensus, id, peer, &reply.from);
+        };
+        if reply.removed_at > LogIndex::ZERO && reply.from.cluster == self.me.cluster {
+            consensus.deliver(FromNet::Removed { at: reply.removed_at });
+        }
+        let reason = handshake::reason(reply).unwrap_or_default();
+        match duplicates::fact(&reason) {
+            None => self.lose_link(table, consensus, peer, CloseReason::HelloRefused, &why),
+            Some(fact) => {
+                self.warn_of_duplicate(table, consensus, peer, &reason);
+                self.lose_link(
+                    table,
+                    consensus,
+                    peer,
+                    CloseReason::HelloRefused,
+                    &format!("{}: {fact}", PeerStatus::REFUSES),
+                );
+            }
+        }
+    }
+
+    /// The peer has ended the link because it has another link under this node's id. This process has opened only one,
+    /// so there is another process with the same id.
+    fn on_link_ended(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        reply: &HelloReply,
+    ) {
+        let now = table.now();
+        let Some(reason) = handshake::reason(reply) else {
+            return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
+        };
+        let fact = duplicates::fact(&reason);
+        // If the link was up for long, the operator may be moving the node: the new process has started, and this one
+        // is about to end. That needs no warning.
+        let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));
+        if fact.is_some() && !was_steady {
+            self.warn_of_duplicate(table, consensus, peer, &reason);
+        }
+        let why = format!("it has ended the link: {}", fact.unwrap_or(&reason));
+        self.lose_link(table, consensus, peer, CloseReason::Superseded, &why);
+    }
+
+    /// Each of the two processes reports the other one, since an operator may look at only one of them.
+    fn warn_of_duplicate(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        reason: &str,
+    ) {
+        let now = table.now();
+        consensus.deliver(FromNet::DuplicateId { node: self.me.id, text: reason.to_string() });
+        if self.duplicate_warnings.allows(now) {
+            log::warn!(target: LOG_TARGET, "net: node {peer} tells this process: {reason}");
+        }
+    }
+
+    fn on_welcome(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+        from: &Identity,
+    ) {
+        let now = table.now();
+        let Some(host) = table.get(id).map(|connection| connection.remote.ip().to_canonical()) else {
+            return;
+        };
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        let process = ProcessIdentity { instance: from.instance, address: from.address.clone(), host };
+        link.on_up(Up {
+            connection: id,
+            cluster: from.cluster,
+            level: from.level,
+            takes_addresses: from.takes_addresses,
+            process,
+            since: now,
+        });
+        log::debug!(target: LOG_TARGET, "net: link to node {peer} at {} is up", link.dialed);
+        if !is_same_address(&link.reported, &link.dialed) {
+            link.reported = link.dialed.clone();
+            let is_announced = is_same_address(&from.address, &link.dialed);
+            consensus.deliver(FromNet::Moved { peer, address: link.dialed.clone(), is_announced });
+        }
+        let (level, data_bytes_max, instance) = (from.level, from.data_bytes_max, from.instance);
+        let connection = self.links.get(&peer).and_then(|link| table.get(link.up_connection()?));
+        let is_plain = connection.is_some_and(|connection| !connection.transport.is_encrypted());
+        self.roster.change(|roster| {
+            roster.http_urls.insert(peer, from.http_url.clone());
+            roster.plain_links.remove(&peer);
+            roster.plain_links.extend(is_plain.then_some(peer));
+        });
+        if !from.http_url.is_empty() {
+            consensus.deliver(FromNet::HttpUrl { node: peer, url: from.http_url.clone() });
+        }
+        let is_new = from.cluster.is_none();
+        consensus.deliver(FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new });
+        if !self.inbound.contains_key(&peer) {
+            consensus.deliver(FromNet::InboundDown { peer });
+        }
+        self.pass_on_addresses(table, consensus);
+    }
+}

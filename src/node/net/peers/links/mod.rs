@@ -1,0 +1,279 @@
+//! The state of the links to peers. Net thread. `connecting` opens the links, and `sending` writes messages to them.
+//! This file itself touches no socket.
+//!
+//! Two nodes have two connections, one for each direction. Each node connects to every peer, and *sends* on this
+//! connection. It *receives* on the connections that its peers have opened, in [`crate::peers`]. So each direction
+//! has one node that connects again after a failure. Two nodes that connect at the same time need not agree on one
+//! connection.
+//!
+//! ```text
+//! Waiting --pause is over--> Resolving --addresses--> Connecting --connected, hello sent--> Handshaking --welcome--> Up
+//! ```
+//!
+//! When a link is up, consensus gets `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to
+//! `Waiting`. But if only one address of the peer fails, `Connecting` first tries the next address.
+
+mod certification;
+mod connecting;
+mod sending;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::url::Url;
+use raftkv_base::{ClusterId, Member};
+use raftkv_interthread::events::ConnectionId;
+use raftkv_metrics::PeerCounters;
+use raftkv_raft::{Body, Message};
+use raftkv_redis::CountCursor;
+
+use crate::limits::{LINK_FLAPS_MAX, LINK_STEADY_AFTER};
+use crate::peers::duplicates::ProcessIdentity;
+use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
+
+/// The link on which this node sends to one peer.
+pub struct Link {
+    addresses: PeerAddresses,
+    /// The address of the latest attempt to connect.
+    dialed: Arc<str>,
+    /// The address that consensus knows.
+    reported: Arc<str>,
+    state: LinkState,
+    queue: LinkQueue,
+    backoff: Backoff,
+    /// Number of the present attempt to connect. The result of an older look-up has another number.
+    dial: u64,
+    /// The time since which the socket has accepted no queued bytes.
+    stalled_since: Option<Instant>,
+    /// How often in a row the link has ended soon after it came up.
+    flaps: u32,
+    /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
+    has_tried_tls: bool,
+    /// The last answer came from a node that has formed a cluster of its own. It must hear of this one after each start.
+    has_own_cluster: bool,
+    /// Which of this node's subscriptions the present connection has reported.
+    counts: CountCursor,
+    pub counters: Arc<PeerCounters>,
+}
+
+enum LinkState {
+    Waiting { until: Instant },
+    Resolving,
+    Connecting { connection: ConnectionId, rest: VecDeque<SocketAddr>, until: Instant },
+    Handshaking { connection: ConnectionId, until: Instant },
+    Up(Up),
+}
+
+/// A link that the peer has accepted.
+struct Up {
+    connection: ConnectionId,
+    cluster: Option<ClusterId>,
+    level: u32,
+    takes_addresses: bool,
+    /// Describes the process at the other end.
+    process: ProcessIdentity,
+    since: Instant,
+}
+
+impl Up {
+    fn is_steady(&self, now: Instant) -> bool {
+        now >= self.since + LINK_STEADY_AFTER
+    }
+}
+
+impl Link {
+    pub fn up_connection(&self) -> Option<ConnectionId> {
+        self.up().map(|up| up.connection)
+    }
+
+    pub fn new(peer: Member, limits: &NetLimits, now: Instant) -> Link {
+        Link {
+            addresses: PeerAddresses::new(peer.address.clone()),
+            dialed: peer.address.clone(),
+            reported: peer.address,
+            state: LinkState::Waiting { until: now },
+            queue: LinkQueue::new(limits.link_queue_bytes_max),
+            backoff: Backoff::new(limits.dial_backoff_min, limits.dial_backoff_max),
+            dial: 0,
+            stalled_since: None,
+            flaps: 0,
+            has_tried_tls: false,
+            has_own_cluster: false,
+            counts: CountCursor::default(),
+            counters: Arc::default(),
+        }
+    }
+
+    /// Adds the address from the options. It counts more than the address in the log.
+    pub fn may_be_at(&mut self, address: Arc<str>) {
+        self.addresses.add(address);
+    }
+
+    /// Takes the peer URLs from the log. An open connection stays, because operators change the URLs before they restart a member.
+    pub fn set_peer_urls(&mut self, urls: &[Url]) {
+        let mut addresses = urls.iter().map(|url| Arc::from(url.address.as_str()));
+        if let Some(first) = addresses.next().filter(|first| first != self.addresses.listed()) {
+            self.addresses = self.addresses.relisted(first, &self.dialed);
+        }
+        self.addresses.set_further(addresses.collect());
+    }
+
+    /// The peer says that it runs at this address.
+    pub fn is_announced_at(&mut self, address: &Arc<str>) {
+        self.addresses.announce(address);
+    }
+
+    /// Another node reaches the peer at this address.
+    pub fn is_reached_at(&mut self, address: Arc<str>) {
+        self.addresses.pass_on(address);
+    }
+
+    /// The peer has connected to this node, so it runs. A restarted follower would otherwise wait for the end of the pause.
+    pub fn on_inbound_hello(&mut self, now: Instant) {
+        if let LinkState::Waiting { until } = &mut self.state
+            && self.flaps < LINK_FLAPS_MAX
+        {
+            *until = now;
+        }
+    }
+
+    fn connection(&self) -> Option<ConnectionId> {
+        match self.state {
+            LinkState::Waiting { .. } | LinkState::Resolving => None,
+            LinkState::Connecting { connection, .. } | LinkState::Handshaking { connection, .. } => Some(connection),
+            LinkState::Up(Up { connection, .. }) => Some(connection),
+        }
+    }
+
+    fn up(&self) -> Option<&Up> {
+        if let LinkState::Up(up) = &self.state { Some(up) } else { None }
+    }
+
+    pub fn is_up(&self) -> bool {
+        self.up().is_some()
+    }
+
+    fn on_up(&mut self, up: Up) {
+        (self.state, self.has_tried_tls) = (LinkState::Up(up), false);
+        self.counts = CountCursor::default();
+        if self.flaps < LINK_FLAPS_MAX {
+            self.backoff.reset();
+        }
+    }
+
+    /// Counts the loss of a link, and returns whether the link flaps. A peer that restarts once gets a new connection
+    /// soon. If the link ends again and again soon after it came up, the pauses grow.
+    fn note_loss(&mut self, now: Instant) -> bool {
+        self.counters.count_failure();
+        let Some(up) = self.up() else { return false };
+        if up.is_steady(now) {
+            self.flaps = 0;
+            self.backoff.reset();
+            return false;
+        }
+        self.flaps += 1;
+        self.flaps >= LINK_FLAPS_MAX
+    }
+
+    /// The process that answers at the peer's address, while the link is up.
+    pub fn reached(&self) -> Option<&ProcessIdentity> {
+        Some(&self.up()?.process)
+    }
+
+    /// The cluster id that the peer has named. `None` if it named none, or if the link is down.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.up()?.cluster
+    }
+
+    /// Whether the peer's version knows this kind of message.
+    fn knows(&self, message: &Message) -> bool {
+        match (&message.body, &self.state) {
+            (Body::ReadIndex { .. } | Body::ReadIndexReply { .. }, LinkState::Up(up)) => {
+                up.level >= READ_QUESTIONS_LEVEL
+            }
+            (Body::LogDropped { .. } | Body::SnapshotWanted { .. } | Body::SnapshotPart(_), LinkState::Up(up)) => {
+                up.level >= SNAPSHOTS_LEVEL
+            }
+            (Body::TakeOver { .. }, LinkState::Up(up)) => up.level >= MEMBER_CHANGES_LEVEL,
+            _ => true,
+        }
+    }
+
+    /// Whether the link is up, and the peer's version knows this feature level.
+    fn has_level(&self, level: u32) -> bool {
+        self.up().is_some_and(|up| up.level >= level)
+    }
+
+    /// Whether messages wait and the link is up.
+    pub fn has_output(&self) -> bool {
+        self.is_up() && !self.queue.is_empty()
+    }
+
+    /// The next time at which `Peers::handle_due_links` must handle this link.
+    pub fn deadline(&self, limits: &NetLimits) -> Option<Instant> {
+        match self.state {
+            LinkState::Waiting { until }
+            | LinkState::Connecting { until, .. }
+            | LinkState::Handshaking { until, .. } => Some(until),
+            LinkState::Resolving => None,
+            LinkState::Up(_) if !holds(Guard::StalledLinkClosed) => None,
+            LinkState::Up(_) => self.stalled_since.map(|since| since + limits.link_write_deadline),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raftkv_base::{InstanceId, NodeId, Random};
+
+    use super::*;
+
+    #[test]
+    fn a_peer_that_connects_ends_the_pause_unless_its_link_flaps() {
+        let (limits, now) = (NetLimits::default(), Instant::now());
+        let (peer, later) =
+            (Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() }, now + LINK_STEADY_AFTER);
+        for (flaps, expected) in [(0, now), (LINK_FLAPS_MAX, later)] {
+            let mut link = Link { flaps, ..Link::new(peer.clone(), &limits, later) };
+            link.on_inbound_hello(now);
+            assert_eq!(link.deadline(&limits), Some(expected));
+        }
+    }
+
+    #[test]
+    fn pauses_grow_while_links_end_as_soon_as_they_are_up_and_not_after_a_steady_link() {
+        let (limits, mut now, mut random) = (NetLimits::default(), Instant::now(), Random::new(1));
+        let peer = Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() };
+        let mut link = Link::new(peer, &limits, now);
+        let mut pause_after = |life: Duration| {
+            let process =
+                ProcessIdentity { instance: InstanceId(2), address: "h:2".into(), host: [127, 0, 0, 1].into() };
+            link.on_up(Up {
+                connection: ConnectionId { slot: 0, generation: 0 },
+                cluster: None,
+                level: 1,
+                takes_addresses: true,
+                process,
+                since: now,
+            });
+            now += life;
+            (link.note_loss(now), link.backoff.pause(&mut random))
+        };
+        let (soon, first) = (Duration::from_millis(50), limits.dial_backoff_min * 3 / 2);
+        for _ in 1..LINK_FLAPS_MAX {
+            let (is_flapping, pause) = pause_after(soon);
+            assert!(!is_flapping && pause <= first, "{pause:?}");
+        }
+        let pauses: Vec<_> = (0..10).map(|_| pause_after(soon)).collect();
+        assert!(pauses.iter().all(|(is_flapping, _)| *is_flapping));
+        assert!(pauses[9].1 >= limits.dial_backoff_max / 2, "{pauses:?}");
+        let (is_flapping, pause) = pause_after(LINK_STEADY_AFTER);
+        assert!(!is_flapping && pause <= first, "{pause:?}");
+    }
+}

@@ -1,0 +1,226 @@
+//! Sends messages to peers: consensus messages, forwarded requests and the answers to them. Net thread.
+//!
+//! Each message goes into the queue of its link, and the loop writes the queues to the sockets. If the link is down, the
+//! message is dropped, because consensus allows for lost messages. This file opens no connection: see
+//! [`super::connecting`].
+
+use raftkv_api::incident::PeerNote;
+use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, Outcome, Reply, Request};
+use raftkv_base::NodeId;
+use raftkv_base::limits::{
+    COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
+};
+use raftkv_interthread::events::{ConnectionId, Deliver, FromNet, no_link_to_leader, reply_cost_bytes};
+use raftkv_raft::Message;
+use raftkv_redis::CountCursor;
+use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
+
+use super::LinkState;
+use crate::Urgency;
+use crate::connections::ConnectionTable;
+use crate::peers::{ForwardedRequest, Peers};
+
+impl Peers {
+    pub fn on_send(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, message: Message) {
+        let (to, urgency) = (message.to, Urgency::of(&message));
+        if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
+            return;
+        }
+        self.queue_for(table, consensus, to, urgency, &PeerFrame::Raft(message));
+    }
+
+    /// Forwards a client's request to the leader. If it can't be sent, the net thread refuses it here. Such a request
+    /// was certainly not applied, since no other node has it.
+    pub fn on_forward(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        forward: ForwardedRequest,
+    ) {
+        let ForwardedRequest { id, term, caller, request } = forward;
+        let up = self.links.get(&to).filter(|link| link.is_up());
+        let refusal = match up {
+            None => Some(no_link_to_leader(to)),
+            Some(link) if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 => {
+                self.shared.refusals.count(CapacityLimit::Queues);
+                let queued = link.queue.bytes();
+                Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
+            }
+            Some(link) if matches!(request, Request::Writes(_)) && !link.has_level(WRITE_LISTS_LEVEL) => {
+                let message = format!("node {to}, which leads, does not know lists of writes; send them one by one");
+                Some((ErrorCode::BadFrame, message))
+            }
+            Some(link) if request.describe().is_about_members() && !link.has_level(MEMBER_CHANGES_LEVEL) => {
+                let message =
+                    format!("node {to}, which leads, runs an older version, which can't change members; update it");
+                Some((ErrorCode::BadFrame, message))
+            }
+            Some(link) if request.describe().level() > 0 && !link.has_level(request.describe().level()) => {
+                let message =
+                    format!("node {to}, which leads, runs a version without this kind of request; upgrade it");
+                Some((ErrorCode::UpgradeNeeded, message))
+            }
+            Some(_) => None,
+        };
+        match refusal {
+            Some((code, message)) => {
+                let reply = Reply::refused(code, message, None);
+                consensus.deliver(FromNet::Unsent { to, id, reply });
+            }
+            None => {
+                self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request })
+            }
+        }
+    }
+
+    /// Sends the answer to a forwarded request. If the result of a read would fill more than half of the queue, the
+    /// client gets `busy` instead. So reads can't overload the link, which heartbeats need. A transaction that has
+    /// read much gets `outcome_unknown` in that case. The result of any other write is always sent.
+    pub fn on_forward_reply(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        id: u64,
+        mut reply: Reply,
+    ) {
+        let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
+        let refusal = match &reply.result {
+            Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
+                Some((ErrorCode::Busy, "try again, or ask the leader"))
+            }
+            Ok(Outcome::Transaction(result)) if result.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+                Some((ErrorCode::OutcomeUnknown, "the transaction has run, and its answer was dropped"))
+            }
+            Ok(Outcome::Routine(result)) if result.returned.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+                Some((ErrorCode::OutcomeUnknown, "the command has run, and its answer was dropped"))
+            }
+            _ => None,
+        };
+        if let Some((code, way_out)) =
+            refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2)
+        {
+            self.shared.refusals.count(CapacityLimit::Queues);
+            let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
+            reply = Reply::refused(code, message, reply.leader);
+        }
+        self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
+    }
+
+    /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request shares its queue, and so keeps its place.
+    pub fn on_tell(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: Option<NodeId>,
+        note: PeerNote,
+    ) {
+        let urgency = match note {
+            PeerNote::Incidents { .. }
+            | PeerNote::Snapshot { .. }
+            | PeerNote::SpaceAlarm { .. }
+            | PeerNote::HistoryReport(_)
+            | PeerNote::HistoryWanted { .. }
+            | PeerNote::Profile(_)
+            | PeerNote::FitnessReport(_) => Urgency::Control,
+            PeerNote::Trace { .. } | PeerNote::Traced { .. } | PeerNote::HistoryBlock { .. } => Urgency::Data,
+        };
+        // A block must not bring down a link. The peer asks again.
+        let queued = to.and_then(|to| self.links.get(&to)).map_or(0, |link| link.queue.bytes());
+        if let PeerNote::HistoryBlock { block, .. } = &note
+            && queued > 0
+            && queued + block.len() > self.limits.link_queue_bytes_max / 2
+        {
+            return;
+        }
+        let frame = PeerFrame::Note(note);
+        let receivers =
+            self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));
+        for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.queue_for(table, consensus, to, urgency, &frame);
+        }
+    }
+
+    /// Tells the peers how many subscribers this node has, and notices the peers that have stopped doing so.
+    #[inline(never)]
+    pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        let mut reports = Vec::new();
+        self.shared.redis.change_channels(|channels| {
+            channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
+            let changes = channels.take_changes();
+            for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {
+                // Subscribers must not bring down a link. It misses these changes, and so begins again later.
+                if link.queue.bytes() > self.limits.link_queue_bytes_max / 4 * 3 {
+                    link.counts = CountCursor::default();
+                } else if let Some(report) = channels.report(&changes, &mut link.counts) {
+                    reports.push((*to, report));
+                }
+            }
+        });
+        for (to, report) in reports {
+            self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Subscribers(report));
+        }
+    }
+
+    /// Tells all peers where this node reaches the others. The caller does this whenever a link comes up.
+    pub(super) fn pass_on_addresses(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        let reached = self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed.clone()));
+        let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
+        let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
+        for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.queue_for(table, consensus, to, Urgency::Control, &frame);
+        }
+    }
+
+    /// Queues `frame`, or drops it if the link is down. Consensus knows that from `FromNet::LinkDown`.
+    fn queue_for(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        urgency: Urgency,
+        frame: &PeerFrame,
+    ) {
+        let Some(link) = self.links.get_mut(&to) else { return };
+        let Some(connection) = link.up().map(|up| up.connection) else { return };
+        match link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)) {
+            Ok(()) => table.touch(connection),
+            Err(_) => {
+                let why = format!("more than {} bytes wait to be sent to it", self.limits.link_queue_bytes_max);
+                self.lose_link(table, consensus, to, CloseReason::QueueFull, &why);
+            }
+        }
+    }
+
+    /// Writes queued messages to the peer, as far as the budget of this turn allows. The next turn writes the rest.
+    pub fn finish_dialed(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+    ) {
+        let now = table.now();
+        let Some(link) = self.links.get_mut(&peer).filter(|link| link.connection() == Some(id)) else { return };
+        let Some(connection) = table.get_mut(id) else { return };
+        if !connection.writable || matches!(link.state, LinkState::Connecting { .. }) {
+            return;
+        }
+        let bytes_max = self.limits.turn_peer_bytes_max;
+        let (written, result) = link.queue.write_to(bytes_max, |slices| connection.transport.write(slices));
+        link.counters.count_sent(written);
+        if written > 0 || link.queue.is_empty() {
+            link.stalled_since = None;
+        }
+        match result {
+            Ok(()) if link.queue.is_empty() => {}
+            Ok(()) => table.touch(id),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                connection.writable = false;
+                link.stalled_since.get_or_insert(now);
+            }
+            Err(error) => self.lose_link(table, consensus, peer, CloseReason::Broken, &error.to_string()),
+        }
+    }
+}

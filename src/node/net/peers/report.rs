@@ -1,0 +1,32 @@
+//! Answers a hello that asks for the members. The asking process has passed the checks of TLS for peers, and gets no link.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use raftkv_api::CloseReason;
+use raftkv_base::{LogIndex, Member, Revision};
+use raftkv_interthread::events::{ConnectionId, KnownMembers};
+use raftkv_wire::ClusterReport;
+
+use crate::connections::ConnectionTable;
+use crate::peers::Peers;
+use crate::peers::links::Link;
+
+impl Peers {
+    pub(super) fn report_members(&self, table: &mut ConnectionTable, id: ConnectionId) {
+        let KnownMembers { members, index, .. } = &self.me.known;
+        let is_connected =
+            |voter: &&Member| voter.id == self.me.id || self.links.get(&voter.id).is_some_and(Link::is_up);
+        let report = ClusterReport {
+            members: (*index > LogIndex::ZERO).then(|| Arc::clone(members)),
+            index: *index,
+            reaches_majority: 2 * members.voters.iter().filter(is_connected).count() > members.voters.len(),
+            follows_restore: self.shared.served.sound_revision().is_some_and(Revision::follows_restore),
+            level: self.shared.served.level(),
+        };
+        let mut output = BytesMut::new();
+        raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);
+        raftkv_wire::encode_cluster_report(&report, &mut output);
+        table.linger(id, output, CloseReason::Finished);
+    }
+}

@@ -1,0 +1,121 @@
+//! The settings and the counts that all loops of one port share.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use raftkv_api::{CapacityLimit, CloseReason};
+use raftkv_base::{Moment, NodeId};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::counters::RefusalCounts;
+use raftkv_metrics::Stages;
+
+use crate::event_loop::group::GroupMessage;
+use crate::tls::TlsPolicy;
+use crate::{LoopMessage, Mailbox, NetConfig, NetLimits, SharedRoster};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortKind {
+    /// The node's own port, for peers and ordered connections.
+    Ordered,
+    /// The HTTP port.
+    Multiplexed,
+}
+
+/// The constructor of each component of a loop clones the handles that the component needs.
+#[derive(Clone)]
+pub struct PortHandles {
+    pub node: NodeId,
+    pub kind: PortKind,
+    pub limits: Arc<NetLimits>,
+    pub shared: Arc<SharedState>,
+    pub roster: SharedRoster,
+    pub tls: TlsPolicy,
+    pub counts: Arc<PortCounts>,
+    pub clock: fn() -> Moment,
+    pub stages: Option<Arc<Stages>>,
+}
+
+impl PortHandles {
+    pub fn new(kind: PortKind, config: &NetConfig, roster: SharedRoster) -> PortHandles {
+        let counts = PortCounts {
+            kind,
+            clients: AtomicUsize::new(0),
+            clients_max: config.limits.connections_max,
+            long_lived: AtomicUsize::new(0),
+            refusals: config.shared.refusals.clone(),
+            acceptor: OnceLock::new(),
+        };
+        PortHandles {
+            node: config.me.id,
+            kind,
+            limits: Arc::new(config.limits.clone()),
+            shared: Arc::clone(&config.shared),
+            roster,
+            tls: TlsPolicy::new(config.tls.clone()).with_split(config.split_tls.clone()),
+            counts: Arc::new(counts),
+            clock: config.clock,
+            stages: config.stages.clone(),
+        }
+    }
+}
+
+/// The connections of all loops of a port. The counts change only when a connection begins, ends or changes its kind.
+pub struct PortCounts {
+    kind: PortKind,
+    /// The accepted connections that have not identified themselves as peers.
+    clients: AtomicUsize,
+    clients_max: usize,
+    /// The connections that are [`crate::ConnectionPhase::LongLived`].
+    long_lived: AtomicUsize,
+    refusals: RefusalCounts,
+    /// The loop that accepts connections, if the port has several loops.
+    acceptor: OnceLock<Mailbox>,
+}
+
+impl PortCounts {
+    pub fn set_acceptor(&self, mailbox: Mailbox) {
+        assert!(self.acceptor.set(mailbox).is_ok(), "a port gets its loops once");
+    }
+
+    pub fn clients(&self) -> usize {
+        self.clients.load(Ordering::Relaxed)
+    }
+
+    pub fn is_overfull(&self) -> bool {
+        self.clients() > self.clients_max
+    }
+
+    pub fn add_client(&self) {
+        self.clients.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A connection has closed, or has turned out to be a peer's.
+    pub fn remove_client(&self) {
+        let was_full = self.clients.fetch_sub(1, Ordering::Relaxed) >= self.clients_max;
+        if was_full && let Some(acceptor) = self.acceptor.get() {
+            acceptor.send(LoopMessage::FromGroup(GroupMessage::Room));
+        }
+    }
+
+    pub fn long_lived(&self) -> usize {
+        self.long_lived.load(Ordering::Relaxed)
+    }
+
+    pub fn add_long_lived(&self) {
+        self.long_lived.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn remove_long_lived(&self) {
+        self.long_lived.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Counts the end of a connection as a refusal, if a limit of the port is its reason.
+    pub fn count_refusal(&self, reason: CloseReason) {
+        self.refusals.count(match reason {
+            CloseReason::TooManyConnections if self.kind == PortKind::Multiplexed => CapacityLimit::HttpConnections,
+            CloseReason::TooManyConnections => CapacityLimit::Connections,
+            CloseReason::BufferBudgetFull | CloseReason::TooMuchUnread => CapacityLimit::Buffers,
+            _ => return,
+        });
+    }
+}

@@ -1,0 +1,63 @@
+//! The members and their HTTP ports, as this node knows them. The net thread writes the roster, and the HTTP thread reads it.
+//!
+//! Peers name their port in each handshake. So the roster needs no leader, but lacks the port of a peer that has been down since
+//! this node started.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use raftkv_base::NodeId;
+use raftkv_interthread::events::KnownMembers;
+use raftkv_metrics::PeerCounters;
+
+use super::Me;
+
+#[derive(Clone, Debug, Default)]
+pub struct Roster {
+    pub known: KnownMembers,
+    /// An empty URL stands for a node without an HTTP port.
+    pub http_urls: BTreeMap<NodeId, String>,
+    /// The peers whose last link had no TLS.
+    pub plain_links: BTreeSet<NodeId>,
+    pub peer_counters: BTreeMap<NodeId, Arc<PeerCounters>>,
+}
+
+/// A reader holds the lock only to clone the pointer.
+#[derive(Clone, Debug, Default)]
+pub struct SharedRoster {
+    roster: Arc<Mutex<Arc<Roster>>>,
+    own: Option<NodeId>,
+    /// See [`SharedRoster::short_cluster_id`].
+    cluster: Arc<AtomicU64>,
+}
+
+impl SharedRoster {
+    pub(super) fn of(me: &Me) -> SharedRoster {
+        let http_urls = [(me.id, me.http_url.clone())].into();
+        let roster = Roster { known: me.known.clone(), http_urls, ..Roster::default() };
+        let shared = SharedRoster { own: Some(me.id), ..SharedRoster::default() };
+        shared.change(|empty| *empty = roster);
+        shared
+    }
+
+    pub fn get(&self) -> Arc<Roster> {
+        self.roster.lock().clone()
+    }
+
+    pub fn own(&self) -> Option<NodeId> {
+        self.own
+    }
+
+    /// The low 64 bits of the cluster's id. Each answer in etcd's protocols has them, so they need no lock.
+    pub fn short_cluster_id(&self) -> u64 {
+        self.cluster.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut Roster)) {
+        let mut roster = self.roster.lock();
+        change(Arc::make_mut(&mut roster));
+        self.cluster.store(roster.known.members.cluster.0 as u64, Ordering::Relaxed);
+    }
+}

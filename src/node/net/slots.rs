@@ -1,0 +1,147 @@
+//! A table of connections or tickets. Its slots are reused, and each use of a slot has a new generation.
+//!
+//! Events and answers name the slot and the generation. So an answer to a closed connection never reaches the next
+//! connection in the same slot, not even if one batch of events concerns both. Pure; the net thread uses it.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+use std::marker::PhantomData;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::{ConnectionId, TicketId};
+
+pub trait SlotId: Copy {
+    fn new(slot: u32, generation: u32) -> Self;
+    fn slot(self) -> u32;
+    fn generation(self) -> u32;
+}
+
+impl SlotId for ConnectionId {
+    fn new(slot: u32, generation: u32) -> Self {
+        Self { slot, generation }
+    }
+
+    fn slot(self) -> u32 {
+        self.slot
+    }
+
+    fn generation(self) -> u32 {
+        self.generation
+    }
+}
+
+impl SlotId for TicketId {
+    fn new(slot: u32, generation: u32) -> Self {
+        Self { slot, generation }
+    }
+
+    fn slot(self) -> u32 {
+        self.slot
+    }
+
+    fn generation(self) -> u32 {
+        self.generation
+    }
+}
+
+/// The generation wraps around after 2^32 uses of one slot. No event or answer is pending for that long.
+#[derive(Debug)]
+struct Slot<T> {
+    generation: u32,
+    value: Option<T>,
+}
+
+impl<T> Slot<T> {
+    fn is_of(&self, id: impl SlotId) -> bool {
+        self.generation == id.generation() || !holds(Guard::GenerationCompared)
+    }
+}
+
+#[derive(Debug)]
+pub struct Slots<Id, T> {
+    id: PhantomData<Id>,
+    slots: Vec<Slot<T>>,
+    free: Vec<u32>,
+}
+
+impl<Id: SlotId, T> Slots<Id, T> {
+    /// Reserves room for `usual` slots, so that the table copies nothing while it grows up to that size. Reserved
+    /// memory costs nothing before its first use.
+    pub fn new(usual: usize) -> Self {
+        Slots { id: PhantomData, slots: Vec::with_capacity(usual), free: Vec::with_capacity(usual) }
+    }
+
+    /// The id that the next `insert` will return. The caller registers a socket under this id before it inserts the
+    /// connection.
+    pub fn next_id(&self) -> Id {
+        match self.free.last() {
+            Some(&slot) => Id::new(slot, self.slots[slot as usize].generation),
+            None => {
+                let slot = u32::try_from(self.slots.len()).expect("descriptors and budgets allow far fewer than 2^32");
+                Id::new(slot, 0)
+            }
+        }
+    }
+
+    pub fn insert(&mut self, value: T) -> Id {
+        let id = self.next_id();
+        match self.free.pop() {
+            Some(slot) => self.slots[slot as usize].value = Some(value),
+            None => self.slots.push(Slot { generation: id.generation(), value: Some(value) }),
+        }
+        id
+    }
+
+    pub fn get(&self, id: Id) -> Option<&T> {
+        self.slots.get(id.slot() as usize).filter(|slot| slot.is_of(id))?.value.as_ref()
+    }
+
+    pub fn get_mut(&mut self, id: Id) -> Option<&mut T> {
+        self.slots.get_mut(id.slot() as usize).filter(|slot| slot.is_of(id))?.value.as_mut()
+    }
+
+    pub fn remove(&mut self, id: Id) -> Option<T> {
+        let slot = self.slots.get_mut(id.slot() as usize).filter(|slot| slot.is_of(id))?;
+        let value = slot.value.take()?;
+        slot.generation = slot.generation.wrapping_add(1);
+        self.free.push(id.slot());
+        Some(value)
+    }
+
+    /// The ids in use, in the order of their slots.
+    pub fn ids(&self) -> Vec<Id> {
+        let id = |(slot, entry): (u32, &Slot<T>)| entry.value.is_some().then_some(Id::new(slot, entry.generation));
+        (0..).zip(&self.slots).filter_map(id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_names_a_removed_value_never_finds_its_successor() {
+        let mut slots = Slots::<ConnectionId, _>::new(0);
+        let (a, b) = (slots.insert("a"), slots.insert("b"));
+        assert_eq!(slots.remove(a), Some("a"));
+        let c = slots.insert("c");
+        assert_eq!(c.slot, a.slot, "the slot is used again");
+        assert_eq!(slots.get(a), None);
+        assert_eq!(slots.get_mut(a), None);
+        assert_eq!(slots.remove(a), None);
+        assert_eq!((slots.get(b), slots.get(c)), (Some(&"b"), Some(&"c")));
+        assert_eq!(slots.ids(), [c, b]);
+    }
+
+    #[test]
+    fn the_next_id_is_the_one_that_insert_gives() {
+        let mut slots = Slots::<ConnectionId, _>::new(0);
+        for round in 0..20 {
+            let next = slots.next_id();
+            assert_eq!(slots.insert(round), next);
+            if round % 3 == 0 {
+                slots.remove(next);
+            }
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The TLS rules of one port: which connections it takes, when it checks the open ones again, and what the status says about the
+//! own certificate. Consensus knows nothing about TLS.
+//!
+//! An *unauthenticated* connection must show a certificate, and has not done so yet.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use raftkv_api::access::AccessMode;
+use raftkv_api::{Outcome, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
+use raftkv_clock::unix_ms;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::ConnectionId;
+use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
+use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
+
+use crate::connections::socket::Socket;
+use crate::connections::transport::Transport;
+use crate::limits::{STRANGER_SHARES, TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX};
+use crate::port::PortKind;
+use crate::warning_limit::WarningLimit;
+use crate::{SharedRoster, SplitTls};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
+
+const LOGIN_WITHOUT_USERS: &str =
+    "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
+
+/// The TLS settings of a port, or of one of its listeners.
+#[derive(Clone, Debug)]
+pub struct NodeTls {
+    pub certificates: Certificates,
+    pub mode: TlsMode,
+}
+
+/// The loops of a port have clones of one policy, so together they warn as seldom as one loop does.
+#[derive(Clone, Default)]
+pub struct TlsPolicy {
+    tls: Option<NodeTls>,
+    split: Option<Arc<SplitTls>>,
+    unauthenticated: UnauthenticatedCounts,
+    warnings: Arc<Mutex<WarningLimit>>,
+    secret_warnings: Arc<Mutex<WarningLimit>>,
+}
+
+impl TlsPolicy {
+    pub fn new(tls: Option<NodeTls>) -> TlsPolicy {
+        TlsPolicy { tls, ..TlsPolicy::default() }
+    }
+
+    /// The policy for one listener of the port. The share of an address holds for all these listeners together.
+    pub fn for_listener(&self, tls: Option<NodeTls>) -> TlsPolicy {
+        TlsPolicy { tls, ..self.clone() }
+    }
+
+    /// `None`: the node has no certificates.
+    #[inline]
+    pub fn settings(&self) -> Option<&NodeTls> {
+        self.tls.as_ref()
+    }
+
+    /// `split` replaces the settings of the node's own port.
+    pub fn with_split(self, split: Option<SplitTls>) -> TlsPolicy {
+        let Some(split) = split else { return self };
+        TlsPolicy { tls: split.peers.clone().or(split.clients.clone()), split: Some(Arc::new(split)), ..self }
+    }
+
+    pub fn split(&self) -> Option<&SplitTls> {
+        self.split.as_deref()
+    }
+
+    /// The certificates of the port, then those of the clients if the port has two sets.
+    fn certificates(&self) -> impl Iterator<Item = &Certificates> {
+        let second = self.split().filter(|split| split.peers.is_some()).and_then(|split| split.clients.as_ref());
+        self.tls.iter().chain(second).map(|tls| &tls.certificates)
+    }
+
+    /// Whether an admitted hello may report another cluster. During a change to TLS, anybody can send a plain hello.
+    pub fn is_credible(&self, transport: &Transport) -> bool {
+        transport.is_encrypted() || self.split().map_or(self.tls.is_none(), |split| split.peers.is_none())
+    }
+
+    /// Fails with `QuotaExceeded` if the address has used up its share.
+    pub fn admit(
+        &self,
+        socket: Socket,
+        remote: SocketAddr,
+        kind: PortKind,
+        connections_max: usize,
+    ) -> io::Result<Transport> {
+        let take_slot = || self.take_slot(remote.ip(), connections_max).inspect_err(|error| self.report(remote, error));
+        if let Some(split) = &self.split {
+            return split.admit(socket, take_slot);
+        }
+        let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
+        let slot = (tls.mode != TlsMode::Optional).then(take_slot).transpose()?;
+        let anonymous = if tls.mode == TlsMode::Login || kind == PortKind::Multiplexed {
+            Anonymous::Admitted
+        } else {
+            Anonymous::Refused
+        };
+        Ok(Transport::undecided(socket, Some(tls), None, anonymous, slot))
+    }
+
+    /// The answer for a client of the node's own port that [`Transport::lacks_certificate`].
+    pub fn refuse_client(&self, remote: SocketAddr, transport: &Transport) -> String {
+        let Some(split) = &self.split else {
+            return "this node requires TLS; name the folder of your own certificate with --certs DIR. With --tls-mode \
+                    login, a node needs only ca.pem in that folder"
+                .to_string();
+        };
+        let why = transport.refusal().map_or_else(|| split.why_refused(transport.socket.local_ip()), str::to_string);
+        self.report(remote, &io::Error::other(why.as_str()));
+        why
+    }
+
+    /// The rule for a peer without a certificate.
+    pub fn unverified_peers(&self) -> UnverifiedPeers {
+        self.split().map(|split| split.unverified_peers).unwrap_or_default()
+    }
+
+    fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
+        let source = match address.to_canonical() {
+            // One machine can use all addresses of its network.
+            IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+            address => address,
+        };
+        let mut counts = self.unauthenticated.lock();
+        let count = counts.get(&source).copied().unwrap_or(0);
+        // A pool or a proxy opens many connections at once, which does no harm while the port has room.
+        let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
+        if count >= connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::UnauthenticatedShare) {
+            return Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                format!("its address has {count} connections that have shown no certificate"),
+            ));
+        }
+        counts.insert(source, count + 1);
+        Ok(UnauthenticatedSlot { source, counts: self.unauthenticated.clone() })
+    }
+
+    pub fn report(&self, remote: SocketAddr, why: &io::Error) {
+        if self.warnings.lock().allows(Instant::now()) {
+            log::warn!(target: LOG_TARGET, "net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
+        }
+    }
+
+    /// A password or a token has arrived from `remote`. Warns if others on the network could read it.
+    #[cold]
+    pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
+        let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
+        if !is_protected && self.secret_warnings.lock().allows(Instant::now()) {
+            log::warn!(target: LOG_TARGET,
+                "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
+                WARNING_PAUSE.as_secs()
+            );
+        }
+    }
+
+    #[inline]
+    pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, shared: &SharedState) {
+        let Some(tls) = &self.tls else { return };
+        match &mut reply.result {
+            Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
+                status.problems.extend(self.certificates().flat_map(Certificates::problems));
+                // With separate rules, the mode follows from the operator's URLs, and is no step of a change.
+                if tls.certificates.counterpart().is_some() {
+                    return;
+                }
+                status.problems.extend((tls.mode == TlsMode::Optional).then(|| about_optional_mode(roster)));
+                let is_open = tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On;
+                status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
+            }
+            Ok(Outcome::Storage(stored)) => {
+                stored.certificate_expires_ms = self.certificates().map(Certificates::expires).min().map(unix_ms)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
+fn about_optional_mode(roster: &SharedRoster) -> String {
+    let plain = roster.get().plain_links.first().copied();
+    let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
+        format!("its link to node {peer} has no TLS yet, so check the certificates of both")
+    });
+    format!("TLS is optional, which keeps nobody out: {next}")
+}
+
+/// Only the loops of the port take this lock.
+type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+
+/// A place in the share of one address. A drop frees it.
+#[derive(Debug)]
+pub struct UnauthenticatedSlot {
+    source: IpAddr,
+    counts: UnauthenticatedCounts,
+}
+
+impl Drop for UnauthenticatedSlot {
+    fn drop(&mut self) {
+        let mut counts = self.counts.lock();
+        if let Some(count @ 2..) = counts.remove(&self.source) {
+            counts.insert(self.source, count - 1);
+        }
+    }
+}
+
+/// Schedules the checks of one loop's open connections against reloaded certificates.
+#[derive(Default)]
+pub struct CertificateChecks {
+    /// The files and the time of the last check of all connections.
+    checked: Option<(Vec<Arc<Trust>>, Instant)>,
+    unchecked: Vec<ConnectionId>,
+}
+
+impl CertificateChecks {
+    pub fn check_soon(&mut self, id: ConnectionId) {
+        self.unchecked.push(id);
+    }
+
+    /// The connections for [`Transport::recheck`] in this turn. `open` lists all connections.
+    pub fn due_for_check(
+        &mut self,
+        tls: &TlsPolicy,
+        now: Instant,
+        open: impl FnOnce() -> Vec<ConnectionId>,
+    ) -> Vec<ConnectionId> {
+        let trusts = || tls.certificates().map(Certificates::trust);
+        let is_unchanged = |with: &[Arc<Trust>]| trusts().zip(with).all(|(trust, with)| Arc::ptr_eq(with, &trust));
+        let is_current =
+            self.checked.as_ref().is_some_and(|(with, at)| is_unchanged(with) && now < *at + TLS_RECHECK_INTERVAL);
+        if !is_current && self.unchecked.is_empty() && holds(Guard::OpenConnectionsRechecked) {
+            self.checked = Some((trusts().collect(), now));
+            self.unchecked = open();
+        }
+        self.unchecked.drain(self.unchecked.len().saturating_sub(TURN_HANDSHAKES_MAX)..).collect()
+    }
+
+    /// The latest time for the next turn of a loop with TLS.
+    pub fn deadline(&self, now: Instant) -> Instant {
+        if self.unchecked.is_empty() { now + TLS_RELOAD_INTERVAL } else { now }
+    }
+}

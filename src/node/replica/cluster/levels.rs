@@ -1,0 +1,231 @@
+//! The feature level of the cluster: which messages, entries and files all its members can read.
+//!
+//! A node drops the link on an unknown message, and stops at an unknown entry. So nothing new is written or sent before
+//! every member can read it. Each node announces its own level when a link comes up. Once all members have announced a
+//! higher level than the applied one, the leader appends an entry of kind `Level`. The level is in force on a node from
+//! the moment at which the node applies this entry, and never falls.
+//!
+//! A member that is down counts with its last announcement. A member that this process has never reached blocks a new
+//! level.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raftkv_api::{ErrorCode, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::{EntryKind, Member, Members, Moment, NodeId, Term};
+use raftkv_raft::Input;
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::nodes;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+
+#[derive(Debug)]
+pub struct Levels {
+    /// The applied level. 0 until the first entry of kind `Level`.
+    applied: u32,
+    /// The highest level that this program can read.
+    own: u32,
+    /// The last announcement of each peer.
+    announced: BTreeMap<NodeId, u32>,
+    /// The last entry of kind `Level` that this node appended as a leader: its term and level.
+    appended: Option<(Term, u32)>,
+}
+
+impl Levels {
+    pub fn new(own: u32) -> Levels {
+        Levels { applied: 0, own, announced: BTreeMap::new(), appended: None }
+    }
+
+    #[inline]
+    pub fn applied(&self) -> u32 {
+        self.applied
+    }
+
+    pub fn on_applied(&mut self, level: u32) {
+        self.applied = self.applied.max(level);
+    }
+
+    /// Takes the level of a snapshot.
+    pub fn restore(&mut self, level: u32) {
+        if holds(Guard::LevelRestored) {
+            self.applied = level;
+        }
+    }
+
+    pub fn on_announced(&mut self, peer: NodeId, level: u32) {
+        self.announced.insert(peer, level);
+    }
+
+    /// The `members` that have not announced `wanted` or a higher level, each with its last announcement. `me` is this node.
+    pub fn below<'a>(
+        &self,
+        wanted: u32,
+        me: NodeId,
+        members: impl IntoIterator<Item = &'a Member>,
+    ) -> Vec<(NodeId, Option<u32>)> {
+        let of = |id: NodeId| if id == me { Some(self.own) } else { self.announced.get(&id).copied() };
+        let announced = members.into_iter().map(|member| (member.id, of(member.id)));
+        announced.filter(|(_, level)| level.is_none_or(|level| level < wanted)).collect()
+    }
+
+    /// The level that all `members` can read, if it is higher than the applied one. `me` is this node.
+    fn next(&self, me: NodeId, members: &Members) -> Option<u32> {
+        let of = |id: NodeId| if id == me { Some(self.own) } else { self.announced.get(&id).copied() };
+        let others = members.all().map(|member| of(member.id).unwrap_or(0)).min()?;
+        // A leader that removes itself is no member any more, and still applies its own entries.
+        let lowest = if holds(Guard::LevelByAll) { others.min(self.own) } else { self.own };
+        (lowest >= SNAPSHOTS_LEVEL && lowest > self.applied).then_some(lowest)
+    }
+}
+
+/// Why the cluster takes no snapshots, if a member is the reason.
+pub fn why_no_level(cluster: &ClusterState) -> Option<String> {
+    if cluster.level() >= SNAPSHOTS_LEVEL {
+        return None;
+    }
+    let why = why_below_level(cluster, SNAPSHOTS_LEVEL)?;
+    Some(format!("no node takes snapshots before all members can read them: {why}"))
+}
+
+/// The level at which the next entry of this leader will be applied, or a lower one.
+pub fn level_in_log(cluster: &ClusterState) -> u32 {
+    let appended = cluster.levels().appended.filter(|(term, _)| *term == cluster.raft().term_and_leader().0);
+    appended.map_or(0, |(_, level)| level).max(cluster.level())
+}
+
+pub fn all_know_level(cluster: &ClusterState, level: u32) -> bool {
+    cluster.levels().below(level, cluster.id(), cluster.raft().view().members.all()).is_empty()
+}
+
+/// Names the members that have not announced `level`.
+pub fn why_below_level(cluster: &ClusterState, level: u32) -> Option<String> {
+    let behind = cluster.levels().below(level, cluster.id(), cluster.raft().view().members.all());
+    let (old, unknown): (Vec<_>, Vec<_>) = behind.iter().partition(|(_, level)| level.is_some());
+    let names = |members: Vec<&(NodeId, Option<u32>)>| nodes(&members.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+    let old = names(old).map(|nodes| format!("a newer version of raftkv must run on {nodes}"));
+    let unknown = names(unknown).map(|nodes| format!("this node has not reached {nodes} since it started"));
+    let why: Vec<String> = old.into_iter().chain(unknown).collect();
+    (!why.is_empty()).then(|| why.join(", and "))
+}
+
+/// Appends an entry with a new level if this node leads and all members can read the level. Without room for the
+/// entry, the next tick tries again.
+pub fn maybe_raise_level(cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    if !state.has_applied_own_entry(cluster) {
+        return;
+    }
+    let view = cluster.raft().view();
+    let Some(level) = cluster.levels().next(cluster.id(), &view.members) else { return };
+    if cluster.levels().appended == Some((view.term, level)) || cluster.raft().may_propose(now).is_err() {
+        return;
+    }
+    let data = Bytes::copy_from_slice(&level.to_be_bytes());
+    cluster.raft_mut().step(now, Input::Propose { kind: EntryKind::Level, data }, &mut effects.raft);
+    if let Some(Ok(_)) = effects.raft.proposed.take() {
+        cluster.levels_mut().appended = Some((view.term, level));
+    }
+}
+
+/// The refusal of a confirmed poll, if a member keeps the cluster from having a history.
+pub fn why_no_history(cluster: &ClusterState) -> Option<Reply> {
+    let why = (cluster.level() < TRANSACTIONS_LEVEL).then(|| why_below_level(cluster, TRANSACTIONS_LEVEL))??;
+    let message = format!("watches need this version on all members: {why}");
+    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::{Entry, LogIndex};
+    use raftkv_interthread::events::FromNet;
+    use raftkv_raft::Body;
+
+    use super::*;
+    use crate::testing::{Rig, entry, link_up_with, noop};
+
+    const OLD: u32 = SNAPSHOTS_LEVEL - 1;
+
+    fn announce(rig: &mut Rig, peer: u32, level: u32) {
+        rig.on_net(link_up_with(peer, level, 0));
+    }
+
+    /// The entries of kind `Level` that this node appends in its next ticks.
+    fn appended(rig: &mut Rig) -> Vec<Entry> {
+        let persists = (0..3).flat_map(|_| rig.tick().raft.persists);
+        persists.flat_map(|persist| persist.entries).filter(|entry| entry.kind == EntryKind::Level).collect()
+    }
+
+    fn level_entry(index: u64, term: u64, level: u32) -> Entry {
+        entry(index, term, EntryKind::Level, Bytes::copy_from_slice(&level.to_be_bytes()))
+    }
+
+    #[test]
+    fn a_level_waits_for_the_announcement_of_every_member() {
+        let mut rig = Rig::start(0);
+        rig.lead();
+        for peer in 2..=4 {
+            announce(&mut rig, peer, SNAPSHOTS_LEVEL);
+            assert_eq!(appended(&mut rig), [], "node 5 was never heard");
+        }
+        announce(&mut rig, 5, OLD);
+        assert_eq!(appended(&mut rig), [], "node 5 can't read the entry");
+        announce(&mut rig, 5, SNAPSHOTS_LEVEL);
+        assert_eq!(appended(&mut rig), [level_entry(3, 2, SNAPSHOTS_LEVEL)], "there is one entry");
+        assert_eq!(rig.replica.level(), 0, "the entry is not committed");
+        for voter in [2, 3] {
+            rig.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
+        }
+        assert_eq!((rig.replica.level(), appended(&mut rig)), (SNAPSHOTS_LEVEL, Vec::new()));
+    }
+
+    #[test]
+    fn a_member_that_is_down_counts_with_its_last_announcement() {
+        for (last, expected) in [(OLD, 0), (SNAPSHOTS_LEVEL, 1)] {
+            let mut rig = Rig::start(0);
+            rig.lead();
+            announce(&mut rig, 5, SNAPSHOTS_LEVEL);
+            announce(&mut rig, 5, last);
+            rig.on_net(FromNet::LinkDown { peer: NodeId::new(5).unwrap(), why: "refused".into() });
+            (2..=4).for_each(|peer| announce(&mut rig, peer, SNAPSHOTS_LEVEL));
+            assert_eq!(appended(&mut rig).len(), expected, "its last level is {last}");
+        }
+    }
+
+    #[test]
+    fn a_leader_that_has_removed_itself_announces_no_level_above_its_own() {
+        let members = Rig::start(0).replica.view().members;
+        let mut levels = Levels::new(SNAPSHOTS_LEVEL);
+        members.all().for_each(|member| levels.on_announced(member.id, SNAPSHOTS_LEVEL + 1));
+        assert_eq!(levels.next(NodeId::new(9).unwrap(), &members), Some(SNAPSHOTS_LEVEL));
+    }
+
+    /// A new leader may have the entry of the previous one, but not applied it yet.
+    #[test]
+    fn a_new_leader_appends_a_level_only_if_the_log_has_none() {
+        for has_entry in [true, false] {
+            let mut rig = Rig::start(0);
+            (2..=5).for_each(|peer| announce(&mut rig, peer, SNAPSHOTS_LEVEL));
+            let second = if has_entry { level_entry(2, 1, SNAPSHOTS_LEVEL) } else { noop(2, 1) };
+            rig.append(2, 1, (1, 1), vec![second], 1);
+            assert_eq!(appended(&mut rig), [], "it does not lead");
+            rig.win([(2, false), (3, false)]);
+            assert_eq!(appended(&mut rig), [], "no entry of its term is committed");
+            for voter in [2, 3] {
+                rig.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
+            }
+            assert_eq!(rig.replica.level(), if has_entry { SNAPSHOTS_LEVEL } else { 0 });
+            assert_eq!(appended(&mut rig).len(), usize::from(!has_entry));
+        }
+    }
+
+    #[test]
+    fn a_level_that_this_version_does_not_know_stops_the_node_and_names_the_way_out() {
+        let mut rig = Rig::start(0);
+        let fatal = rig.append(2, 1, (1, 1), vec![level_entry(2, 1, 99)], 2).fatal.expect("the node must stop");
+        for part in ["feature level 99", "only levels up to 17", "run the version that wrote it, or a later one"] {
+            assert!(fatal.to_string().contains(part), "{part:?} is missing: {fatal}");
+        }
+    }
+}

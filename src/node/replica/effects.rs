@@ -1,0 +1,117 @@
+//! The output of a turn, and the addresses of replies.
+
+use std::sync::Arc;
+
+use raftkv_api::access::Caller;
+use raftkv_api::redis::ScriptClient;
+use raftkv_api::{Answer, IfNotLeading, Reply};
+use raftkv_auth::logins::PasswordJob;
+use raftkv_base::{ClusterId, LogIndex, Members, Moment, NodeId, Step};
+use raftkv_interthread::audit::AuditEvent;
+use raftkv_interthread::events::{KnownMembers, Origin, ToNet};
+use raftkv_kv::Frozen;
+use raftkv_kv::apply::ApplyError;
+use raftkv_raft::Outputs;
+
+use crate::jobs::{FrozenState, NodeRequest};
+use crate::script_work::ScriptJob;
+
+/// The address of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recipient {
+    /// A client of this node.
+    Client(Origin, IfNotLeading),
+    /// Another node that has forwarded a request of its client.
+    Peer { from: NodeId, id: u64, caller: Caller },
+    /// One run of a script at this leader, whose effects are the write.
+    Script { number: u64, caller: Caller },
+}
+
+impl Recipient {
+    pub fn caller(self) -> Caller {
+        match self {
+            Recipient::Client(origin, _) => origin.requester.caller,
+            Recipient::Peer { caller, .. } | Recipient::Script { caller, .. } => caller,
+        }
+    }
+
+    /// The place of the request on its connection, if the connection is one of this node.
+    pub fn origin(self) -> Option<Origin> {
+        match self {
+            Recipient::Client(origin, _) => Some(origin),
+            Recipient::Peer { .. } | Recipient::Script { .. } => None,
+        }
+    }
+
+    /// Names a client of this node for the leader's queue of scripts.
+    pub(crate) fn script_client(self) -> Option<ScriptClient> {
+        let Origin { address, requester, .. } = self.origin()?;
+        // No loop has slots that reach these bits.
+        let loop_bits = u64::from(address.loop_id().0) << 24;
+        let connection = loop_bits | address.connection().map_or(0, |id| id.number());
+        Some(ScriptClient { address: requester.address(), connection })
+    }
+
+    /// Whether this client waits for a leader. Others look for it themselves, and get an answer at once.
+    pub fn waits_for_leader(self) -> bool {
+        matches!(self, Recipient::Client(_, IfNotLeading::Forward | IfNotLeading::Read))
+    }
+
+    pub fn takes_any_node(self) -> bool {
+        matches!(self, Recipient::Client(_, IfNotLeading::Read))
+    }
+}
+
+/// The requests of a turn to the other threads. The caller empties it after each turn.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// The requests of consensus. [`crate::Replica::end_turn`] carries out those for the replica and the network. It leaves
+    /// the requests to the disk, the changes of role and the acknowledged appends to the caller.
+    pub raft: Outputs,
+    pub net: Vec<ToNet>,
+    /// A client has asked for a scrub of the log.
+    pub scrub: bool,
+    /// Clients wait for a snapshot that includes this entry.
+    pub snapshot_wanted: Option<LogIndex>,
+    /// Requests that the background thread answers, each with its number.
+    pub node_requests: Vec<(u64, NodeRequest)>,
+    /// Work for the thread that hashes passwords.
+    pub password_job: Option<PasswordJob>,
+    pub script_job: Option<ScriptJob>,
+    /// The results for [`Recipient::Script`], by number. The same turn takes them out again.
+    pub(crate) script_outcomes: Vec<(u64, Answer)>,
+    pub audit: Vec<AuditEvent>,
+    /// The state for a snapshot.
+    pub frozen: Option<FrozenState>,
+    /// Another node waits for the end of this node's snapshot.
+    pub is_snapshot_awaited: bool,
+    /// The frozen copies of the state take much memory.
+    pub are_copies_costly: bool,
+    /// The history has got lost versions back, which its files lack.
+    pub is_history_refilled: bool,
+    /// The old state, which a snapshot of another node replaces.
+    pub replaced: Option<Frozen>,
+    /// The new members of the cluster, from an applied entry.
+    pub members: Option<Arc<Members>>,
+    /// The members in the log have changed. The entry may not be committed yet.
+    pub known_members: Option<KnownMembers>,
+    /// The data directory can record the id of its cluster, because the entry that names the cluster is committed and
+    /// durable on this node. An earlier record would be dangerous: a directory that knows its cluster but has an empty
+    /// log counts as damaged.
+    pub record_cluster: Option<ClusterId>,
+    /// A committed entry can't be applied, so the node must end.
+    pub fatal: Option<ApplyError>,
+}
+
+impl Effects {
+    /// Every accepted request gets exactly one reply.
+    pub fn reply(&mut self, recipient: Recipient, reply: Reply) {
+        Step::ReplyBuilt.pass(format_args!("{recipient:?}"));
+        match recipient {
+            // The caller adds the time at the end of the turn, if the node measures.
+            Recipient::Client(origin, _) => self.net.push(ToNet::Reply { origin, reply, ready: Moment::ZERO }),
+            Recipient::Peer { from, id, .. } => self.net.push(ToNet::ForwardReply { to: from, id, reply }),
+            Recipient::Script { number, .. } => self.script_outcomes.push((number, reply.result)),
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! Forwards requests to the leader. While there is no leader, this node holds the requests, and then sends them to the new leader
+//! in their order.
+//!
+//! A request is repeated only if the other node certainly did nothing, and can't accept later requests of the same
+//! connection for its term any more.
+//!
+//! | file | content |
+//! |---|---|
+//! | `pending` | the requests that wait for another node's answer |
+//! | `queue` | the held requests, and the rules for their order |
+
+pub(crate) mod pending;
+pub(crate) mod queue;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{CapacityLimit, ErrorCode, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Moment, NodeId, Random, Term};
+use raftkv_interthread::events::ToNet;
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::{expects_leader, no_leader_reply};
+use crate::effects::{Effects, Recipient};
+use crate::forwarding::pending::{PendingForward, PendingForwards};
+use crate::forwarding::queue::{HeldForward, HeldRequest, LeaderlessQueue};
+use crate::limits::LEADER_AWAITED_MAX;
+use crate::reply;
+use crate::state_machine::StateMachine;
+
+#[derive(Debug)]
+pub struct Forwarder {
+    pending: PendingForwards,
+    held: LeaderlessQueue,
+    /// Requests in `held` may go on at the end of this turn.
+    release_due: bool,
+    /// The leader for which the waiting requests are prepared, and its term.
+    served_by: (Term, Option<NodeId>),
+    /// The address of the last known leader.
+    leader_address: Option<Arc<str>>,
+    request_timeout: Duration,
+}
+
+impl Forwarder {
+    /// See [`crate::ReplicaConfig::raft`] for the `seed`.
+    pub fn new(seed: u64, request_timeout: Duration) -> Forwarder {
+        Forwarder {
+            // The upper half of the range is left for counting.
+            pending: PendingForwards::new(Random::new(seed).next() >> 1),
+            held: LeaderlessQueue::default(),
+            release_due: false,
+            served_by: (Term::ZERO, None),
+            leader_address: None,
+            request_timeout,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.held.is_empty()
+    }
+
+    pub fn pending(&self) -> &PendingForwards {
+        &self.pending
+    }
+
+    pub fn new_forward_id(&mut self) -> u64 {
+        self.pending.new_forward_id()
+    }
+
+    /// See [`LeaderlessQueue::is_overtaking`].
+    pub fn is_overtaking(&self, recipient: Recipient, request: &Request) -> bool {
+        self.held.is_overtaking(recipient, request)
+    }
+
+    /// Sends the request to `to`, which leads in `term`.
+    pub fn forward(
+        &mut self,
+        (to, term): (NodeId, Term),
+        recipient: Recipient,
+        mut request: Request,
+        deadline: Moment,
+        effects: &mut Effects,
+    ) {
+        if let Request::Script(call) = &mut request {
+            Arc::make_mut(call).client = recipient.script_client();
+        }
+        let is_write = request.is_write();
+        let id = self.pending.add_forward(PendingForward {
+            recipient,
+            to,
+            term,
+            is_write,
+            deadline,
+            request: Some(request.clone()),
+        });
+        let caller = if holds(Guard::CallerForwarded) { recipient.caller() } else { Caller::NODE };
+        effects.net.push(ToNet::Forward { to, id, term, caller, request });
+    }
+
+    /// Holds a request until a leader is reachable, or answers it if the client should look elsewhere.
+    pub fn hold(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        recipient: Recipient,
+        request: Request,
+        deadline: Moment,
+        effects: &mut Effects,
+    ) {
+        if recipient.waits_for_leader() && expects_leader(cluster, now) && now < deadline {
+            let until = deadline.min(now + LEADER_AWAITED_MAX);
+            self.held.add(HeldRequest { recipient, request, deadline, until });
+        } else {
+            effects.reply(recipient, unreachable_leader_reply(cluster, now));
+        }
+    }
+
+    /// Holds a request of another node while this leader hands over.
+    pub fn hold_forwarded(
+        &mut self,
+        state: &StateMachine,
+        recipient: Recipient,
+        term: Term,
+        request: Request,
+        effects: &mut Effects,
+    ) {
+        if self.held.has_room(&request) {
+            self.held.add_forward(HeldForward { recipient, term, request });
+        } else {
+            state.shared().refusals.count(CapacityLimit::Queues);
+            let reply = reply::busy("too many requests wait for the next leader", None);
+            effects.reply(recipient, reply);
+        }
+    }
+
+    /// This node has certainly done nothing for the request, and leads no more. Another node that has forwarded the request
+    /// holds it itself.
+    pub fn hold_or_return(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        recipient: Recipient,
+        request: Request,
+        effects: &mut Effects,
+    ) {
+        if recipient.origin().is_some() {
+            self.hold(cluster, now, recipient, request, now + self.request_timeout, effects);
+        } else {
+            effects.reply(recipient, reply::request_returned(cluster.id(), cluster.leader()));
+        }
+    }
+
+    /// Removes the requests that other nodes have forwarded during a leadership transfer.
+    pub fn take_held_forwards(&mut self) -> VecDeque<HeldForward> {
+        self.held.take_forwards()
+    }
+
+    #[inline]
+    pub fn has_leader_changed(&self, cluster: &ClusterState) -> bool {
+        self.served_by != cluster.raft().term_and_leader()
+    }
+
+    /// Notes the current leader, and returns the previous leader.
+    pub fn replace_leader(&mut self, cluster: &ClusterState) -> Option<NodeId> {
+        std::mem::replace(&mut self.served_by, cluster.raft().term_and_leader()).1
+    }
+
+    /// Notes the leader's address. Returns the previous address, if it differs.
+    pub fn replace_leader_address(&mut self, address: &Arc<str>) -> Option<Arc<str>> {
+        self.leader_address.replace(Arc::clone(address)).filter(|old| old != address)
+    }
+
+    /// Redirects the waiting requests to `leader`.
+    pub fn on_new_leader(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        leader: (NodeId, Term),
+        effects: &mut Effects,
+    ) {
+        // A leader that has handed over was heard until now, and still answers the requests that it has got.
+        self.give_up_on_silent_leader(cluster, now, cluster.raft().election_timeout_min(), effects);
+        self.held.on_new_leader(now, self.pending.writes_not_for(leader));
+        for forward in self.pending.take_reads_not_for(leader) {
+            self.repeat(cluster, now, forward, effects);
+        }
+        self.release_held();
+    }
+
+    #[inline]
+    pub fn is_release_due(&self) -> bool {
+        self.release_due
+    }
+
+    /// Removes the held requests that go on in this turn.
+    pub fn take_released(&mut self) -> Vec<HeldRequest> {
+        let released = self.held.take_some();
+        self.release_due = !released.is_empty();
+        released
+    }
+
+    /// Answers the writes that are with a former leader, if this node has not heard it for `silence`. A frozen leader keeps its
+    /// connections, so the client would wait for the whole timeout.
+    fn give_up_on_silent_leader(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        silence: Duration,
+        effects: &mut Effects,
+    ) {
+        let (term, leader) = cluster.raft().term_and_leader();
+        let is_silent = |id: NodeId| cluster.peers().get(&id).is_some_and(|peer| now.since(peer.heard_at()) >= silence);
+        let is_lost = |forward: &PendingForward| {
+            forward.is_write && (forward.term, Some(forward.to)) != (term, leader) && is_silent(forward.to)
+        };
+        for forward in self.pending.take_forwards_if(is_lost) {
+            self.on_returned(&forward);
+            let reply = reply::forward_failed(true, "that node has stopped answering", cluster.leader());
+            effects.reply(forward.recipient, reply);
+        }
+    }
+
+    /// All held requests may go on at the end of this turn, or of the next ones.
+    pub fn release_held(&mut self) {
+        self.release_due = true;
+        self.held.begin_pass();
+    }
+
+    /// Whether the turn had no time for some of the held requests.
+    #[inline]
+    pub fn has_more_to_release(&self) -> bool {
+        self.release_due && !self.held.is_empty()
+    }
+
+    /// Answers the requests that have waited too long, and tries the others again.
+    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
+        self.give_up_on_silent_leader(cluster, now, LEADER_AWAITED_MAX, effects);
+        if self.held.maybe_give_up_on_old_leader(now) {
+            self.pending.repeat_no_writes();
+        }
+        if self.held.is_empty() {
+            return;
+        }
+        for held in self.held.take_expired(now) {
+            effects.reply(held.recipient, unreachable_leader_reply(cluster, now));
+        }
+        let leader = cluster.raft().term_and_leader().1;
+        let may_go_on = leader.is_some_and(|leader| !cluster.peers().has_no_link(leader));
+        self.release_due |= may_go_on || !expects_leader(cluster, now);
+    }
+
+    /// The answer of the node to which this one has forwarded a request.
+    pub fn on_reply(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        (from, id): (NodeId, u64),
+        mut reply: Reply,
+        effects: &mut Effects,
+    ) {
+        let Some(forward) = self.pending.take_forward(from, id) else { return };
+        if !forward.is_write && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {
+            // The leader's net thread does not know whether a routine only reads.
+            reply = reply::busy("the leader's link to this node has no room for the answer", reply.leader);
+        }
+        let is_refused = reply.result.as_ref().is_err_and(|error| {
+            matches!(error.code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::ShuttingDown)
+        });
+        if is_refused && forward.is_write && !self.held.awaits_old_leader() {
+            // The other node leads no more, and this one may not have heard of it yet.
+            self.held.on_new_leader(now, self.pending.writes_not_for((cluster.id(), Term::ZERO)));
+        }
+        let is_next = self.on_returned(&forward);
+        if is_refused && is_next && forward.request.is_some() && now < forward.deadline && !cluster.is_draining() {
+            self.repeat(cluster, now, forward, effects);
+        } else {
+            if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write && !is_refused) {
+                self.pending.on_read_answered(origin);
+            }
+            let reply = Reply { leader: reply.leader.or_else(|| cluster.leader()), ..reply };
+            effects.reply(forward.recipient, reply);
+        }
+    }
+
+    /// This node could not forward the request at all. A later one of its connection may have gone out since.
+    pub fn on_unsent(&mut self, cluster: &ClusterState, (to, id): (NodeId, u64), reply: Reply, effects: &mut Effects) {
+        if let Some(forward) = self.pending.take_forward(to, id) {
+            self.on_returned(&forward);
+            effects.reply(forward.recipient, Reply { leader: cluster.leader(), ..reply });
+        }
+    }
+
+    /// The link to `peer` broke. Its answers to forwarded requests are lost, so the outcome of a write is unknown.
+    pub fn on_link_down(&mut self, cluster: &ClusterState, now: Moment, peer: NodeId, effects: &mut Effects) {
+        for forward in self.pending.take_forwards_to(peer) {
+            self.on_returned(&forward);
+            if forward.is_write || cluster.is_draining() {
+                let reply = reply::forward_failed(forward.is_write, "the connection to it broke", cluster.leader());
+                effects.reply(forward.recipient, reply);
+            } else {
+                self.repeat(cluster, now, forward, effects);
+            }
+        }
+    }
+
+    /// A forwarded request is back. Returns whether no earlier write of its connection is still away. If no write is away,
+    /// the held requests go on at the end of the turn.
+    fn on_returned(&mut self, forward: &PendingForward) -> bool {
+        let origin = forward.recipient.origin().filter(|_| forward.is_write && self.held.awaits_old_leader());
+        let is_next = origin.is_none_or(|origin| self.held.on_answered(origin));
+        if origin.is_some() && !self.held.awaits_old_leader() {
+            self.release_held();
+        }
+        is_next
+    }
+
+    /// Sends a forwarded request again, in its place among those that are held. If this node knows no other leader yet, the
+    /// request waits for the next tick.
+    fn repeat(&mut self, cluster: &ClusterState, now: Moment, forward: PendingForward, effects: &mut Effects) {
+        let PendingForward { recipient, to, term, request, deadline, is_write } = forward;
+        let Some(request) = request else {
+            let reply = reply::forward_failed(is_write, "another node leads now", cluster.leader());
+            return effects.reply(recipient, reply);
+        };
+        let view = cluster.raft().view();
+        self.hold(cluster, now, recipient, request, deadline, effects);
+        if view.leader.is_some() && (view.leader, view.term) != (Some(to), term) {
+            self.release_held();
+        }
+    }
+
+    /// Answers the forwarded requests whose deadline is `cutoff` or earlier.
+    pub fn expire(&mut self, cluster: &ClusterState, cutoff: Moment, why: &str, effects: &mut Effects) {
+        for forward in self.pending.take_forwards_if(|forward| forward.deadline <= cutoff) {
+            effects.reply(forward.recipient, reply::forward_failed(forward.is_write, why, cluster.leader()));
+        }
+    }
+
+    /// Refuses the held requests, because the node stops.
+    pub fn give_up_held(&mut self, cluster: &ClusterState, effects: &mut Effects) {
+        let of_peers = self.held.take_forwards().into_iter().map(|held| held.recipient);
+        for recipient in self.held.take_all().map(|held| held.recipient).chain(of_peers) {
+            effects.reply(recipient, reply::shutting_down(cluster.id(), cluster.leader()));
+        }
+    }
+}
+
+fn unreachable_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
+    match cluster.leader() {
+        Some(leader) if leader.id != cluster.id() => reply::leader_unreachable(cluster.id(), leader),
+        _ => no_leader_reply(cluster, now),
+    }
+}

@@ -1,0 +1,169 @@
+//! The requests that this node has forwarded, until their answers come.
+
+use std::collections::BTreeMap;
+
+use raftkv_api::Request;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Moment, NodeId, Term};
+use raftkv_interthread::events::Origin;
+
+use crate::effects::Recipient;
+
+/// A request that this node has forwarded to the leader.
+#[derive(Debug)]
+pub struct PendingForward {
+    pub recipient: Recipient,
+    /// The leader of `term`.
+    pub to: NodeId,
+    pub term: Term,
+    pub is_write: bool,
+    pub deadline: Moment,
+    /// For another attempt, if the leader certainly did nothing. `None`: there must be none.
+    pub request: Option<Request>,
+}
+
+impl PendingForward {
+    fn is_follower_read(&self) -> bool {
+        !self.is_write && self.recipient.takes_any_node()
+    }
+}
+
+/// The net thread limits the number of requests.
+#[derive(Debug, Default)]
+pub struct PendingForwards {
+    forwards: BTreeMap<u64, PendingForward>,
+    /// How many of `forwards` are reads that any node may answer.
+    follower_reads: usize,
+    /// The reads among `forwards`, by their connections.
+    forwarded_reads: BTreeMap<Origin, u64>,
+    forward_id_next: u64,
+}
+
+impl PendingForwards {
+    /// `forward_id_first` is the id of the first forwarded request.
+    pub fn new(forward_id_first: u64) -> PendingForwards {
+        let forward_id_next = if holds(Guard::ForwardsNumberedOn) { forward_id_first } else { 0 };
+        PendingForwards { forward_id_next, ..PendingForwards::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.forwards.is_empty()
+    }
+
+    /// The node that has the last matching request, and the id of that request.
+    pub fn find(&self, is_sought: impl Fn(Recipient) -> bool) -> Option<(NodeId, u64)> {
+        let (id, forward) = self.forwards.iter().rev().find(|(_, forward)| is_sought(forward.recipient))?;
+        Some((forward.to, *id))
+    }
+
+    pub fn new_forward_id(&mut self) -> u64 {
+        self.forward_id_next += 1;
+        self.forward_id_next - 1
+    }
+
+    pub fn add_forward(&mut self, forward: PendingForward) -> u64 {
+        let id = self.new_forward_id();
+        self.follower_reads += usize::from(forward.is_follower_read());
+        if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write) {
+            self.forwarded_reads.insert(origin, id);
+        }
+        self.forwards.insert(id, forward);
+        id
+    }
+
+    /// Removes the forwarded request `id`, if `from` is the node that got it.
+    pub fn take_forward(&mut self, from: NodeId, id: u64) -> Option<PendingForward> {
+        match self.forwards.get(&id) {
+            Some(forward) if forward.to == from => {
+                let forward = self.forwards.remove(&id)?;
+                self.on_forward_taken(&forward);
+                Some(forward)
+            }
+            _ => None,
+        }
+    }
+
+    fn on_forward_taken(&mut self, forward: &PendingForward) {
+        self.follower_reads -= usize::from(forward.is_follower_read());
+        if let Some(origin) = forward.recipient.origin() {
+            self.forwarded_reads.remove(&origin);
+        }
+    }
+
+    /// The read from `origin` is answered. Earlier reads of its connection are not sent again, because they could then show a
+    /// later state than this one.
+    pub fn on_read_answered(&mut self, origin: Origin) {
+        let first = origin.first_of_connection();
+        for (_, id) in self.forwarded_reads.range(first..origin) {
+            self.forwards.entry(*id).and_modify(|forward| forward.request = None);
+        }
+    }
+
+    /// Whether the leader still has a read that any node might answer.
+    pub fn has_follower_reads(&self) -> bool {
+        self.follower_reads > 0
+    }
+
+    /// Removes the requests that were forwarded to `to`, because the link to it broke.
+    pub fn take_forwards_to(&mut self, to: NodeId) -> Vec<PendingForward> {
+        self.take_forwards_if(|forward| forward.to == to)
+    }
+
+    /// Removes the reads that were forwarded to another leader than this one. They can safely be repeated. Writes keep
+    /// waiting, because their answer may still come.
+    pub fn take_reads_not_for(&mut self, leader: (NodeId, Term)) -> Vec<PendingForward> {
+        self.take_forwards_if(|forward| !forward.is_write && (forward.to, forward.term) != leader)
+    }
+
+    /// The writes that were forwarded to another leader than this one.
+    pub fn writes_not_for(&self, leader: (NodeId, Term)) -> impl Iterator<Item = Origin> {
+        let others = self.forwards.values().filter(move |forward| (forward.to, forward.term) != leader);
+        others.filter(|forward| forward.is_write).filter_map(|forward| forward.recipient.origin())
+    }
+
+    /// No forwarded write is sent a second time, because later ones may go on now.
+    pub fn repeat_no_writes(&mut self) {
+        self.forwards.values_mut().filter(|forward| forward.is_write).for_each(|forward| forward.request = None);
+    }
+
+    pub fn take_forwards_if(&mut self, condition: impl Fn(&PendingForward) -> bool) -> Vec<PendingForward> {
+        let taken = self.forwards.extract_if(.., |_, forward| condition(forward)).map(|(_, forward)| forward);
+        let taken: Vec<PendingForward> = taken.collect();
+        taken.iter().for_each(|forward| self.on_forward_taken(forward));
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::client;
+
+    #[test]
+    fn a_read_is_not_sent_again_after_a_later_one_of_its_connection_was_answered() {
+        let mut waiting = PendingForwards::default();
+        let two = NodeId::new(2).unwrap();
+        let forward = |sequence| {
+            let (recipient, deadline, request) = (client(sequence), Moment(9), Some(Request::Status));
+            PendingForward { recipient, to: two, term: Term(1), is_write: false, deadline, request }
+        };
+        let ids = [1, 2, 3].map(|sequence| waiting.add_forward(forward(sequence)));
+        let answered = waiting.take_forward(two, ids[1]).expect("it was forwarded");
+        waiting.on_read_answered(answered.recipient.origin().expect("a client of this node"));
+        let others = waiting.take_reads_not_for((two, Term(2)));
+        assert_eq!(others.iter().map(|forward| forward.request.is_some()).collect::<Vec<_>>(), [false, true]);
+        assert!(waiting.is_empty() && waiting.forwarded_reads.is_empty());
+    }
+
+    #[test]
+    fn only_the_node_that_was_asked_can_answer_a_forward() {
+        let mut waiting = PendingForwards::default();
+        let (two, three) = (NodeId::new(2).unwrap(), NodeId::new(3).unwrap());
+        let (recipient, deadline) = (client(1), Moment(9));
+        let forward = PendingForward { recipient, to: two, term: Term(1), is_write: true, deadline, request: None };
+        let id = waiting.add_forward(forward);
+        assert!(waiting.take_forward(three, id).is_none());
+        assert!(waiting.take_forward(two, id).is_some());
+        assert!(waiting.take_forward(two, id).is_none());
+    }
+}

@@ -1,0 +1,354 @@
+//! Changes of the members, as requests of clients and as steps that the leader takes by itself.
+//!
+//! Each step is one change for `raft::changes`. With each tick, the leader looks for the next step:
+//!
+//! | the log names | and | the leader |
+//! |---|---|---|
+//! | a learner without a data directory | the node at its address has a new one | notes this directory |
+//! | a joining learner | it keeps up | makes it a voter, and removes the voter that it replaces |
+//! | a member at an address | it says that it runs at another one, and has answered there for a while | notes that address |
+//! | a member | it announces another name or other client URLs | notes them |
+//!
+//! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed
+//! directory that has data is never new, and never counts again.
+//!
+//! | file | content |
+//! |---|---|
+//! | `change` | the members after a change |
+//! | `rules` | which changes are safe, and the leader's next step |
+//! | `list` | the list of members for clients |
+//! | `profiles` | the members' names and client URLs in the log |
+//! | `transfer` | leadership transfers |
+//! | `urls` | the members' HTTP ports in the state |
+
+pub(crate) mod change;
+pub(crate) mod list;
+pub(crate) mod profiles;
+mod rules;
+pub(crate) mod transfer;
+pub(crate) mod urls;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::ChangeRefusal::{Changing, Lagging, LeaderNotReady};
+use raftkv_api::{ErrorCode, MemberChange, Reply, Status};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
+use raftkv_base::{ClusterId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
+use raftkv_interthread::events::KnownMembers;
+use raftkv_interthread::status::NodeCondition;
+use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::no_space_reply;
+use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::effects::{Effects, Recipient};
+use crate::members::change::{changed, note_moves, retire_removed};
+use crate::members::list::members_reply;
+use crate::members::profiles::{MemberSettings, ProfilePublisher};
+use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_unsafe};
+use crate::replica::ReplicaConfig;
+use crate::reply;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::DataBudget;
+
+/// A client that waits until its change is complete.
+#[derive(Debug)]
+struct PendingChange {
+    recipient: Recipient,
+    index: LogIndex,
+    term: Term,
+    deadline: Moment,
+}
+
+#[derive(Debug)]
+pub struct MembershipManager {
+    cluster_name: String,
+    cluster_id: Option<ClusterId>,
+    /// The cluster's id, and the last entry of the state that names it, until this entry is durable.
+    unrecorded: Option<(LogIndex, ClusterId)>,
+    /// The members that the net thread knows.
+    known: KnownMembers,
+    changes: Vec<PendingChange>,
+    /// `None`: this node has only an id and an address.
+    settings: Option<MemberSettings>,
+    publisher: ProfilePublisher,
+    retires_ids: bool,
+    request_timeout: Duration,
+}
+
+impl MembershipManager {
+    pub fn new(config: &ReplicaConfig, recovered: &Recovered) -> MembershipManager {
+        MembershipManager {
+            cluster_name: config.cluster_name.clone(),
+            cluster_id: recovered.members.last().map(|(_, members)| members.cluster).or(config.cluster),
+            unrecorded: None,
+            known: KnownMembers::default(),
+            changes: Vec::new(),
+            settings: None,
+            publisher: ProfilePublisher::default(),
+            retires_ids: config.retires_ids,
+            request_timeout: config.request_timeout,
+        }
+    }
+
+    pub fn configure(&mut self, settings: Option<MemberSettings>) {
+        self.settings = settings;
+    }
+
+    pub fn on_profile(&mut self, cluster: &ClusterState, from: NodeId, profile: MemberProfile) {
+        self.publisher.on_note(cluster, from, profile);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    pub fn cluster_name(&self) -> &str {
+        &self.cluster_name
+    }
+
+    /// The cluster's name and id, as the status shows them.
+    pub fn cluster_label(&self) -> String {
+        match self.cluster_id {
+            Some(id) => format!("{} {id}", self.cluster_name),
+            None => format!("{} {}", self.cluster_name, Status::UNFORMED),
+        }
+    }
+
+    /// Takes the cluster's id from the applied state, which includes the entry at `index`.
+    pub fn learn_cluster_id(&mut self, index: LogIndex, members: &Members) {
+        self.cluster_id = Some(members.cluster);
+        self.unrecorded = Some((index, members.cluster));
+    }
+
+    /// The data directory has the cluster's id already.
+    pub fn on_cluster_id_recorded(&mut self) {
+        self.unrecorded = None;
+    }
+
+    /// See [`Effects::record_cluster`].
+    #[inline]
+    pub fn maybe_record_cluster_id(&mut self, cluster: &ClusterState, effects: &mut Effects) {
+        // A node that follows under an id of another directory is no member. It may still join with its own directory.
+        if self.unrecorded.is_some()
+            && cluster.raft().is_member()
+            && let Some((_, id)) = self.unrecorded.take_if(|(index, _)| *index <= cluster.raft().durable_index())
+        {
+            effects.record_cluster = Some(id);
+        }
+    }
+
+    /// Answers `recipient` when the entry of its change is complete.
+    pub fn await_change(&mut self, now: Moment, recipient: Recipient, Proposed { index, term }: Proposed) {
+        self.changes.push(PendingChange { recipient, index, term, deadline: now + self.request_timeout });
+    }
+
+    /// `Ok(None)`: the change is in effect already.
+    pub fn begin_change(
+        &self,
+        cluster: &mut ClusterState,
+        now: Moment,
+        change: &MemberChange,
+        force: bool,
+        effects: &mut Effects,
+    ) -> Result<Option<Proposed>, Reply> {
+        let refused = |why: String| Reply::refused(ErrorCode::BadArguments, why, cluster.leader());
+        if cluster.raft().is_changing() {
+            return Err(reply::busy(&Changing.to_string(), cluster.leader()));
+        }
+        if change.peer_urls().is_some() && cluster.level() < PROFILES_LEVEL {
+            return Err(lacks_profiles_level(cluster));
+        }
+        let members = cluster.raft().view().members;
+        let Some(wanted) = changed(&members, change, &vacated(cluster, now)).map_err(refused)? else { return Ok(None) };
+        if let MemberChange::Promote { id } = change
+            && !force
+            && !cluster.raft().keeps_up(*id)
+        {
+            let why = format!("node {id} {Lagging}, so writes could have to wait for it; --force makes it a voter now");
+            return Err(reply::busy(&why, cluster.leader()));
+        }
+        let settings = self.settings.as_ref();
+        if let Some(why) = settings.and_then(|settings| too_many_learners(&members, change, settings.learners_max)) {
+            return Err(refused(why));
+        }
+        let is_unprotected = settings.is_some_and(|settings| !settings.protects_quorum)
+            && matches!(change, MemberChange::AddByUrls { .. } | MemberChange::Remove { .. });
+        let why_not = if force || is_unprotected {
+            older_members(cluster, &wanted, false)
+        } else {
+            older_members(cluster, &wanted, true).or_else(|| why_unsafe(cluster, now, &members, &wanted, change))
+        };
+        match why_not {
+            Some(why) => Err(refused(why)),
+            None => self.propose_members(cluster, now, wanted, effects).map(Some).map_err(|why| match why {
+                ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
+                ProposeRefused::NoSpace => no_space_reply(cluster, now),
+                ProposeRefused::Busy => reply::busy(&LeaderNotReady.to_string(), cluster.leader()),
+            }),
+        }
+    }
+
+    fn propose_members(
+        &self,
+        cluster: &mut ClusterState,
+        now: Moment,
+        mut wanted: Members,
+        effects: &mut Effects,
+    ) -> Result<Proposed, ProposeRefused> {
+        if cluster.level() >= MEMBER_CHANGES_LEVEL {
+            note_moves(&cluster.raft().view().members, cluster.raft().members_index(), &mut wanted);
+        }
+        if self.retires_ids && level_in_log(cluster) >= RETIRED_IDS_LEVEL {
+            retire_removed(&cluster.raft().view().members, &mut wanted);
+        }
+        cluster.raft_mut().step(now, Input::ChangeMembers(Arc::new(wanted)), &mut effects.raft);
+        effects.raft.proposed.take().expect("a change is answered in its own step")
+    }
+
+    /// Answers the clients whose change is complete, and takes the next step.
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        budget: &DataBudget,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if !self.changes.is_empty() {
+            self.answer_changes(cluster, state, budget, now, effects);
+        }
+        if self.settings.is_some() {
+            follow_own_entry(cluster, state);
+        }
+        self.publisher.tick(cluster, self.settings.as_ref(), now, effects);
+        if cluster.raft().role() != Role::Leader || !cluster.raft().may_change_members(now) {
+            return;
+        }
+        if let Some(wanted) = next_step(cluster, state, budget, now).or_else(|| self.publisher.next_step(cluster, now))
+            && older_members(cluster, &wanted, false).is_none()
+        {
+            // Without room for the entry, the next tick tries again.
+            let _ = self.propose_members(cluster, now, wanted, effects);
+        }
+    }
+
+    fn answer_changes(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        budget: &DataBudget,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let commit = cluster.raft().view().commit;
+        for change in std::mem::take(&mut self.changes) {
+            let is_there = cluster.raft().term_at(change.index).is_none_or(|term| term == change.term);
+            let reply = match change.index <= commit {
+                _ if !is_there => reply::write_replaced(cluster.id(), cluster.leader()),
+                true if !cluster.raft().is_changing() => members_reply(cluster, state, budget, now),
+                _ if now >= change.deadline => unknown_change(cluster),
+                _ => {
+                    self.changes.push(change);
+                    continue;
+                }
+            };
+            effects.reply(change.recipient, reply);
+        }
+    }
+
+    /// The node stops.
+    pub fn give_up(&mut self, cluster: &ClusterState, effects: &mut Effects) {
+        for change in std::mem::take(&mut self.changes) {
+            effects.reply(change.recipient, unknown_change(cluster));
+        }
+    }
+
+    /// Tells the net thread about the members in the log, also before they are committed. A change can need the new nodes, so
+    /// this node must connect to them first.
+    pub fn announce(&mut self, cluster: &mut ClusterState, effects: &mut Effects) {
+        let index = cluster.raft().members_index();
+        let committed = cluster.raft().members_committed();
+        if index > committed && !holds(Guard::DialedWhenNamed) {
+            return;
+        }
+        let has_same_indexes = (index, committed) == (self.known.index, self.known.committed);
+        // Nearly every turn ends here.
+        if has_same_indexes && index == committed && Arc::ptr_eq(cluster.raft().members(), &self.known.members) {
+            return;
+        }
+        let members = connected_members(cluster);
+        if has_same_indexes && members == self.known.members {
+            return;
+        }
+        let me = cluster.id();
+        cluster.peers_mut().set_members(me, &members);
+        self.known = KnownMembers { members, index, committed };
+        effects.known_members = Some(self.known.clone());
+    }
+}
+
+/// A member with a profile takes its address from the log, and its process ends after its removal.
+fn follow_own_entry(cluster: &mut ClusterState, state: &StateMachine) {
+    let listed = cluster.raft().members().get(cluster.id()).map(|own| &own.address);
+    if let Some(address) = listed.filter(|listed| *listed != cluster.own_address()).cloned() {
+        cluster.set_own_address(address);
+        state.shared().served.write().me = Some(cluster.me());
+    }
+    if cluster.is_removed() {
+        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    }
+}
+
+/// A member says that the committed entry at `at` lacks this node. After a snapshot, only this notice proves the removal.
+pub fn on_removed(cluster: &mut ClusterState, state: &StateMachine, now: Moment, at: LogIndex, effects: &mut Effects) {
+    cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft);
+    if at >= cluster.raft().members_index() {
+        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    }
+}
+
+fn lacks_profiles_level(cluster: &ClusterState) -> Reply {
+    let Some(why) = why_below_level(cluster, PROFILES_LEVEL) else {
+        return reply::busy(&LeaderNotReady.to_string(), cluster.leader());
+    };
+    let message = format!("peer URLs need this version on all members: {why}");
+    Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
+}
+
+fn unknown_change(cluster: &ClusterState) -> Reply {
+    let message = "the change is not complete yet, and may still take effect; see raftkv member list";
+    Reply::refused(ErrorCode::OutcomeUnknown, message, cluster.leader())
+}
+
+/// The members in the log, and those that leave with an entry that is not committed yet. A leader that removes itself
+/// needs its links until the others have that entry.
+fn connected_members(cluster: &ClusterState) -> Arc<Members> {
+    let view = cluster.raft().view();
+    if cluster.raft().members_index() <= view.commit {
+        return view.members;
+    }
+    let Some((_, before)) = cluster.raft().members_at(view.commit) else { return view.members };
+    let mut leaving: Vec<Member> = Vec::new();
+    for member in before.all() {
+        if view.members.get(member.id).is_none() && !leaving.iter().any(|other| other.id == member.id) {
+            leaving.push(member.clone());
+        }
+    }
+    if leaving.is_empty() {
+        return view.members;
+    }
+    let outgoing = view.members.outgoing.iter().cloned().chain(leaving).collect();
+    let mut connected = Members { outgoing, ..Members::clone(&view.members) };
+    connected.keep_profiles_of_outgoing(&before);
+    Arc::new(connected)
+}
+
+/// Whether only learners can wait for this read of the log. A repair asks for single entries.
+pub fn is_only_for_learners(cluster: &ClusterState, state: &StateMachine, Fetch { lo, hi }: Fetch) -> bool {
+    let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
+    let has_it = |id: NodeId| id == cluster.id() || progress.get(&id).is_some_and(|peer| peer.matched >= lo);
+    view.role == Role::Leader && lo < hi && lo <= state.applied() && view.members.voting().all(|voter| has_it(voter.id))
+}

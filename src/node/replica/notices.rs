@@ -1,0 +1,75 @@
+//! Finds the notices for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
+
+use bytes::Bytes;
+use raftkv_base::{Moment, Revision};
+use raftkv_interthread::events::ToNet;
+use raftkv_kv::View;
+use raftkv_kv::apply::AppliedEntry;
+use raftkv_redis::{Notice, switch_messages};
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::has_lost_leader;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+
+/// An entry with more changes, such as a large flush, would stall this thread.
+const ENTRY_CHANGES_MAX: usize = 32 * 1024;
+
+fn send(notices: Vec<Notice>, effects: &mut Effects) {
+    if !notices.is_empty() {
+        effects.net.push(ToNet::Notices(notices));
+    }
+}
+
+/// The changes after the revision `before`, from the history that watches read too.
+fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> Vec<Notice> {
+    if view.oldest_revision() > before {
+        return vec![Notice::GapInKeys];
+    }
+    let notices = view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notice::Key {
+        key: Bytes::copy_from_slice(change.key),
+        event: if view.is_put(change, &mut 0) { "set" } else { deletion },
+    });
+    let notices = Vec::from_iter(notices);
+    if notices.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notices }
+}
+
+/// `view` is the state after the entry, and `before` the revision before it.
+pub fn notify_of_entry(
+    state: &StateMachine,
+    view: View<'_>,
+    before: Revision,
+    applied: &mut AppliedEntry,
+    effects: &mut Effects,
+) {
+    if state.shared().redis.wants_keys() && view.revision() > before {
+        send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
+    }
+    if state.shared().redis.wants_messages() || state.shared().redis.wants_keys() {
+        let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
+        send(messages.collect(), effects);
+    }
+}
+
+pub fn notify_of_gap(state: &StateMachine, effects: &mut Effects) {
+    if state.shared().redis.has_subscribers() {
+        send(vec![Notice::Gap], effects);
+    }
+}
+
+pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    if state.shared().redis.begin_round(now) {
+        effects.net.push(ToNet::ExchangeCounts);
+    }
+    // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
+    if has_lost_leader(cluster, now) {
+        notify_of_gap(state, effects);
+    }
+}
+
+/// Tells the clients of Redis's Sentinel that the leader has moved from the address `old` to `new`.
+pub fn notify_of_leader(state: &StateMachine, cluster_name: &str, old: &str, new: &str, effects: &mut Effects) {
+    if state.shared().redis.has_subscribers() {
+        send(switch_messages(cluster_name, old, new).into_iter().map(Notice::Leader).collect(), effects);
+    }
+}

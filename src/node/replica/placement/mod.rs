@@ -1,0 +1,170 @@
+//! Leader placement: a slow leader gives way, and the lead returns to the member with the highest priority.
+//!
+//! In each round, every member sends a fitness report to every other member. The reports measure the round trips, and carry the
+//! sender's [`Fitness`]. The leader compares the voters, and starts an ordinary leadership transfer. So no safety depends on
+//! this module. An older version sends no reports, and is never chosen.
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | the rounds, and the facts from the Raft state |
+//! | `reports` | the last fitness report of each peer, and the round trips |
+//! | `comparison` | whether one member is slower than another |
+//! | `policy` | when the leader hands over, and to whom; the back-off |
+
+mod comparison;
+mod policy;
+mod reports;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use log::Level;
+use raftkv_api::fitness::{Fitness, FitnessReport};
+use raftkv_api::incident::PeerNote;
+use raftkv_api::{HandOver, PlacementStatus};
+use raftkv_base::{LogIndex, Moment, NodeId, Term};
+use raftkv_interthread::events::ToNet;
+
+use self::policy::{Candidate, Policy, Priorities, Reason};
+use self::reports::ReceivedReports;
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+
+const ROUND_INTERVAL: Duration = Duration::from_millis(250);
+/// A peer's measurements count for this long, and for an election timeout more.
+const REPORT_TTL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct LeaderPlacement {
+    /// `None`: this node takes no part.
+    priority: Option<u32>,
+    next_round: Moment,
+    /// The commit index at the last round. A member keeps up if it has these entries.
+    earlier_commit: LogIndex,
+    /// See [`FitnessReport::suspended_term`].
+    suspended_term: Term,
+    reports: ReceivedReports,
+    policy: Policy,
+    last_hand_over: Option<(Moment, NodeId, Reason)>,
+}
+
+impl LeaderPlacement {
+    pub fn new(me: NodeId) -> LeaderPlacement {
+        LeaderPlacement {
+            priority: None,
+            next_round: Moment::ZERO,
+            earlier_commit: LogIndex::ZERO,
+            suspended_term: Term::ZERO,
+            reports: ReceivedReports::default(),
+            policy: Policy::new(me),
+            last_hand_over: None,
+        }
+    }
+
+    pub fn enable(&mut self, priority: u32) {
+        self.priority = Some(priority);
+    }
+
+    #[inline(never)]
+    pub fn on_fitness_report(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, report: &FitnessReport) {
+        if report.suspended_term == cluster.raft().term_and_leader().0 {
+            self.suspended_term = report.suspended_term;
+        }
+        self.reports.insert(now, from, report);
+    }
+
+    /// An operator has chosen the leader of this term. The others learn that at once, because this node may be stopped next.
+    pub fn suspend_priorities(&mut self, cluster: &ClusterState) {
+        self.suspended_term = cluster.raft().term_and_leader().0;
+        self.next_round = Moment::ZERO;
+    }
+
+    /// Returns the member to which this leader must hand over now.
+    pub fn tick(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> Option<NodeId> {
+        let priority = self.priority.filter(|_| now >= self.next_round && !cluster.peers().is_empty())?;
+        self.next_round = now + ROUND_INTERVAL;
+        self.reports.expire(now, REPORT_TTL + cluster.raft().election_timeout_max());
+        let view = cluster.raft().view();
+        let voters: Vec<NodeId> = view.members.voters.iter().map(|voter| voter.id).collect();
+        self.policy.observe_resignation(now, cluster.raft().resigned_term());
+        let fitness = Fitness {
+            priority,
+            is_ready: self.is_ready(cluster, state, now),
+            quorum_round_trip: self.reports.quorum_round_trip(&voters),
+            load: state.shared().status.process_load(),
+        };
+        log::trace!("{fitness:?}");
+        let has_light_writers = state.shared().light_writers.has_own(state.shared().status.cluster_second());
+        for (peer, _) in cluster.peers().iter() {
+            let echo = self.reports.echo(now, *peer);
+            let report =
+                FitnessReport { sent: now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
+            effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::FitnessReport(Box::new(report)) });
+        }
+        self.policy.observe_leader(now, view.term, view.leader);
+        let successor = self.choose_successor(cluster, now, &fitness, &voters);
+        self.earlier_commit = view.commit;
+        successor
+    }
+
+    /// 0 for a peer that is not ready to lead.
+    pub fn priority_of(&self, peer: NodeId) -> u32 {
+        self.reports.fitness(peer).filter(|fitness| fitness.is_ready).map_or(0, |fitness| fitness.priority)
+    }
+
+    fn is_ready(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
+        cluster.raft().may_campaign(now)
+            && !cluster.raft().is_suspect()
+            && !cluster.awaits_data()
+            && !cluster.is_draining()
+            && state.applied() >= self.earlier_commit
+            && self.policy.back_off(now, cluster.id()).is_zero()
+    }
+
+    fn choose_successor(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        own: &Fitness,
+        voters: &[NodeId],
+    ) -> Option<NodeId> {
+        let raft = cluster.raft();
+        if raft.term_and_leader().1 != Some(cluster.id()) || raft.is_changing() || cluster.is_draining() {
+            return None;
+        }
+        let progress = raft.progress();
+        let candidate = |&id: &NodeId| {
+            let keeps_up = progress.get(&id)?.matched >= self.earlier_commit && raft.why_unfit(now, id).is_none();
+            Some(Candidate { id, fitness: self.reports.fitness(id)?, keeps_up })
+        };
+        let candidates: Vec<Candidate> = voters.iter().filter_map(candidate).collect();
+        let (to, reason) = self.policy.decide(now, own, &candidates, self.priorities(cluster))?;
+        let level = if matches!(reason, Reason::Slow(_)) { Level::Warn } else { Level::Info };
+        log::log!(level, "this leader gives way to node {to}, because {reason}");
+        self.last_hand_over = Some((now, to, reason));
+        Some(to)
+    }
+
+    fn priorities(&self, cluster: &ClusterState) -> Priorities {
+        let (term, _) = cluster.raft().term_and_leader();
+        if term == self.suspended_term && term > Term::ZERO { Priorities::Suspended } else { Priorities::InForce }
+    }
+
+    pub fn status(&self, cluster: &ClusterState, now: Moment) -> Option<PlacementStatus> {
+        let mut status = PlacementStatus::default();
+        status.priority = self.priority?;
+        status.are_priorities_suspended = self.priorities(cluster) == Priorities::Suspended;
+        status.back_off = self.policy.back_off(now, cluster.id());
+        status.last_hand_over =
+            self.last_hand_over.map(|(at, to, reason)| HandOver::new(to, now.since(at), reason.to_string()));
+        Some(status)
+    }
+}

@@ -1,0 +1,497 @@
+//! Joins the components to a node. Only this module sees the fields of [`Replica`].
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | the start, and the queries of the caller |
+//! | `turn` | the events of a turn, and the order of its steps |
+//! | `router` | passes each request to the component that serves it |
+//! | `leader_change` | holds requests while the leader changes, and releases them |
+
+mod leader_change;
+mod router;
+mod turn;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::{OperationProgress, Outcome, StoredData};
+use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Revision, Role, Space, Term};
+use raftkv_interthread::SharedState;
+use raftkv_kv::{LoadedState, Store};
+use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
+
+use crate::access::auditing::Auditor;
+use crate::access::{AccessControl, AccessSettings};
+use crate::cluster::ClusterState;
+use crate::cluster::availability::{is_stuck, why_no_leader};
+use crate::defragmenter::Defragmenter;
+use crate::effects::{Effects, Recipient};
+use crate::forwarding::Forwarder;
+use crate::health::NodeHealth;
+use crate::health::problems::is_intact;
+use crate::members::profiles::MemberSettings;
+use crate::members::transfer::Transfers;
+use crate::members::urls::MemberUrls;
+use crate::members::{MembershipManager, is_only_for_learners};
+use crate::node_requests::NodeRequests;
+use crate::placement::LeaderPlacement;
+use crate::reads::PendingReads;
+use crate::scripts::Scripts;
+use crate::snapshots::SnapshotScheduler;
+use crate::state_machine::StateMachine;
+use crate::state_machine::replay::StartupReplay;
+use crate::time::ClusterTime;
+use crate::time::compaction::{AutoCompactor, RetentionPolicy};
+use crate::time::expiry::ExpiryScheduler;
+use crate::time::first_revision::FirstRevision;
+use crate::time::refilling::HistoryRefiller;
+use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
+use crate::watches::watched_entries::WatchedEntries;
+use crate::writes::budget::DataBudget;
+use crate::writes::pending::PendingWrites;
+use crate::writes::proposer::Proposer;
+
+#[derive(Debug)]
+pub struct ReplicaConfig {
+    /// Its seed must differ between the starts of a node, because the ids of forwarded requests begin at a random
+    /// number. The leader may still answer a request from before the restart, and this answer must not match a request
+    /// of the new process.
+    pub raft: raftkv_raft::Config,
+    pub cluster_name: String,
+    /// The cluster that the data directory belongs to, if the directory knows it. Usually the log names it too.
+    pub cluster: Option<ClusterId>,
+    pub request_timeout: Duration,
+    /// The highest feature level that this program can read: `limits::PEER_PROTOCOL_LEVEL`, or less in tests.
+    pub level: u32,
+    /// Whether the id of a removed member is never used again: see [`raftkv_base::Members::retired`].
+    pub retires_ids: bool,
+    /// The state of a snapshot, up to [`raftkv_raft::Recovered::applied`].
+    pub state: Option<LoadedState>,
+    /// The replica publishes the applied state here, for readers on other threads.
+    pub shared: Arc<SharedState>,
+}
+
+/// The place at which a request waits.
+#[derive(Clone, Copy, Debug)]
+pub enum RequestLocation {
+    /// `writes`: the number of all writes of clients in this entry.
+    InEntry {
+        index: LogIndex,
+        writes: usize,
+    },
+    Forwarded {
+        to: NodeId,
+        id: u64,
+    },
+}
+
+pub struct Replica {
+    cluster: ClusterState,
+    state: StateMachine,
+    time: ClusterTime,
+
+    proposer: Proposer,
+    writes: PendingWrites,
+    reads: PendingReads,
+    forwarder: Forwarder,
+    node_requests: NodeRequests,
+    scripts: Scripts,
+    watched_entries: WatchedEntries,
+    request_timeout: Duration,
+
+    access: AccessControl,
+    auditor: Auditor,
+    membership: MembershipManager,
+    transfers: Transfers,
+    placement: LeaderPlacement,
+    urls: MemberUrls,
+
+    snapshots: SnapshotScheduler,
+    expiry: ExpiryScheduler,
+    trimmer: HistoryTrimmer,
+    compactor: Option<AutoCompactor>,
+    first_revision: Option<FirstRevision>,
+    refiller: HistoryRefiller,
+    budget: DataBudget,
+    defragmenter: Defragmenter,
+    health: NodeHealth,
+}
+
+impl Replica {
+    pub fn new(config: ReplicaConfig, recovered: Recovered, now: Moment) -> Replica {
+        let request_timeout = config.request_timeout;
+        let last_at_start = recovered.log.last_index;
+        let membership = MembershipManager::new(&config, &recovered);
+        let forwarder = Forwarder::new(config.raft.seed, request_timeout);
+        let cluster = ClusterState::new(config.raft, recovered, config.level, now);
+        config.shared.served.write().me = Some(cluster.me());
+        config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
+        let mut replica = Replica {
+            state: StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start)),
+            placement: LeaderPlacement::new(cluster.id()),
+            cluster,
+            time: ClusterTime::at_start(),
+            proposer: Proposer::default(),
+            writes: PendingWrites::new(request_timeout),
+            reads: PendingReads::new(request_timeout),
+            forwarder,
+            node_requests: NodeRequests::default(),
+            scripts: Scripts::new(request_timeout),
+            watched_entries: WatchedEntries::default(),
+            request_timeout,
+            access: AccessControl::new(request_timeout),
+            auditor: Auditor::new(last_at_start),
+            membership,
+            transfers: Transfers::default(),
+            urls: MemberUrls::default(),
+            snapshots: SnapshotScheduler::default(),
+            expiry: ExpiryScheduler::default(),
+            trimmer: HistoryTrimmer::default(),
+            compactor: None,
+            first_revision: None,
+            refiller: HistoryRefiller::default(),
+            budget: DataBudget::default(),
+            defragmenter: Defragmenter::default(),
+            health: NodeHealth::new(now),
+        };
+        if let Some(loaded) = config.state {
+            let digest = StateDigest { index: loaded.about.last.index, digest: loaded.about.digest };
+            replica.restore(now, loaded);
+            replica.cluster.raft_mut().note_applied(digest);
+            if config.cluster.is_some() {
+                replica.membership.on_cluster_id_recorded();
+            }
+        }
+        replica
+    }
+
+    /// Limits the data to the amount for which this node has memory. `None`: this node sets no limit.
+    pub fn limited(mut self, data_bytes_max: Option<u64>) -> Replica {
+        self.budget.set_own_limit(data_bytes_max);
+        self
+    }
+
+    /// Sets how much history the cluster keeps while this node leads.
+    pub fn keeping_history(mut self, budget: HistoryBudget) -> Replica {
+        self.trimmer.set_limits(budget);
+        self
+    }
+
+    /// With a policy, the cluster keeps its history until a compaction while this node leads.
+    pub fn retaining(mut self, policy: Option<RetentionPolicy>) -> Replica {
+        if let Some(RetentionPolicy { quota_bytes, auto_compaction }) = policy {
+            self.budget.set_quota(quota_bytes.unwrap_or(u64::MAX));
+            self.compactor = auto_compaction.map(AutoCompactor::new);
+        }
+        self
+    }
+
+    pub fn beginning_at_revision_one(mut self, is_on: bool) -> Replica {
+        self.first_revision = is_on.then(FirstRevision::default);
+        self
+    }
+
+    pub fn running_scripts(mut self, are_on: bool) -> Replica {
+        self.scripts.set_on(are_on);
+        self
+    }
+
+    pub fn dated_by(mut self, wall_clock: fn(Moment) -> u64) -> Replica {
+        self.time.set_wall_clock(wall_clock);
+        self
+    }
+
+    /// Delays the first election until `until`, if this node is alone.
+    pub fn awaiting_peers(mut self, until: Moment) -> Replica {
+        if self.cluster.peers().is_empty() {
+            self.cluster.raft_mut().campaign_after(until);
+        }
+        self
+    }
+
+    /// Lets this node exchange fitness reports, and give way to a faster member or to one with a higher `priority`.
+    pub fn placing_leader(mut self, priority: u32) -> Replica {
+        self.placement.enable(priority);
+        self
+    }
+
+    /// Gives this node a name and URLs. `None`: it has only an id and an address.
+    pub fn named(mut self, settings: Option<MemberSettings>) -> Replica {
+        self.membership.configure(settings);
+        self
+    }
+
+    pub fn guarded(mut self, settings: AccessSettings) -> Replica {
+        self.access.configure(&settings);
+        self.auditor.configure(&settings);
+        self
+    }
+
+    /// The process was stopped for this time. Watches end after a long time without a leader, and after a read that times out. A
+    /// pause must cause neither. Leases and elections still count it, because the other nodes may have gone on.
+    pub fn on_pause(&mut self, pause: Duration) {
+        self.cluster.on_pause(pause);
+        self.reads.postpone(pause);
+    }
+
+    // ---- the schedule of the next turn ----------------------------------------------------------------------
+
+    /// Whether this node follows, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
+    /// may then withhold committed entries from [`Replica::end_turn`].
+    #[inline]
+    pub fn may_apply_later(&self, effects: &Effects) -> bool {
+        let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
+        self.cluster.raft().role() == Role::Follower
+            && role_changes.is_empty()
+            && !snapshot_is_due
+            && adopted.is_none()
+            && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
+            && !self.has_more_to_apply()
+            && !self.watched_entries.has_watched_entry(&self.state)
+            && self.is_idle()
+    }
+
+    /// See [`raftkv_raft::Raft::awaits_disk`].
+    #[inline]
+    pub fn awaits_disk(&self) -> bool {
+        self.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.state)
+    }
+
+    /// Whether no request waits for an answer.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.proposer.is_idle()
+            && self.writes.is_idle()
+            && self.reads.is_idle()
+            && self.forwarder.is_idle()
+            && !self.scripts.is_busy()
+            && self.membership.is_idle()
+            && self.transfers.is_idle()
+            && !self.cluster.awaits_successor()
+    }
+
+    /// Whether the next turn must follow at once, because this turn has left work for it.
+    #[inline]
+    pub fn has_more_work(&self) -> bool {
+        self.has_more_to_apply()
+            || self.forwarder.has_more_to_release()
+            || self.proposer.has_more_to_propose(&self.state)
+    }
+
+    /// Whether the turn had no time for some committed entries. The next tick applies more of them.
+    #[inline]
+    pub fn has_more_to_apply(&self) -> bool {
+        self.cluster.raft().has_undelivered() || !self.state.is_settled()
+    }
+
+    /// See [`raftkv_raft::Raft::wakes_at`].
+    #[inline]
+    pub fn wakes_at(&self, now: Moment) -> Option<Moment> {
+        let Some(step_at) = self.defragmenter.step_at() else { return self.cluster.raft().wakes_at(now) };
+        Some(self.cluster.raft().wakes_at(now).map_or(step_at, |at| at.min(step_at)))
+    }
+
+    // ---- the log and the state ------------------------------------------------------------------------------
+
+    pub fn id(&self) -> NodeId {
+        self.cluster.id()
+    }
+
+    pub fn role(&self) -> Role {
+        self.cluster.raft().role()
+    }
+
+    pub fn view(&self) -> raftkv_raft::RaftView {
+        self.cluster.raft().view()
+    }
+
+    /// The last applied entry, and the revision up to which its state is trimmed. `None`: the state is incomplete or wrong.
+    pub fn applied_trim(&self) -> Option<(EntryId, Revision)> {
+        let applied = crate::snapshots::freeze::last_of_sound_state(&self.cluster, &self.state)?;
+        Some((applied, self.state.store().view().trimmed_revision()))
+    }
+
+    /// The last applied entry.
+    pub fn applied(&self) -> LogIndex {
+        self.state.applied()
+    }
+
+    /// The key-value state as of [`Replica::applied`].
+    pub fn store(&self) -> impl Deref<Target = Store> {
+        self.state.store()
+    }
+
+    /// The term of the entry at `index`; `None` after the end of the log. For checks in tests.
+    pub fn term_at(&self, index: LogIndex) -> Option<Term> {
+        self.cluster.raft().term_at(index)
+    }
+
+    /// See [`raftkv_raft::Raft::log_start`].
+    pub fn log_start(&self) -> EntryId {
+        self.cluster.raft().log_start()
+    }
+
+    /// See [`raftkv_raft::Raft::log_bytes`].
+    pub fn log_bytes(&self) -> (usize, bool) {
+        self.cluster.raft().log_bytes()
+    }
+
+    /// See [`raftkv_raft::Raft::elected_past`].
+    pub fn elected_past(&self) -> &[NodeId] {
+        self.cluster.raft().elected_past()
+    }
+
+    pub fn health(&self) -> Health {
+        self.cluster.raft().health()
+    }
+
+    /// See [`raftkv_raft::Raft::short_of_room`]. For a node that is down, this is its last report.
+    pub fn short_of_room(&self) -> impl Iterator<Item = (NodeId, Space)> {
+        self.cluster.raft().short_of_room()
+    }
+
+    /// Whether a script, or a command that takes several turns, holds the other writes back.
+    pub fn runs_long_command(&self, now: Moment) -> bool {
+        !self.state.is_settled() || self.scripts.holds_writes(now)
+    }
+
+    /// The feature level that all members can read, according to the applied entries. 0 before the members have agreed
+    /// on one.
+    #[inline]
+    pub fn level(&self) -> u32 {
+        self.cluster.level()
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.cluster.has_leader()
+    }
+
+    /// Whether the state comes from another node, and is not there yet.
+    pub fn awaits_data(&self) -> bool {
+        self.cluster.awaits_data()
+    }
+
+    /// Whether only learners can wait for this read of the log. A repair asks for single entries.
+    pub fn is_only_for_learners(&self, fetch: Fetch) -> bool {
+        is_only_for_learners(&self.cluster, &self.state, fetch)
+    }
+
+    /// Searches the waiting requests. Only traces use it.
+    pub fn locate(&self, is_sought: impl Fn(Recipient) -> bool) -> Option<RequestLocation> {
+        if let Some((index, writes)) = self.writes.find(&is_sought) {
+            return Some(RequestLocation::InEntry { index, writes });
+        }
+        self.forwarder.pending().find(is_sought).map(|(to, id)| RequestLocation::Forwarded { to, id })
+    }
+
+    // ---- the problems, for the operator ---------------------------------------------------------------------
+
+    /// Whether this node knows no problem: not with its own disk and state, not with the free space and state of other
+    /// nodes, and not with its election.
+    pub fn is_sound(&self) -> bool {
+        self.health.is_sound(&self.cluster, &self.budget)
+    }
+
+    /// Whether this node's log is complete, and no node's state is known to be wrong.
+    pub fn is_intact(&self) -> bool {
+        is_intact(&self.cluster)
+    }
+
+    /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
+    pub fn is_stuck(&self) -> bool {
+        is_stuck(&self.cluster)
+    }
+
+    /// Whether the cluster has removed this node.
+    pub fn is_removed(&self) -> bool {
+        self.cluster.is_removed()
+    }
+
+    /// Whether the data have nearly reached the budget.
+    pub fn is_nearly_full(&self) -> bool {
+        self.budget.is_nearly_full()
+    }
+
+    /// The problems of this node's disk, state and place in the cluster, with their solutions.
+    pub fn problems(&self, now: Moment) -> Vec<String> {
+        self.health.problems(&self.cluster, &self.budget, &self.access, now)
+    }
+
+    /// A warning if the data have nearly reached the budget.
+    pub fn data_problem(&self) -> Option<String> {
+        self.budget.data_problem(&self.state)
+    }
+
+    /// Why there may be no leader, as a part of a sentence.
+    pub fn why_no_leader(&self) -> String {
+        why_no_leader(&self.cluster)
+    }
+
+    /// Whether this node leads and has a connection to `peer`.
+    pub fn hears(&self, peer: NodeId) -> bool {
+        self.cluster.hears(peer)
+    }
+
+    /// The peers that have been silent for `SILENCE_REPORT_AFTER`, and their addresses.
+    pub fn silent_peers(&self, now: Moment) -> impl Iterator<Item = (NodeId, &str)> {
+        self.cluster.silent_peers(now)
+    }
+
+    /// The address at which a peer answers.
+    pub fn peer_address(&self, peer: NodeId) -> Option<&str> {
+        self.cluster.peers().address_of(peer)
+    }
+
+    /// The peers without a connection and the reasons, in one line.
+    pub fn describe_missing_peers(&self) -> String {
+        self.cluster.peers().describe_missing()
+    }
+
+    fn answer_with_status(&self, now: Moment, recipient: Recipient, effects: &mut Effects) {
+        let mut problems = self.health.problems(&self.cluster, &self.budget, &self.access, now);
+        problems.extend(self.budget.data_problem(&self.state));
+        problems.extend(self.trimmer.problem(&self.cluster, &self.state, &self.budget));
+        problems.extend(self.trimmer.loss_problem());
+        problems.extend(self.snapshots.install_problem(&self.cluster));
+        problems.extend(self.snapshots.join_problem(&self.cluster));
+        let status = self.health.status(&self.cluster, &self.state, now, self.membership.cluster_label(), problems);
+        let status = self.access.redact_status(&self.state, recipient.caller(), status);
+        effects.reply(recipient, self.cluster.reply(Ok(Outcome::Status(Box::new(status)))));
+    }
+
+    fn data_in_memory(&self, now: Moment) -> StoredData {
+        // The caller may read these figures next, and they must include its last write.
+        self.budget.publish_quota_usage(&self.state);
+        let mut stored = StoredData::default();
+        stored.data_bytes = self.state.data_bytes();
+        stored.data_bytes_max = self.budget.data_bytes_max();
+        stored.history = self.trimmer.history_size(&self.state, &self.budget);
+        stored.progress.install =
+            self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
+        stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
+        stored.continuous_backup = self.state.shared().status.continuous_backup(now);
+        stored.leadership = self.placement.status(&self.cluster, now);
+        stored
+    }
+}
+
+#[cfg(test)]
+impl Replica {
+    /// The budget, and the arguments of its functions.
+    pub(crate) fn budget(&mut self) -> (&mut DataBudget, &ClusterState, &StateMachine) {
+        (&mut self.budget, &self.cluster, &self.state)
+    }
+
+    pub(crate) fn on_memory(&mut self, memory: Option<crate::MemoryUse>) {
+        self.budget.on_memory(memory);
+    }
+
+    pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::FrozenState> {
+        crate::snapshots::freeze::freeze_for_image(&self.cluster, &self.state)
+    }
+
+    pub(crate) fn scripts(&self) -> &Scripts {
+        &self.scripts
+    }
+}

@@ -1,0 +1,337 @@
+//! Redis's scripts at the leader. A worker runs them, and only their effects enter the log. `raftkv_kv::ScriptDraft` has their conditions.
+//!
+//! | script | event | next state |
+//! |---|---|---|
+//! | queued | the worker is free, `queue` gives it a turn, and the entries that were committed at its arrival are applied | running, with other queued scripts |
+//! | running | it has effects, or has seen pending ones | proposed |
+//! | running | it has only read the store | answered, when the lead is confirmed |
+//! | running | the store has changed between its reads | queued |
+//! | proposed | its conditions have held | answered |
+//! | proposed | its conditions have failed when its entry was applied | queued |
+//! | proposed | any error, above all an unknown outcome | answered with that error; it never runs again |
+//!
+//! The worker runs each script on the effects of the earlier ones, so a hot key gets many successes for each commit. After a failure,
+//! those effects may be void. The next job then waits until all proposed scripts have their results.
+//!
+//! Plain writes to a script's keys could make it fail for ever. So after its second failure, the leader raises a *fence*: it holds all
+//! writes, applies its log, runs the failed scripts, and proposes their effects first. The writes wait only a short time for that run.
+//! A slower script fails again, and gets `busy` in the end.
+
+mod queue;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_api::redis::ScriptCall;
+use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_interthread::SharedState;
+
+use self::queue::{OpenScript, ScriptQueue};
+use crate::cluster::ClusterState;
+use crate::effects::{Effects, Recipient};
+use crate::forwarding::Forwarder;
+use crate::reply;
+use crate::script_work::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+use crate::writes::proposal::Proposal;
+
+/// Bounds the worker's pending effects.
+const PROPOSED_MAX: usize = 1024;
+
+/// Effects pass no window of a dispatcher, and all later writes wait behind them. Reached: no further job begins.
+const PROPOSED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+const FAILURES_BEFORE_FENCE: u32 = 2;
+
+const FAILURES_MAX: u32 = 5;
+
+/// How long a fence waits for the log, and then for the worker.
+const FENCE_FOR_LOG: Duration = Duration::from_secs(1);
+
+const FENCE_FOR_RUN: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+struct ProposedScript {
+    script: OpenScript,
+    answer: Bytes,
+    effects_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Fence {
+    /// The end of the log when the fence went up.
+    last: LogIndex,
+    until: Moment,
+}
+
+#[derive(Debug, Default)]
+pub struct Scripts {
+    are_on: bool,
+    request_timeout: Duration,
+    /// Some script is queued, running or proposed.
+    is_busy: bool,
+    queue: ScriptQueue,
+    arrivals: u64,
+    /// The job of the worker. Each run of a script has a new number.
+    running: Vec<(u64, OpenScript)>,
+    proposed: BTreeMap<u64, ProposedScript>,
+    proposed_bytes: usize,
+    last_number: u64,
+    /// The worker may know effects that will never be applied.
+    has_void_effects: bool,
+    fence: Option<Fence>,
+}
+
+impl Scripts {
+    pub fn new(request_timeout: Duration) -> Scripts {
+        Scripts { request_timeout, ..Scripts::default() }
+    }
+
+    pub fn set_on(&mut self, are_on: bool) {
+        self.are_on = are_on;
+    }
+
+    pub fn are_on(&self) -> bool {
+        self.are_on
+    }
+
+    #[inline]
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    #[inline]
+    pub fn holds_writes(&self, now: Moment) -> bool {
+        self.fence.is_some_and(|fence| now < fence.until)
+    }
+
+    fn retry(&mut self, script: OpenScript) {
+        self.queue.push_retry(OpenScript { failures: script.failures + 1, ..script });
+    }
+
+    /// This node leads in `term`.
+    pub fn add(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        term: Term,
+        recipient: Recipient,
+        call: Arc<ScriptCall>,
+        effects: &mut Effects,
+    ) {
+        if !self.are_on {
+            return refuse_script(cluster, recipient, effects);
+        }
+        self.is_busy = true;
+        self.arrivals += 1;
+        self.queue.push(OpenScript {
+            arrival: self.arrivals,
+            recipient,
+            term,
+            call,
+            commit: cluster.raft().view().commit,
+            deadline: now + self.request_timeout,
+            failures: 0,
+        });
+    }
+
+    /// The worker has run the first scripts of its job. Returns their effects, and the answers that need a confirmed lead.
+    pub fn on_results(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        results: Vec<ScriptResult>,
+        effects: &mut Effects,
+    ) -> (Vec<Proposal>, Vec<(Recipient, Answer)>) {
+        let mut running = std::mem::take(&mut self.running);
+        self.queue.put_back(running.drain(results.len().min(running.len())..).map(|(_, unrun)| unrun), state.shared());
+        self.count_costs(&running, &results, state.shared(), now);
+        let mut proposals = Vec::new();
+        let mut unconfirmed = Vec::new();
+        for ((number, script), result) in running.into_iter().zip(results) {
+            let effects_bytes = result.effects_bytes();
+            match result.outcome {
+                _ if !cluster.leads_in(script.term) => {
+                    self.has_void_effects = true;
+                    return_script(cluster, forwarder, now, script, effects);
+                }
+                ScriptOutcome::Failed(error) => answer_script(cluster, &script, Err(error), effects),
+                ScriptOutcome::Outdated => self.retry(script),
+                ScriptOutcome::Read(answer)
+                    if now < state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
+                {
+                    answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects)
+                }
+                ScriptOutcome::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
+                ScriptOutcome::Effects(routine, answer) => {
+                    // The effects are an ordinary write, so each rule for writes holds for them.
+                    let recipient = Recipient::Script { number, caller: script.recipient.caller() };
+                    proposals.push(Proposal::new(script.term, recipient, Request::Routine(Arc::new(routine))));
+                    self.proposed.insert(number, ProposedScript { script, answer, effects_bytes });
+                    self.proposed_bytes += effects_bytes;
+                }
+            }
+        }
+        self.fence = None;
+        (proposals, unconfirmed)
+    }
+
+    /// Charges the clients of a job. Consecutive scripts of one client share a report for the operator, which takes a lock.
+    fn count_costs(&mut self, ran: &[(u64, OpenScript)], results: &[ScriptResult], shared: &SharedState, now: Moment) {
+        self.queue.resize_jobs(results);
+        let mut costs = results.iter().map(ScriptResult::cost_bytes);
+        for scripts in ran.chunk_by(|(_, one), (_, next)| one.requester() == next.requester()) {
+            let mut total_bytes = 0;
+            for ((_, script), cost_bytes) in scripts.iter().zip(&mut costs) {
+                self.queue.charge(script, cost_bytes, shared);
+                total_bytes += cost_bytes;
+            }
+            shared.client_shares.add(now, scripts[0].1.requester(), total_bytes);
+        }
+    }
+
+    /// Takes the results of proposed scripts out of `effects`.
+    fn take_outcomes(&mut self, cluster: &ClusterState, forwarder: &mut Forwarder, now: Moment, effects: &mut Effects) {
+        for (number, outcome) in std::mem::take(&mut effects.script_outcomes) {
+            let Some(ProposedScript { script, answer, effects_bytes }) = self.proposed.remove(&number) else {
+                continue;
+            };
+            self.proposed_bytes -= effects_bytes;
+            let has_held = matches!(&outcome, Ok(Outcome::Routine(result)) if result.returned.has_held());
+            self.has_void_effects |= !has_held;
+            match outcome {
+                Ok(_) if has_held => answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects),
+                Ok(_) => self.retry(script),
+                Err(error) if error.code == ErrorCode::NoLeader => {
+                    return_script(cluster, forwarder, now, script, effects)
+                }
+                #[cfg(feature = "mutants")]
+                Err(error) if error.code == ErrorCode::OutcomeUnknown && !holds(Guard::ScriptRunsOnce) => {
+                    self.queue.push_retry(OpenScript { deadline: now + self.request_timeout, ..script })
+                }
+                Err(error) => answer_script(cluster, &script, Err(error), effects),
+            }
+        }
+    }
+
+    /// The last step of each turn with scripts.
+    pub fn end_turn(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        self.take_outcomes(cluster, forwarder, now, effects);
+        let has_failed = |script: &OpenScript| script.deadline <= now || script.failures >= FAILURES_MAX;
+        while let Some(script) = self.queue.pop_if(&|script| has_failed(script) || !cluster.leads_in(script.term)) {
+            if has_failed(&script) {
+                state.shared().refusals.count(CapacityLimit::Queues);
+                let why = "earlier scripts, or writes to the same keys, have kept this script from running; nothing was changed";
+                effects.reply(script.recipient, reply::busy(why, cluster.leader()));
+            } else {
+                return_script(cluster, forwarder, now, script, effects);
+            }
+        }
+        if self.running.is_empty() {
+            if self.proposed.is_empty() {
+                self.has_void_effects = false;
+            }
+            self.maybe_begin_job(cluster, state, time, now, effects);
+        }
+        self.is_busy = !(self.queue.is_empty() && self.running.is_empty() && self.proposed.is_empty());
+        if !self.is_busy {
+            self.fence = None;
+        }
+    }
+
+    fn maybe_begin_job(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let has_state = state.has_applied_own_entry(cluster) && time.may_stamp(cluster, state) && state.is_settled();
+        let has_room = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
+        if self.has_void_effects || !has_room || !has_state {
+            return;
+        }
+        self.running = (self.last_number + 1..).zip(self.take_ready(cluster, state, now)).collect();
+        if self.running.is_empty() {
+            return;
+        }
+        let settled_before = self.proposed.keys().next().copied().unwrap_or(self.last_number + 1);
+        self.last_number += self.running.len() as u64;
+        let of_job = |(number, script): &(u64, OpenScript)| JobScript {
+            number: *number,
+            caller: script.recipient.caller(),
+            call: Arc::clone(&script.call),
+        };
+        let scripts = self.running.iter().map(of_job).collect();
+        effects.script_job = Some(ScriptJob { scripts, now_ms: time.stamp_ms(cluster, state, now), settled_before });
+    }
+
+    /// Takes the queued scripts for the next job. It may raise the fence.
+    fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
+        if self.queue.failures_max() < FAILURES_BEFORE_FENCE || !holds(Guard::ScriptFence) {
+            return self.queue.take_job(state.applied(), now + self.request_timeout / 2, state.shared());
+        }
+        if !self.proposed.is_empty() {
+            return Vec::new();
+        }
+        let fence = self.fence.get_or_insert(Fence { last: cluster.raft().view().last, until: now + FENCE_FOR_LOG });
+        if state.applied() < fence.last && now < fence.until {
+            return Vec::new();
+        }
+        fence.until = now + FENCE_FOR_RUN;
+        self.queue.take_retries()
+    }
+
+    /// The node stops, and has answered its waiting writes.
+    pub fn give_up(&mut self, cluster: &ClusterState, effects: &mut Effects) {
+        effects.script_outcomes.clear();
+        let Scripts { mut queue, running, proposed, .. } = std::mem::take(self);
+        for script in
+            std::iter::from_fn(|| queue.pop_if(&|_| true)).chain(running.into_iter().map(|(_, script)| script))
+        {
+            effects.reply(script.recipient, reply::shutting_down(cluster.id(), cluster.leader()));
+        }
+        for ProposedScript { script, .. } in proposed.into_values() {
+            effects.reply(script.recipient, reply::write_expired(cluster.leader()));
+        }
+    }
+}
+
+pub fn refuse_script(cluster: &ClusterState, recipient: Recipient, effects: &mut Effects) {
+    let message = format!(
+        "node {} runs no scripts: it has --scripts off, or was built without the feature scripts",
+        cluster.id()
+    );
+    effects.reply(recipient, Reply::refused(ErrorCode::BadArguments, message, cluster.leader()));
+}
+
+/// Nothing of the script has taken effect, so the next leader may run it.
+fn return_script(
+    cluster: &ClusterState,
+    forwarder: &mut Forwarder,
+    now: Moment,
+    script: OpenScript,
+    effects: &mut Effects,
+) {
+    forwarder.hold_or_return(cluster, now, script.recipient, Request::Script(script.call), effects);
+}
+
+fn answer_script(cluster: &ClusterState, script: &OpenScript, result: Answer, effects: &mut Effects) {
+    effects.reply(script.recipient, cluster.reply(result));
+}

@@ -1,0 +1,243 @@
+//! The key-value state, and how far this node has applied the log. Other threads read the state through [`SharedState`].
+//!
+//! | file | content |
+//! |---|---|
+//! | `replay` | hides the keys until a restarted node has caught up |
+
+pub(crate) mod replay;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, LogIndex, Revision, Role};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::users::UsersState;
+use raftkv_interthread::watch_index::{WatchMode, WatchStatus};
+use raftkv_kv::apply::AppliedEntry;
+use raftkv_kv::{Frozen, SnapshotAbout, Store, View};
+use raftkv_raft::StateDigest;
+
+use crate::access::auditing::AuditedCommands;
+use crate::cluster::ClusterState;
+use crate::cluster::availability::can_confirm_login;
+use crate::effects::Effects;
+use crate::state_machine::replay::StartupReplay;
+
+/// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.
+pub struct UnsettledEntry {
+    pub id: EntryId,
+    pub applied: AppliedEntry,
+    /// The audit log needs the final results.
+    pub audited: Option<AuditedCommands>,
+}
+
+/// The figures of the state after the last applied entry. The status shows them while the store is unsettled.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StateSummary {
+    pub revision: Revision,
+    pub keys: u64,
+    pub digest: u64,
+}
+
+impl StateSummary {
+    fn of(view: View<'_>) -> StateSummary {
+        StateSummary { revision: view.revision(), keys: view.len() as u64, digest: view.digest() }
+    }
+}
+
+pub struct StateMachine {
+    shared: Arc<SharedState>,
+    applied: LogIndex,
+    /// The latest time stamp in the applied entries.
+    applied_time_ms: u64,
+    unsettled: Option<Box<UnsettledEntry>>,
+    settled: StateSummary,
+    /// `None`: the node has caught up once since its start.
+    replay: Option<StartupReplay>,
+}
+
+impl StateMachine {
+    pub fn new(shared: Arc<SharedState>, replay: StartupReplay) -> StateMachine {
+        shared.watch_index.lock().publish(WatchStatus { mode: WatchMode::CatchingUp, ..WatchStatus::default() });
+        StateMachine {
+            shared,
+            applied: LogIndex::ZERO,
+            applied_time_ms: 0,
+            unsettled: None,
+            settled: StateSummary::default(),
+            replay: Some(replay),
+        }
+    }
+
+    pub fn shared(&self) -> &Arc<SharedState> {
+        &self.shared
+    }
+
+    /// Takes the read lock, so the caller must not hold the write lock.
+    pub fn store(&self) -> impl Deref<Target = Store> {
+        self.shared.served.store()
+    }
+
+    #[inline]
+    pub fn applied(&self) -> LogIndex {
+        self.applied
+    }
+
+    pub fn applied_time_ms(&self) -> u64 {
+        self.applied_time_ms
+    }
+
+    /// The revision after the last applied entry.
+    pub fn revision(&self) -> Revision {
+        self.settled.revision
+    }
+
+    pub fn summary(&self) -> StateSummary {
+        if self.is_settled() { StateSummary::of(self.store().view()) } else { self.settled }
+    }
+
+    pub fn data_bytes(&self) -> u64 {
+        self.shared.served.store().view().bytes()
+    }
+
+    /// The memory of the data and of the stored history.
+    pub fn data_and_history_bytes(&self) -> u64 {
+        let store = self.store();
+        store.view().bytes() + store.view().history().map_or(0, |history| history.stored_bytes())
+    }
+
+    pub fn has_had_users(&self) -> bool {
+        self.shared.served.access_changes() > 0
+    }
+
+    /// False while a long entry is partly applied.
+    #[inline]
+    pub fn is_settled(&self) -> bool {
+        self.unsettled.is_none()
+    }
+
+    /// The last entry that is wholly or partly applied.
+    pub fn last_begun(&self) -> LogIndex {
+        self.unsettled.as_ref().map_or(self.applied, |unsettled| unsettled.id.index)
+    }
+
+    /// Whether this node leads and has applied an entry of its own term. Its state then includes all earlier terms.
+    pub fn has_applied_own_entry(&self, cluster: &ClusterState) -> bool {
+        cluster.raft().role() == Role::Leader
+            && cluster.raft().term_at(self.applied) == Some(cluster.raft().term_and_leader().0)
+    }
+
+    /// Keeps the results of a partly applied entry until the store is settled.
+    pub fn suspend_entry(&mut self, entry: UnsettledEntry) {
+        self.unsettled = Some(Box::new(entry));
+    }
+
+    /// Continues the partly applied entry, and returns the entry once it is complete.
+    pub fn settle_some(&mut self, store: &mut Store) -> Option<UnsettledEntry> {
+        store.settle_some_of(self.unsettled.as_mut().and_then(|entry| entry.applied.results.last_mut()));
+        self.unsettled.take_if(|_| store.is_settled()).map(|entry| *entry)
+    }
+
+    /// Completes the partly applied entry and drops its results, because the node stops.
+    pub fn settle_all(&mut self) {
+        if self.unsettled.take().is_some() {
+            let mut locked = self.shared.served.write();
+            locked.store.settle();
+            self.report_gap(self.revision());
+        }
+    }
+
+    /// Counts the entry at `index` as applied. `view` is the state after the entry.
+    pub fn advance(&mut self, index: LogIndex, stamp_ms: u64, view: View<'_>) -> StateDigest {
+        self.applied = index;
+        self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
+        self.settled = StateSummary::of(view);
+        StateDigest { index, digest: self.settled.digest }
+    }
+
+    /// Continues after a snapshot, whose state is `view`.
+    pub fn reset_to(&mut self, about: &SnapshotAbout, view: View<'_>) {
+        self.applied = about.last.index;
+        self.applied_time_ms = about.cluster_time_ms;
+        self.settled = StateSummary::of(view);
+    }
+
+    /// Tells the watches that any key may change after the revision `before`. The caller holds the write lock during that change.
+    pub fn report_gap(&self, before: Revision) {
+        if holds(Guard::PollsWokenByInstall) {
+            self.shared.watch_index.lock().on_gap(before);
+        }
+    }
+
+    /// Removes the data, because another node's snapshot replaces them.
+    pub fn take_data(&mut self) -> Frozen {
+        let mut locked = self.shared.served.write();
+        self.report_gap(locked.store.view().revision());
+        let old = locked.store.take_data();
+        drop(locked);
+        // A read that is confirmed now must wait for the new state.
+        self.applied = LogIndex::ZERO;
+        old.freeze()
+    }
+
+    /// Whether only a confirmed read may see the keys.
+    #[inline]
+    pub fn is_replaying(&self) -> bool {
+        self.replay.is_some()
+    }
+
+    /// See [`StartupReplay::has_missed`].
+    pub fn has_missed(&self, index: LogIndex) -> bool {
+        self.replay.as_ref().is_some_and(|replay| replay.has_missed(index))
+    }
+
+    /// Call it before each turn applies entries, and after.
+    #[inline]
+    pub fn maybe_end_replay(&mut self, cluster: &ClusterState) {
+        if self.replay.take_if(|replay| replay.has_ended(cluster.raft(), self.applied)).is_some() {
+            self.shared.served.publish_level(cluster.level());
+            self.shared.served.publish_catching_up();
+            self.publish_users_state(cluster);
+        }
+    }
+
+    /// Publishes the time until which other threads may answer reads. This must be the last step of a turn, after all
+    /// its committed entries are applied. It must come before any message of the turn leaves, above all before a vote
+    /// for another node. Only a follower defers entries, and a follower has no lease.
+    pub fn publish_lease(&self, cluster: &ClusterState, effects: &Effects) {
+        let goes_on = !cluster.is_draining() && effects.fatal.is_none();
+        let until = cluster.raft().lease_until(self.applied).filter(|_| goes_on);
+        if cluster.is_draining() {
+            self.shared.status.publish_stopping();
+        }
+        let (term, leader) = cluster.raft().term_and_leader();
+        self.shared.status.publish_term(term);
+        if leader.is_some() {
+            self.shared.status.note_leader(term);
+        }
+        self.shared.served.publish_level(cluster.level());
+        self.publish_soundness(cluster);
+        self.shared.status.publish_leaderless(cluster.leaderless_since().filter(|_| leader.is_none()));
+        if until.is_some() || holds(Guard::LeaseGivenUp) {
+            self.shared.served.publish(until);
+        }
+    }
+
+    pub fn publish_soundness(&self, cluster: &ClusterState) {
+        self.shared.served.publish_soundness(
+            cluster.raft().diverged().is_none() && !cluster.raft().lacks_state() && !self.is_replaying(),
+        );
+    }
+
+    pub fn publish_users_state(&self, cluster: &ClusterState) {
+        let state = if self.is_replaying() || cluster.awaits_data() || cluster.raft().diverged().is_some() {
+            UsersState::Incomplete
+        } else if can_confirm_login(cluster) {
+            UsersState::Confirmable
+        } else {
+            UsersState::Unconfirmable
+        };
+        self.shared.status.users_state.set(state);
+    }
+}

@@ -1,0 +1,180 @@
+//! The rules by which a replica judges, when it may lack the latest ones.
+
+use std::sync::Arc;
+
+use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Secret};
+use raftkv_api::{Command, CommandKind, Envelope, Instruction, Routine, Watch, WatchPoll, WriteId};
+use raftkv_base::{Entry, HardState, SessionId};
+use raftkv_interthread::events::Requester;
+use raftkv_raft::LogTail;
+
+use super::*;
+use crate::AccessSettings;
+
+fn entry_of(index: u64, command: Command) -> Entry {
+    let envelope = Envelope { version: command.version(), cluster_time_ms: 0, date_ms: 0, commands: vec![command] };
+    entry(index, 2, EntryKind::Commands, raftkv_api::protobuf::encode_envelope(&envelope))
+}
+
+fn add_user(name: &str, roles: &[&str]) -> AccessChange {
+    let roles = roles.iter().map(|role| role.to_string()).collect();
+    AccessChange::AddUser(NewUser { name: name.into(), roles, ..NewUser::default() })
+}
+
+/// Entries 2 to 4: a put, the user root, and the start of authentication.
+fn history() -> Vec<Entry> {
+    let change = |change: AccessChange| CommandKind::Routine(Arc::new(Routine::new(change.into()))).into();
+    let commands =
+        [Command::of_write(put()), change(add_user("root", &["root"])), change(AccessChange::SetMode(AccessMode::On))];
+    (2..).zip(commands).map(|(index, command)| entry_of(index, command)).collect()
+}
+
+fn waiting_poll() -> Request {
+    let mut poll = WatchPoll::default();
+    poll.watch = Watch::key("k").from_revision(Revision(1));
+    poll.wait = limits::POLL_WAIT_MAX;
+    Request::Changes(Box::new(poll))
+}
+
+fn ask_as(rig: &mut Rig, user: &str, request: Request) -> Effects {
+    let caller =
+        rig.shared.served.access().identify_certificate(user).map_or(Caller::ANONYMOUS, |identity| identity.caller);
+    let origin = Origin { requester: Requester::local(caller), ..Origin::single(CLIENT, 99) };
+    rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO })
+}
+
+fn codes(effects: &Effects) -> Vec<Option<ErrorCode>> {
+    replies(effects).into_iter().map(|(_, reply)| code(reply)).collect()
+}
+
+#[test]
+fn a_node_shows_no_key_while_it_replays_the_time_before_authentication() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.ask(waiting_poll());
+    let mut entries = history();
+    let later = entries.split_off(1);
+    assert_eq!(codes(&rig.append(2, 2, (1, 1), entries, 4)), []);
+    assert_eq!((rig.replica.applied(), rig.shared.served.sound_revision()), (LogIndex(2), None));
+    assert!(!rig.replica.has_more_work());
+    assert_eq!(codes(&rig.append(2, 2, (2, 2), later, 4)), [Some(ErrorCode::LoginRequired)]);
+    assert_eq!(rig.shared.served.sound_revision(), Some(Revision(1)));
+}
+
+#[test]
+fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without() {
+    for count in [1, 2] {
+        let mut entries = vec![entry(1, 1, EntryKind::Members, members().encode())];
+        entries.extend(history().into_iter().take(count));
+        let (term_runs, last_index) =
+            (vec![(LogIndex(1), Term(1)), (LogIndex(2), Term(2))], LogIndex(entries.len() as u64));
+        let recovered = Recovered {
+            hard_state: HardState { term: Term(2), vote: None },
+            log: LogTail { term_runs, last_index, entries, ..LogTail::default() },
+            members: vec![(LogIndex(1), Arc::new(members()))],
+            ..Recovered::default()
+        };
+        let mut rig = Rig::recovered(recovered, 0);
+        rig.ask(waiting_poll());
+        assert_eq!(rig.shared.served.sound_revision(), None);
+        rig.engine.end_wait(Origin::single(CLIENT, 0).address);
+        rig.now = rig.engine.deadline().unwrap();
+        let ended = codes(&rig.tick());
+        assert_eq!(ended, [Some(ErrorCode::NoLeader)]);
+        assert!(rig.replica.is_idle());
+    }
+}
+
+fn change(rig: &mut Rig, change: AccessChange) {
+    rig.ask(Instruction::from(change).into());
+    assert_eq!(codes(&commit(rig)), [None]);
+}
+
+#[test]
+fn authentication_needs_certified_peers_also_within_a_session() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    change(&mut rig, add_user("root", &["root"]));
+    let enable = Request::from(Instruction::from(AccessChange::SetMode(AccessMode::On)));
+    let numbered = enable.clone().numbered(Some(WriteId { session: SessionId(1), number: 1, confirmed: 0 }));
+    for request in [enable, numbered] {
+        assert_eq!(codes(&rig.ask(request)), [Some(ErrorCode::BadArguments)]);
+    }
+}
+
+#[test]
+fn a_leader_without_a_lease_confirms_a_refusal_and_logs_nothing() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
+    for step in [add_user("root", &["root"]), add_user("ann", &[]), AccessChange::SetMode(AccessMode::On)] {
+        change(&mut rig, step);
+    }
+    let last = rig.replica.view().last;
+    let asked = ask_as(&mut rig, "ann", put());
+    assert_eq!((codes(&asked), rig.replica.view().last), (vec![], last));
+    let round = |event: &ToNet| match event {
+        ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
+        _ => None,
+    };
+    let round = asked.net.iter().find_map(round).expect("the leader asks the majority");
+    rig.receive(2, 2, Body::AppendAccepted { matched: last, round });
+    assert_eq!(
+        codes(&rig.receive(3, 2, Body::AppendAccepted { matched: last, round })),
+        [Some(ErrorCode::PermissionDenied)]
+    );
+
+    ask_as(&mut rig, "ann", put());
+    assert_eq!(codes(&rig.append(3, 3, (last.0, 2), Vec::new(), last.0)), [Some(ErrorCode::NoLeader)]);
+}
+
+#[test]
+fn two_changes_cannot_remove_the_last_logins_of_root_together_unless_it_has_a_certificate() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    let add =
+        |label: &str| AccessChange::AddToken { user: "root".into(), label: label.into(), digest: Secret::new(label) };
+    let remove = |label: &str| {
+        Request::from(Instruction::from(AccessChange::RemoveToken { user: "root".into(), label: label.into() }))
+    };
+    for step in [add_user("root", &["root"]), add("a"), add("b"), AccessChange::SetMode(AccessMode::Trial)] {
+        change(&mut rig, step);
+    }
+    assert_eq!(codes(&rig.ask(remove("a"))), []);
+    assert_eq!(codes(&rig.ask(remove("b"))), [Some(ErrorCode::Busy)]);
+    assert_eq!(codes(&commit(&mut rig)), [None]);
+    assert_eq!(codes(&rig.ask(remove("b"))), [Some(ErrorCode::BadArguments)]);
+    ask_as(&mut rig, "root", remove("b"));
+    assert_eq!(codes(&commit(&mut rig)), [None]);
+}
+
+#[test]
+fn a_follower_with_certificates_asks_its_leader_before_it_refuses_an_anonymous_client() {
+    for (certifies_peers, at_once) in [(false, vec![Some(ErrorCode::LoginRequired)]), (true, vec![])] {
+        let mut rig = Rig::start(0);
+        rig.replica = rig.replica.guarded(AccessSettings { certifies_peers, ..AccessSettings::default() });
+        rig.follow();
+        rig.append(2, 2, (1, 1), history(), 4);
+        assert_eq!(codes(&rig.ask(put())), at_once);
+    }
+}
+
+#[test]
+fn the_poll_of_a_missing_set_needs_a_login_first() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history(), 4);
+    let poll = raftkv_api::WatchSetCall { number: 1, ..Default::default() };
+    assert_eq!(codes(&rig.ask(Request::WatchSet(Box::new(poll)))), [Some(ErrorCode::LoginRequired)]);
+}
+
+#[test]
+fn a_trial_of_the_rules_counts_each_waiting_poll_that_lacks_a_right() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    let mut entries = history();
+    let trial = Routine::new(AccessChange::SetMode(AccessMode::Trial).into());
+    entries[2] = entry_of(4, CommandKind::Routine(Arc::new(trial)).into());
+    rig.append(2, 2, (1, 1), entries, 4);
+    for count in 1..=2 {
+        rig.ask(waiting_poll());
+        assert_eq!(rig.shared.access_counters.trial_refusals.load(std::sync::atomic::Ordering::Relaxed), count);
+    }
+}

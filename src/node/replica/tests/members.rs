@@ -1,0 +1,150 @@
+//! Changes of the members on a leader: the links to nodes that join or leave, their data directories, and new addresses.
+
+use std::time::Duration;
+
+use raftkv_api::{MemberChange, Request};
+use raftkv_base::InstanceId;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_interthread::events::FromNet;
+use raftkv_raft::Body;
+
+use crate::Effects;
+use crate::testing::{Rig, instance, link_up_with, node};
+
+/// A leader that has just appended node 6 as a learner, and the effects of that turn. The entry is not committed.
+fn with_learner() -> (Rig, Effects) {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for peer in 2..=5 {
+        rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0));
+    }
+    let change = MemberChange::Add { id: node(6), address: "h:6".into() };
+    let effects = rig.ask(Request::ChangeMembers { change, force: false });
+    (rig, effects)
+}
+
+/// The directory that the log names for node 6, after a tick and a commit of the whole log. `is_new`: node 6 has just
+/// connected, and its directory belonged to no cluster. `level`: that of its program.
+fn accepted(rig: &mut Rig, level: u32, is_new: bool) -> Option<InstanceId> {
+    let (peer, instance) = (node(6), instance(6));
+    rig.on_net(FromNet::LinkUp { peer, level, data_bytes_max: 0, instance, is_new });
+    rig.tick();
+    commit_all(rig);
+    let members = rig.replica.view().members;
+    members.get(peer).expect("node 6 is a learner").instance
+}
+
+fn commit_all(rig: &mut Rig) {
+    let matched = rig.replica.view().last;
+    for voter in [2, 3] {
+        rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
+    }
+}
+
+#[test]
+fn a_new_member_is_dialed_before_its_entry_is_committed() {
+    let (_, effects) = with_learner();
+    let known = effects.known_members.expect("the net thread gets the members");
+    assert!(known.members.get(node(6)).is_some() && known.index > known.committed, "{known:?}");
+}
+
+#[test]
+fn a_directory_that_was_used_before_is_not_taken_in() {
+    let (mut rig, _) = with_learner();
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, false), None, "the entry of the learner is not committed yet");
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, false), None);
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, true), Some(instance(6)));
+}
+
+#[test]
+fn a_removed_directory_is_not_taken_in_again_over_the_same_connection() {
+    let (mut rig, _) = with_learner();
+    accepted(&mut rig, PEER_PROTOCOL_LEVEL, false);
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, true), Some(instance(6)));
+    for change in [MemberChange::Remove { id: node(6) }, MemberChange::Add { id: node(6), address: "h:6".into() }] {
+        rig.ask(Request::ChangeMembers { change, force: false });
+        commit_all(&mut rig);
+    }
+    rig.tick();
+    commit_all(&mut rig);
+    assert_eq!(rig.replica.view().members.get(node(6)).expect("node 6 is a learner").instance, None);
+}
+
+#[test]
+fn a_node_whose_version_can_t_read_the_log_is_not_taken_in() {
+    let (mut rig, _) = with_learner();
+    accepted(&mut rig, PEER_PROTOCOL_LEVEL, false);
+    accepted(&mut rig, PEER_PROTOCOL_LEVEL, false);
+    assert_eq!(rig.replica.level(), PEER_PROTOCOL_LEVEL, "all members know it");
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL - 1, true), None);
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, true), Some(instance(6)));
+}
+
+/// The address of node 2 in the log of a new leader, some time after node 2 has answered at `new:2`.
+fn noted_after(time: Duration, is_announced: bool) -> String {
+    let mut rig = Rig::start(0);
+    for peer in 2..=5 {
+        rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0));
+    }
+    rig.on_net(FromNet::Moved { peer: node(2), address: "new:2".into(), is_announced });
+    rig.now = rig.now + time;
+    rig.lead();
+    rig.tick();
+    let members = rig.replica.view().members;
+    members.get(node(2)).expect("it is a member").address.to_string()
+}
+
+#[test]
+fn the_log_gets_a_new_address_when_the_member_has_answered_there_for_a_while() {
+    assert_eq!(noted_after(Duration::ZERO, true), "h:2");
+    assert_eq!(noted_after(Duration::from_secs(3), true), "new:2");
+    assert_eq!(noted_after(Duration::from_secs(3), false), "h:2", "it may be another name of the same address");
+}
+
+/// Its silence would otherwise keep the cluster from changing members for ever.
+#[test]
+fn a_member_that_was_never_heard_can_be_removed_and_then_the_level_rises() {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for peer in 2..=4 {
+        rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0));
+    }
+    let change = |id| Request::ChangeMembers { change: MemberChange::Remove { id: node(id) }, force: false };
+    let refused = rig.ask(change(4)).net;
+    assert!(format!("{refused:?}").contains("has not reached node 5 since it started"), "{refused:?}");
+    rig.ask(change(5));
+    for _ in 0..4 {
+        let matched = rig.replica.view().last;
+        for voter in [2, 3, 4] {
+            rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
+        }
+        rig.tick();
+    }
+    let members = rig.replica.view().members;
+    assert!(!members.is_joint() && members.get(node(5)).is_none(), "{members:?}");
+    assert_eq!(rig.replica.level(), PEER_PROTOCOL_LEVEL);
+}
+
+/// A leader that removes itself can commit the change only while the others still answer it.
+#[test]
+fn a_member_that_leaves_keeps_its_links_until_the_change_is_committed() {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for peer in 2..=5 {
+        rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0));
+    }
+    let mut known = Vec::new();
+    known.extend(
+        rig.ask(Request::ChangeMembers { change: MemberChange::Remove { id: node(5) }, force: false }).known_members,
+    );
+    for _ in 0..4 {
+        let matched = rig.replica.view().last;
+        for voter in [2, 3, 4] {
+            known.extend(rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 }).known_members);
+        }
+        known.extend(rig.tick().known_members);
+    }
+    let (last, before) = known.split_last().expect("the net thread gets the members");
+    assert!(last.members.get(node(5)).is_none(), "{last:?}");
+    assert!(before.len() > 1 && before.iter().all(|known| known.members.get(node(5)).is_some()), "{before:?}");
+}

@@ -1,0 +1,136 @@
+//! Fetches lost history from the peers, outside Raft, and answers their requests. Pure.
+//!
+//! The node asks one peer for one block at a time. After a refusal or a timeout it asks the next peer, with a growing pause.
+
+use std::time::Duration;
+
+use raftkv_api::incident::{HistoryCursor, PeerNote};
+use raftkv_base::{Moment, NodeId};
+use raftkv_interthread::events::ToNet;
+use raftkv_kv::{BlockRefusal, HistoryRefill, RefillProgress};
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::snapshots::freeze::last_of_sound_state;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::DataBudget;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause after a cancelled refill. The next one fetches all blocks again.
+const RESTART_PAUSE: Duration = Duration::from_secs(600);
+const STEP_ITEMS: usize = 2048;
+
+#[derive(Debug, Default)]
+pub struct HistoryRefiller {
+    refill: Option<Box<HistoryRefill>>,
+    request: Option<BlockRequest>,
+    /// Chooses the peer.
+    failures: usize,
+    pause: Duration,
+    paused_until: Moment,
+}
+
+#[derive(Debug)]
+struct BlockRequest {
+    peer: NodeId,
+    cursor: HistoryCursor,
+    deadline: Moment,
+    /// It waits here while the state is within a long command.
+    answer: Option<Vec<u8>>,
+}
+
+impl HistoryRefiller {
+    pub fn on_state_replaced(&mut self) {
+        self.cancel(Moment::ZERO);
+    }
+
+    /// Runs with every tick while the node has a confirmed loss.
+    pub fn maybe_begin(&mut self, state: &StateMachine, now: Moment) {
+        if self.refill.is_none() && now >= self.paused_until {
+            self.refill = Some(Box::new(HistoryRefill::new(state.store().view())));
+        }
+    }
+
+    /// Returns true if this is the awaited answer. [`HistoryRefiller::step`] uses it.
+    pub fn on_block(&mut self, peer: NodeId, cursor: HistoryCursor, block: Vec<u8>) -> bool {
+        let Some(request) = self.request.as_mut().filter(|asked| (asked.peer, asked.cursor) == (peer, cursor)) else {
+            return false;
+        };
+        request.answer = Some(block);
+        true
+    }
+
+    /// Runs with every tick, and after each answer.
+    pub fn step(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        budget: &DataBudget,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let Some(refill) = self.refill.as_ref().filter(|_| state.is_settled()) else { return };
+        if !budget.has_room_for_history(cluster, state, refill.added_bytes()) {
+            self.cancel(now + RESTART_PAUSE);
+        }
+        self.maybe_end_request(state, now);
+        let Some(refill) = self.refill.as_mut().filter(|_| self.request.is_none()) else { return };
+        let progress = refill.step(state.store().view(), STEP_ITEMS);
+        match progress {
+            RefillProgress::NeedsBlock(cursor) if now >= self.paused_until => self.ask(cluster, cursor, now, effects),
+            RefillProgress::NeedsBlock(_) | RefillProgress::Working => {}
+            RefillProgress::Ready => {
+                state.shared().served.write().store.take_refilled(refill);
+                log::info!("has fetched the lost history from the other members");
+                effects.is_history_refilled = true;
+            }
+            RefillProgress::Ended => self.refill = None,
+        }
+    }
+
+    fn maybe_end_request(&mut self, state: &StateMachine, now: Moment) {
+        let ended = self.request.take_if(|request| request.answer.is_some() || now >= request.deadline);
+        let Some((request, refill)) = ended.zip(self.refill.as_mut()) else { return };
+        let block = request.answer.ok_or(BlockRefusal::Unusable);
+        let result = block.and_then(|block| refill.add_block(state.store().view(), &block));
+        self.pause = match result {
+            Ok(()) => Duration::ZERO,
+            Err(BlockRefusal::Unusable) => (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            Err(BlockRefusal::OtherHistory) => {
+                log::warn!("the history of node {} does not lead to that of this node", request.peer);
+                RESTART_PAUSE
+            }
+        };
+        self.failures += usize::from(result.is_err());
+        self.paused_until = now + self.pause;
+    }
+
+    fn ask(&mut self, cluster: &ClusterState, cursor: HistoryCursor, now: Moment, effects: &mut Effects) {
+        let mut peers = cluster.peers().iter();
+        let Some((&peer, _)) = self.failures.checked_rem(peers.len()).and_then(|at| peers.nth(at)) else { return };
+        self.request = Some(BlockRequest { peer, cursor, deadline: now + ANSWER_TIMEOUT, answer: None });
+        effects.net.push(ToNet::Tell { to: Some(peer), note: PeerNote::HistoryWanted { sent: now, cursor } });
+    }
+
+    fn cancel(&mut self, paused_until: Moment) {
+        if let Some(refill) = &mut self.refill {
+            refill.cancel();
+        }
+        self.request = None;
+        self.pause = Duration::ZERO;
+        self.paused_until = paused_until;
+    }
+}
+
+/// The answer to [`PeerNote::HistoryWanted`].
+pub fn history_block_note(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    now: Moment,
+    cursor: HistoryCursor,
+) -> PeerNote {
+    let block = last_of_sound_state(cluster, state).and_then(|_| state.store().view().history_block(cursor));
+    PeerNote::HistoryBlock { sent: now, cursor, block: block.unwrap_or_default() }
+}

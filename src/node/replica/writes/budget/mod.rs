@@ -1,0 +1,488 @@
+//! How far the data may grow.
+//!
+//! All keys and values are in memory on every member. Without a bound, all members would run out of memory at the same
+//! time, and again at each start. So each member announces how much data it has memory for, and the leader keeps the data
+//! within the smallest of these numbers. A member that is down counts with its last announcement, because it needs the
+//! memory when it comes back. But no node stores the announcements: a leader knows only the members to which it has had a
+//! connection since its own start.
+//!
+//! | state | the leader refuses |
+//! |---|---|
+//! | the data have reached the budget | writes that add data |
+//! | the memory of a member is nearly full | writes that add data |
+//! | it is full, or nearly full while the member writes a snapshot | all puts |
+//!
+//! **The member with the least memory limits the others.** This differs from a full disk, which limits nobody while the
+//! other members are a majority. A node with a full disk waits, and continues when there is room. A node without memory is
+//! killed, and after a restart it is killed again when it loads the data. The cluster would lose this member for good, and
+//! stop with the next failure. Users learn about a refused put at once, and can delete keys.
+//!
+//! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
+//!
+//! `history` gives the history the room that the data leave. With a `quota`, the history stays, and counts like the data.
+//! `leases` judges the grants of leases.
+
+mod alarm;
+pub(crate) mod growth;
+pub(crate) mod history;
+mod leases;
+mod quota;
+
+use std::collections::BTreeMap;
+
+use raftkv_api::{Command, ErrorCode, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
+use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
+use raftkv_interthread::status::NodeCondition;
+
+use crate::cluster::ClusterState;
+use crate::defragmenter::Defragmenter;
+use crate::effects::Effects;
+use crate::limits::{
+    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
+    WATCH_SETS_BYTES_MAX, WATCH_SETS_DATA_PERCENT,
+};
+use crate::state_machine::StateMachine;
+use crate::writes::budget::alarm::SpaceAlarm;
+use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
+use crate::writes::budget::history::HistoryRoom;
+use crate::writes::budget::leases::{LeaseAdmission, LeaseRoom};
+use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
+use crate::writes::proposer::Proposer;
+
+/// The memory of this process, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUse {
+    pub resident: u64,
+    pub limit: u64,
+}
+
+impl MemoryUse {
+    pub fn is_tight(self) -> bool {
+        self.has_reached(MEMORY_TIGHT_PERCENT)
+    }
+
+    pub fn is_short(self) -> bool {
+        self.has_reached(MEMORY_SHORT_PERCENT)
+    }
+
+    fn without(self, bytes: u64) -> MemoryUse {
+        MemoryUse { resident: self.resident.saturating_sub(bytes), ..self }
+    }
+
+    fn has_reached(self, percent: u64) -> bool {
+        self.resident >= self.limit / 100 * percent
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct DataBudget {
+    /// The data for which this node has memory, in bytes. `None`: it sets no limit.
+    own: Option<u64>,
+    /// The last announcement of each peer. 0: an older version, which says nothing.
+    announced: BTreeMap<NodeId, u64>,
+    /// The smallest number of all members.
+    smallest: Option<SmallestLimit>,
+    /// This node's memory, if it is nearly full.
+    memory: Option<MemoryUse>,
+    /// The size of the data when this node learned that a member is short of memory.
+    grown_to: Option<u64>,
+    /// The limit on the data while it is near. `None`: no write has to be counted.
+    near_limit: Option<u64>,
+    /// The data have nearly reached the smallest number of all members.
+    is_nearly_full: bool,
+    /// A member has no memory for any put.
+    is_exhausted: bool,
+    reserved: Reserved,
+    leases: LeaseAdmission,
+    alarm: SpaceAlarm,
+    history: HistoryRoom,
+    /// `None`: the history gives way to the data.
+    quota_bytes: Option<u64>,
+    /// Each write has to be counted against the quota.
+    is_quota_near: bool,
+}
+
+/// The most by which the admitted writes of a turn may enlarge the data.
+#[derive(Clone, Copy, Debug)]
+pub struct AdmittedGrowth {
+    keys_bytes: u64,
+    leases_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SmallestLimit {
+    bytes: u64,
+    node: NodeId,
+    /// All members have announced the same number.
+    is_shared: bool,
+}
+
+impl DataBudget {
+    pub fn set_own_limit(&mut self, data_bytes_max: Option<u64>) {
+        self.own = data_bytes_max;
+    }
+
+    /// Keeps the history until a compaction. With `u64::MAX`, only the memory limits it.
+    pub fn set_quota(&mut self, quota_bytes: u64) {
+        self.quota_bytes = Some(quota_bytes);
+    }
+
+    pub fn has_quota(&self) -> bool {
+        self.quota_bytes.is_some()
+    }
+
+    fn quota_balance(&self, state: &StateMachine) -> Option<QuotaBalance> {
+        self.quota_bytes.map(|bytes| QuotaBalance::of(state.store().view(), bytes, self.smallest))
+    }
+
+    pub fn quota_room_bytes(&self, state: &StateMachine) -> Option<u64> {
+        self.quota_balance(state).map(|balance| balance.room_bytes())
+    }
+
+    pub fn publish_quota_usage(&self, state: &StateMachine) {
+        if let Some(balance) = self.quota_balance(state) {
+            state.shared().status.quota.publish(balance.usage());
+        }
+    }
+
+    /// The memory that no trim would free.
+    fn lasting_bytes(&self, state: &StateMachine) -> u64 {
+        if self.has_quota() { state.data_and_history_bytes() } else { state.data_bytes() }
+    }
+
+    /// Whether `bytes` exceed 1 % of the limit on the data.
+    pub fn is_much_memory(&self, bytes: u64) -> bool {
+        self.smallest.is_some_and(|smallest| bytes > smallest.bytes / 100)
+    }
+
+    pub fn history(&self) -> &HistoryRoom {
+        &self.history
+    }
+
+    pub fn history_mut(&mut self) -> &mut HistoryRoom {
+        &mut self.history
+    }
+
+    fn find_smallest(&self, me: NodeId, members: &Members) -> Option<SmallestLimit> {
+        let of = |id: NodeId| if id == me { self.own } else { self.announced.get(&id).copied().filter(|max| *max > 0) };
+        let (bytes, node) = members.voting().filter_map(|member| Some((of(member.id)?, member.id))).min()?;
+        Some(SmallestLimit { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
+    }
+
+    /// Whether a learner has memory for the present data. A voter limits them.
+    pub fn has_memory_for_data(&self, state: &StateMachine, learner: NodeId) -> bool {
+        let limit = self.announced.get(&learner).copied().filter(|max| *max > 0);
+        limit.is_none_or(|limit| self.lasting_bytes(state) < limit / 100 * DATA_WARNING_PERCENT)
+    }
+
+    /// Whether the data could double without danger.
+    pub fn has_room_for_a_copy(&self, state: &StateMachine) -> bool {
+        self.own.is_none_or(|bytes_max| self.lasting_bytes(state) + self.history.surplus_bytes() / 2 <= bytes_max / 3)
+    }
+
+    /// A small node must keep its memory for the data.
+    pub fn watch_sets_bytes_max(&self) -> usize {
+        let share = self.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
+        share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize
+    }
+
+    /// This node's memory is nearly full, or no longer.
+    pub fn on_memory(&mut self, memory: Option<MemoryUse>) {
+        self.memory = memory;
+    }
+
+    pub fn on_announced(&mut self, peer: NodeId, data_bytes_max: u64) {
+        self.announced.insert(peer, data_bytes_max);
+    }
+
+    /// This node's free memory. Every put needs memory while a frozen copy keeps the old record. Holes limit nobody,
+    /// unless the process would be killed before it has closed them. The same holds for a history that is about to give way.
+    fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
+        match self.memory {
+            Some(memory) if memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
+            Some(memory) if !memory.without(self.history.surplus_bytes()).is_short() => Space::Plenty,
+            Some(_) if has_copies => Space::Exhausted,
+            Some(_) if !defragmenter.expects_memory_back() => Space::Low,
+            _ => Space::Plenty,
+        }
+    }
+
+    /// Takes in the announcements and the memory of the members. Runs with every tick, so that writes cost nothing more
+    /// while the data are far from the limit.
+    pub fn update(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        defragmenter: &Defragmenter,
+        now: Moment,
+    ) {
+        self.smallest = self.find_smallest(cluster.id(), &cluster.raft().view().members);
+        let (bytes, has_copies) = {
+            let store = state.store();
+            (store.view().bytes(), store.has_copies())
+        };
+        cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
+        let worst = cluster.raft().short_of_memory(now).map(|(_, memory)| memory).max();
+        self.is_exhausted = worst == Some(Space::Exhausted);
+        self.grown_to = worst.map(|_| self.grown_to.unwrap_or(bytes));
+        if let Some(balance) = self.quota_balance(state) {
+            self.is_nearly_full = balance.is_nearly_full();
+            self.is_quota_near = balance.room_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
+            state.shared().status.quota.publish(balance.usage());
+            return;
+        }
+        let limits = [self.smallest.map(|smallest| smallest.bytes), self.grown_to];
+        let limit = limits.into_iter().flatten().min();
+        let is_nearly_full = |smallest: SmallestLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
+        self.is_nearly_full = self.smallest.is_some_and(is_nearly_full);
+        self.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
+    }
+
+    /// Answers `no_space` to the writes of this turn for which there is no memory.
+    pub fn refuse_growth(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> AdmittedGrowth {
+        let keys_bytes = self.refuse_puts(cluster, state, proposer, now, effects);
+        let mut admitted = AdmittedGrowth { keys_bytes, leases_bytes: 0 };
+        if proposer.has_grants() {
+            self.reserved.release(state.applied());
+            let room = self.lease_room(state, keys_bytes);
+            let mut leases = std::mem::take(&mut self.leases);
+            let why_full = || self.why_no_lease(cluster, state, now);
+            admitted.leases_bytes = leases.judge(cluster, state, room, proposer, effects, &why_full);
+            self.leases = leases;
+        }
+        admitted
+    }
+
+    /// The room that is left after the puts of this turn have taken `keys_bytes`.
+    fn lease_room(&self, state: &StateMachine, keys_bytes: u64) -> LeaseRoom {
+        let memory_bytes = self.smallest.map_or(u64::MAX, |smallest| smallest.bytes);
+        let room_bytes = if self.has_memory() {
+            self.quota_room_bytes(state).unwrap_or_else(|| memory_bytes.saturating_sub(state.data_bytes()))
+        } else {
+            0
+        };
+        LeaseRoom {
+            limit_bytes: memory_bytes.min(self.quota_bytes.unwrap_or(u64::MAX)),
+            free_bytes: room_bytes.saturating_sub(self.reserved.bytes + keys_bytes),
+        }
+    }
+
+    fn why_no_lease(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
+        let why = match self.quota_balance(state).filter(|_| self.has_memory()) {
+            Some(balance) => format!("{}; nothing was done; {}", balance.described(), balance.way_out()),
+            None => self.why_no_memory(cluster, state, now),
+        };
+        why + "; ending leases makes room too"
+    }
+
+    /// Returns the most by which the puts that are left may enlarge the data.
+    fn refuse_puts(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> u64 {
+        if self.is_quota_near {
+            return self.refuse_beyond_quota(cluster, state, proposer, now, effects);
+        }
+        let Some(limit) = self.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
+        self.reserved.release(state.applied());
+        let store = state.store();
+        let most = growth::bytes_max(proposer.commands(), store.view());
+        let mut room = Room { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
+        let is_exhausted = self.is_exhausted;
+        if room.has(most) && !is_exhausted {
+            return most;
+        }
+        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
+        if is_exhausted {
+            proposer.refuse_growing(&refusal, effects);
+        } else {
+            let mut refused_bytes = None;
+            proposer.refuse_if(&refusal, effects, |commands: &[Command]| {
+                let growth = DataGrowth::of(commands, store.view());
+                let is_refused = !room.take(&growth);
+                if is_refused {
+                    refused_bytes = refused_bytes.max(growth.added_bytes());
+                }
+                is_refused
+            });
+            drop(store);
+            if let Some(bytes) = refused_bytes {
+                self.raise_alarm(state, now, bytes);
+            }
+        }
+        room.reserved - self.reserved.bytes
+    }
+
+    /// Like [`DataBudget::refuse_puts`], for the data and the history together.
+    fn refuse_beyond_quota(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> u64 {
+        let refusal = |why| Reply::refused(ErrorCode::NoSpace, why, cluster.leader());
+        if !self.has_memory() {
+            proposer.refuse_growing(&refusal(self.why_no_memory(cluster, state, now)), effects);
+            return 0;
+        }
+        let balance = self.quota_balance(state).expect("only a quota can be near");
+        self.reserved.release(state.applied());
+        let free_bytes = balance.room_bytes().saturating_sub(self.reserved.bytes);
+        let store = state.store();
+        let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
+        let most = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
+        if most <= free_bytes && !self.alarm.has_refusal() {
+            return most;
+        }
+        let why = format!("a put has found no room: {}; nothing was done; {}", balance.described(), balance.way_out());
+        let mut taken_bytes = 0;
+        proposer.refuse_if(&refusal(why), effects, |commands| {
+            let bytes = growth_of(commands);
+            let is_admitted = bytes == 0 || self.alarm.admits(now, bytes, free_bytes - taken_bytes);
+            if is_admitted {
+                taken_bytes += bytes;
+            }
+            !is_admitted
+        });
+        if self.alarm.has_refusal() {
+            state.shared().status.conditions.publish(NodeCondition::Full, true);
+        }
+        taken_bytes
+    }
+
+    /// The entries up to `last` hold the admitted writes.
+    pub fn reserve(&mut self, last: LogIndex, growth: AdmittedGrowth) {
+        self.reserved.add(last, growth.keys_bytes + growth.leases_bytes);
+        self.leases.reserve(last, growth.leases_bytes);
+    }
+
+    fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
+        let worst = cluster.raft().short_of_memory(now).max_by_key(|(_, memory)| *memory);
+        match (worst, self.smallest) {
+            (Some((node, _)), _) if self.has_quota() => format!(
+                "the memory of node {node} is nearly full, and puts are refused; nothing was done; {COMPACTION_ADVICE}, or \
+                 give that node more memory"
+            ),
+            (Some((node, Space::Exhausted)), _) => format!(
+                "the memory of node {node} is nearly full, and only deletes are accepted; nothing was done; delete keys, \
+                 or give that node more memory"
+            ),
+            (Some((node, _)), _) => format!(
+                "the memory of node {node} is nearly full, and only writes that add no data are accepted; nothing was \
+                 done; delete keys, or give that node more memory"
+            ),
+            (None, Some(smallest)) => format!(
+                "there is no room for what the write adds: the data take {}, and the limit is {}; nothing was done; {}",
+                mebibytes(state.data_bytes()),
+                smallest.described(),
+                smallest.way_out()
+            ),
+            (None, None) => "the memory is nearly full; nothing was done; try again".to_string(),
+        }
+    }
+
+    /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
+    pub fn data_bytes_max(&self) -> u64 {
+        self.smallest.map_or(0, |smallest| smallest.bytes)
+    }
+
+    /// The memory of this node is nearly full.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.memory.is_some()
+    }
+
+    /// Whether the data have nearly reached the budget.
+    pub fn is_nearly_full(&self) -> bool {
+        self.is_nearly_full
+    }
+
+    /// A warning if the data have nearly reached the budget.
+    pub fn data_problem(&self, state: &StateMachine) -> Option<String> {
+        if let Some(balance) = self.quota_balance(state) {
+            return self.quota_problem(&balance);
+        }
+        let smallest = self.smallest.filter(|_| self.is_nearly_full())?;
+        let (data, limit, way_out) = (state.data_bytes(), smallest.described(), smallest.way_out());
+        let taken = mebibytes(data);
+        Some(match smallest.bytes.checked_sub(data) {
+            None | Some(0) => format!(
+                "the data take {taken} and have reached their limit, {limit}: writes that add data get no_space; {way_out}"
+            ),
+            // Another problem says that the memory limits the writes.
+            Some(_) if !self.has_memory() => format!("the data take {taken} of {limit}; {way_out}"),
+            Some(room) => format!(
+                "the data take {taken}, {} % of {limit}: there is room for {} more, and a write that adds more than that \
+                 gets no_space; {way_out}",
+                u128::from(data) * 100 / u128::from(smallest.bytes),
+                mebibytes(room)
+            ),
+        })
+    }
+
+    fn quota_problem(&self, balance: &QuotaBalance) -> Option<String> {
+        if balance.is_nearly_full() {
+            return Some(format!(
+                "{}, and puts get no_space at that limit; {}",
+                balance.described(),
+                balance.way_out()
+            ));
+        }
+        let advice = "once its cause is gone, etcdctl alarm disarm ends it";
+        self.alarm.has_refusal().then(|| format!("the alarm NOSPACE is raised, and {}; {advice}", balance.described()))
+    }
+
+    pub fn has_memory(&self) -> bool {
+        self.grown_to.is_none()
+    }
+
+    /// The members that are short of memory.
+    pub fn memory_problems(&self, cluster: &ClusterState, now: Moment) -> impl Iterator<Item = String> {
+        cluster.raft().short_of_memory(now).map(|(node, memory)| {
+            let what = match memory {
+                Space::Exhausted => "only deletes are accepted",
+                _ if self.has_quota() => "puts are refused",
+                _ => "writes that add data are refused",
+            };
+            let advice = if self.has_quota() { COMPACTION_ADVICE } else { "delete keys" };
+            match self.memory.filter(|_| node == cluster.id()) {
+                Some(MemoryUse { limit, .. }) => format!(
+                    "its memory is nearly full (the limit is {}), and {what}: {advice}, or give it more memory",
+                    mebibytes(limit)
+                ),
+                None => format!("the memory of node {node} is nearly full, and {what}"),
+            }
+        })
+    }
+}
+
+impl SmallestLimit {
+    fn described(&self) -> String {
+        format!("the {} for which {} has memory", mebibytes(self.bytes), self.owner())
+    }
+
+    fn owner(&self) -> String {
+        if self.is_shared { "every node".to_string() } else { format!("node {}", self.node) }
+    }
+
+    fn way_out(&self) -> String {
+        format!("delete keys, or give {} more memory and a larger --data-mib", self.owner())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! The room for puts while the history stays until a compaction. Pure.
+//!
+//! The history can't give way then, so each put needs room, also if it replaces a value. Two limits hold:
+//!
+//! | limit | counts the data and |
+//! |---|---|
+//! | the quota | the plain history since the last compaction, so the result does not depend on the compressor |
+//! | the limit on the data, which follows from the memory | the stored history |
+
+use raftkv_base::mebibytes;
+use raftkv_interthread::quota::QuotaUsage;
+use raftkv_kv::View;
+
+use crate::limits::DATA_WARNING_PERCENT;
+use crate::writes::budget::SmallestLimit;
+
+/// The quota and the memory, with their use at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QuotaBalance {
+    plain_bytes: u64,
+    quota_bytes: u64,
+    stored_bytes: u64,
+    memory: Option<SmallestLimit>,
+}
+
+fn is_most_of(bytes: u64, limit: u64) -> bool {
+    u128::from(bytes) * 100 >= u128::from(limit) * u128::from(DATA_WARNING_PERCENT)
+}
+
+impl QuotaBalance {
+    pub fn of(view: View<'_>, quota_bytes: u64, memory: Option<SmallestLimit>) -> QuotaBalance {
+        let history = view.history();
+        QuotaBalance {
+            plain_bytes: view.bytes()
+                + history.map_or(0, |history| history.plain_bytes_after(view.first_uncompacted())),
+            quota_bytes,
+            stored_bytes: view.bytes() + history.map_or(0, |history| history.stored_bytes()),
+            memory,
+        }
+    }
+
+    fn quota_room_bytes(&self) -> u64 {
+        self.quota_bytes.saturating_sub(self.plain_bytes)
+    }
+
+    /// The limit of the memory, if it leaves less room than the quota.
+    fn nearer_memory(&self) -> Option<SmallestLimit> {
+        self.memory.filter(|memory| memory.bytes.saturating_sub(self.stored_bytes) < self.quota_room_bytes())
+    }
+
+    pub fn room_bytes(&self) -> u64 {
+        self.nearer_memory().map_or(self.quota_room_bytes(), |memory| memory.bytes.saturating_sub(self.stored_bytes))
+    }
+
+    fn is_memory_nearly_full(&self) -> bool {
+        self.memory.is_some_and(|memory| is_most_of(self.stored_bytes, memory.bytes))
+    }
+
+    pub fn is_nearly_full(&self) -> bool {
+        is_most_of(self.plain_bytes, self.quota_bytes) || self.is_memory_nearly_full()
+    }
+
+    /// Alerts compare the two figures. So the limit shows the end of the memory once that end is near, and comes first.
+    pub fn usage(&self) -> QuotaUsage {
+        let limit_bytes = if self.is_memory_nearly_full() || self.quota_bytes == u64::MAX {
+            self.quota_bytes.min(self.plain_bytes.saturating_add(self.room_bytes()))
+        } else {
+            self.quota_bytes
+        };
+        QuotaUsage { used_bytes: self.plain_bytes, limit_bytes }
+    }
+
+    /// The use of the nearer limit, as a part of a sentence.
+    pub fn described(&self) -> String {
+        let (used_bytes, limit) = match self.nearer_memory() {
+            Some(memory) => (self.stored_bytes, memory.described()),
+            None => (self.plain_bytes, format!("the quota of {} bytes", self.quota_bytes)),
+        };
+        format!("the data and the history take {} of {limit}", mebibytes(used_bytes))
+    }
+
+    pub fn way_out(&self) -> String {
+        match self.nearer_memory() {
+            Some(memory) => format!("{COMPACTION_ADVICE}, or give {} more memory", memory.owner()),
+            None => format!("{COMPACTION_ADVICE}, or raise --quota-backend-bytes on all members"),
+        }
+    }
+}
+
+/// A delete alone frees nothing, because the history keeps the value.
+pub(super) const COMPACTION_ADVICE: &str = "delete unneeded keys and compact the history (etcdctl compact)";

@@ -1,0 +1,317 @@
+//! The writes in the log, until their entries are applied.
+//!
+//! A write is identified by the index and term of its entry and its place in the entry. The index alone is not enough, because
+//! another entry can replace it. The answer would then go to the wrong client.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use raftkv_api::{Answer, Error, Outcome, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, LeaseId, LogIndex, Moment, Term};
+use raftkv_interthread::events::ToNet;
+use raftkv_kv::{CommandResult, View};
+use raftkv_raft::Proposed;
+
+use crate::cluster::ClusterState;
+use crate::effects::{Effects, Recipient};
+use crate::reply;
+use crate::writes::lease_ends::LeaseEnds;
+use crate::writes::proposal::{Proposal, WriteKind};
+
+/// The writes of one request in a log entry.
+#[derive(Debug)]
+pub struct PendingWrite {
+    pub index: LogIndex,
+    pub term: Term,
+    /// The place of the request's first command in the entry.
+    pub place: usize,
+    /// The number of the request's commands.
+    pub length: usize,
+    pub kind: WriteKind,
+    /// Empty, or one element for each write of a run. A write with an error here has no command.
+    pub refusals: Box<[Option<Error>]>,
+    /// The leases that the request ends, each with the place of its command in the request.
+    pub ended_leases: Vec<(usize, LeaseId)>,
+    /// `None` after the answer `outcome_unknown`. The entry may still be applied.
+    pub recipient: Option<Recipient>,
+    pub deadline: Moment,
+}
+
+impl PendingWrite {
+    /// Whether a lease that the request has ended still has keys.
+    #[inline]
+    pub(super) fn awaits_keys(&self, view: View<'_>) -> bool {
+        self.ended_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
+    }
+
+    /// Step 8: builds the answer from the results of the request's commands, which it takes off `results`.
+    #[inline]
+    pub(super) fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
+        match self.kind {
+            WriteKind::Single => reply::of_command(results.next().expect("a request has a command")),
+            WriteKind::List => reply::of_list(results.take(self.length)),
+            WriteKind::Run if self.refusals.is_empty() => {
+                Ok(Outcome::Run(results.take(self.length).map(reply::of_command).collect()))
+            }
+            WriteKind::Run => {
+                let mut next = || reply::of_command(results.next().expect("an admitted write has a command"));
+                Ok(Outcome::Run(self.refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect()))
+            }
+        }
+    }
+}
+
+/// The net thread limits the number of writes.
+#[derive(Debug, Default)]
+pub struct PendingWrites {
+    /// Ascending by index and place. Truncation removes the last writes before new ones are added.
+    writes: VecDeque<PendingWrite>,
+    /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
+    /// take effect.
+    replaced: BTreeMap<(LogIndex, Term, usize), PendingWrite>,
+    lease_ends: LeaseEnds,
+    request_timeout: Duration,
+}
+
+impl PendingWrites {
+    pub fn new(request_timeout: Duration) -> PendingWrites {
+        PendingWrites { request_timeout, ..PendingWrites::default() }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.writes.is_empty() && self.replaced.is_empty() && self.lease_ends.is_idle()
+    }
+
+    /// The new entry `proposed` consists of `proposals`.
+    pub fn add_entry(&mut self, now: Moment, proposed: Proposed, proposals: impl Iterator<Item = Proposal>) {
+        let deadline = now + self.request_timeout;
+        let mut place = 0;
+        for proposal in proposals {
+            let write = proposal.into_pending(proposed, place, deadline);
+            place += write.length;
+            self.add_write(write);
+        }
+    }
+
+    fn add_write(&mut self, write: PendingWrite) {
+        if let Some(last) = self.writes.back() {
+            assert!((last.index, last.place) < (write.index, write.place), "writes wait in log order");
+        }
+        self.writes.push_back(write);
+    }
+
+    /// The entry of the last matching write, and the number of all writes of clients in that entry.
+    pub fn find(&self, is_sought: impl Fn(Recipient) -> bool) -> Option<(LogIndex, usize)> {
+        let index = self.writes.iter().rev().find(|write| write.recipient.is_some_and(&is_sought))?.index;
+        Some((index, self.writes.iter().filter(|write| write.index == index).map(|write| write.length).sum()))
+    }
+
+    /// Answers the writes in the applied entry `id`, and the writes that this entry completes or supersedes. `view` is the
+    /// state after the entry.
+    pub fn answer_entry(
+        &mut self,
+        cluster: &mut ClusterState,
+        id: EntryId,
+        results: Vec<CommandResult>,
+        view: View<'_>,
+        effects: &mut Effects,
+    ) {
+        let leader = cluster.leader();
+        let (count, mut results) = (results.len(), results.into_iter());
+        while results.len() > 0 {
+            let place = count - results.len();
+            let Some(write @ PendingWrite { recipient: Some(recipient), .. }) =
+                self.take_write(id.index, id.term, place)
+            else {
+                results.next();
+                continue;
+            };
+            if write.awaits_keys(view) {
+                let own_results = results.by_ref().take(write.length).collect();
+                self.lease_ends.hold(write, own_results, view);
+                continue;
+            }
+            let reply = Reply { result: write.answer(&mut results), leader: leader.clone() };
+            reply_after_commit_notice(cluster, recipient, reply, effects);
+        }
+        if !self.lease_ends.is_idle() {
+            for (recipient, result) in self.lease_ends.take_complete(view) {
+                reply_after_commit_notice(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
+            }
+        }
+        if self.replaced.is_empty() {
+            return;
+        }
+        for recipient in self.take_superseded(id.index, id.term) {
+            effects.reply(recipient, reply::write_replaced(cluster.id(), leader.clone()));
+        }
+    }
+
+    /// Whether a request may wait for the results of the entry at `index`, which is the next to be applied.
+    pub fn awaits(&self, index: LogIndex) -> bool {
+        self.writes.front().is_some_and(|front| front.index == index) || !self.replaced.is_empty()
+    }
+
+    /// Removes the write whose commands begin at `place` in the applied entry.
+    fn take_write(&mut self, index: LogIndex, term: Term, place: usize) -> Option<PendingWrite> {
+        let write = match self.writes.front() {
+            Some(front) if (front.index, front.place) == (index, place) => self.writes.pop_front()?,
+            _ => self.replaced.remove(&(index, term, place))?,
+        };
+        (write.term == term || !holds(Guard::ReplyByTerm)).then_some(write)
+    }
+
+    /// Another leader has replaced the entries from `index` on in this node's log. They may still take effect: a node
+    /// that has them may win an election before the new entries are committed, and then commits the old ones (figure 8
+    /// of the Raft paper). So their writes keep waiting.
+    pub fn on_truncated(&mut self, index: LogIndex) {
+        let keep = self.writes.partition_point(|write| write.index < index || !holds(Guard::ReplyByTerm));
+        let replaced = self.writes.drain(keep..).filter(|write| write.recipient.is_some());
+        self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.place), write)));
+    }
+
+    /// Removes the replaced writes that can no longer take effect after the entry (`index`, `term`) is applied. Either
+    /// this entry has their place, or it has a later term, and terms never go down in a log.
+    pub fn take_superseded(&mut self, index: LogIndex, term: Term) -> Vec<Recipient> {
+        let superseded =
+            |at: &(LogIndex, Term, usize)| if at.0 > index { at.1 < term } else { (at.0, at.1) != (index, term) };
+        self.replaced.extract_if(.., |at, _| superseded(at)).filter_map(|(_, write)| write.recipient).collect()
+    }
+
+    /// Removes the writes up to `index`. A snapshot includes their entries, or those that have replaced them.
+    pub fn take_included(&mut self, index: LogIndex) -> Vec<Recipient> {
+        let included = self.writes.partition_point(|write| write.index <= index);
+        let replaced = self.replaced.extract_if(.., |at, _| at.0 <= index).map(|(_, write)| write);
+        self.writes.drain(..included).chain(replaced).filter_map(|write| write.recipient).collect()
+    }
+
+    /// Removes the recipients of the writes that have reached their deadline.
+    pub fn take_expired(&mut self, now: Moment) -> Vec<Recipient> {
+        let mut expired = Vec::new();
+        for write in self.writes.iter_mut().take_while(|write| write.deadline <= now) {
+            expired.extend(write.recipient.take());
+        }
+        let replaced = self.replaced.extract_if(.., |_, write| write.deadline <= now);
+        expired.extend(replaced.filter_map(|(_, write)| write.recipient));
+        expired.extend(self.lease_ends.take_expired(now));
+        expired
+    }
+}
+
+/// The node that has forwarded a write can then apply it before its client reads there.
+#[inline(always)]
+fn reply_after_commit_notice(cluster: &mut ClusterState, recipient: Recipient, reply: Reply, effects: &mut Effects) {
+    if let Recipient::Peer { from, .. } = recipient {
+        effects.net.extend(cluster.raft_mut().commit_notice(from).map(|message| ToNet::Send { message }));
+    }
+    effects.reply(recipient, reply);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{client, put};
+
+    fn write(index: u64, term: u64, place: usize, sequence: u64) -> PendingWrite {
+        let proposed = Proposed { index: LogIndex(index), term: Term(term) };
+        Proposal::new(Term(term), client(sequence), put()).into_pending(proposed, place, Moment(index))
+    }
+
+    /// The recipient of the write, and the number of its commands.
+    fn take(waiting: &mut PendingWrites, index: LogIndex, term: Term, place: usize) -> Option<(Recipient, usize)> {
+        waiting.take_write(index, term, place).and_then(|write| Some((write.recipient?, write.length)))
+    }
+
+    fn one(sequence: u64) -> Option<(Recipient, usize)> {
+        Some((client(sequence), 1))
+    }
+
+    #[test]
+    fn an_overwritten_index_never_answers_the_client_of_the_old_entry() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 1, 0, 50));
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(2), 0), None);
+        assert!(waiting.is_idle());
+    }
+
+    #[test]
+    fn commands_of_one_entry_answer_their_own_clients() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 1, 0, 50));
+        waiting.add_write(write(5, 1, 1, 51));
+        assert_eq!(take(&mut waiting, LogIndex(4), Term(1), 0), None);
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 0), one(50));
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 1), one(51));
+    }
+
+    #[test]
+    fn a_list_is_found_at_its_first_command_and_nowhere_else() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(PendingWrite { kind: WriteKind::List, length: 3, ..write(5, 1, 0, 50) });
+        waiting.add_write(write(5, 1, 3, 51));
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 0), Some((client(50), 3)));
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 1), None);
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 3), one(51));
+    }
+
+    #[test]
+    fn a_replaced_write_waits_until_a_later_term_is_committed_at_or_before_its_place() {
+        let mut waiting = PendingWrites::default();
+        for index in 3..7 {
+            waiting.add_write(write(index, 2, 0, index));
+        }
+        waiting.on_truncated(LogIndex(5));
+        waiting.add_write(write(5, 4, 0, 99));
+        assert_eq!(take(&mut waiting, LogIndex(3), Term(2), 0), one(3));
+        assert_eq!(waiting.take_superseded(LogIndex(3), Term(2)), []);
+        assert_eq!(take(&mut waiting, LogIndex(4), Term(2), 0), one(4));
+        assert_eq!(waiting.take_superseded(LogIndex(4), Term(2)), []);
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(4), 0), one(99));
+        assert_eq!(waiting.take_superseded(LogIndex(5), Term(4)), [client(5), client(6)]);
+        assert!(waiting.is_idle());
+    }
+
+    #[test]
+    fn an_entry_of_an_earlier_term_supersedes_only_its_own_place() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 3, 0, 50));
+        waiting.add_write(write(6, 3, 0, 60));
+        waiting.on_truncated(LogIndex(5));
+        assert_eq!(waiting.take_superseded(LogIndex(5), Term(2)), [client(50)]);
+        assert_eq!(waiting.take_superseded(LogIndex(6), Term(4)), [client(60)]);
+    }
+
+    #[test]
+    fn a_replaced_write_that_comes_back_and_is_committed_answers_its_client() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 2, 0, 50));
+        waiting.add_write(write(5, 2, 1, 51));
+        waiting.on_truncated(LogIndex(4));
+        assert_eq!(waiting.take_superseded(LogIndex(4), Term(1)), []);
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(2), 0), one(50));
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(2), 1), one(51));
+        assert!(waiting.is_idle());
+    }
+
+    #[test]
+    fn a_replaced_write_expires_like_any_other() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 2, 0, 50));
+        waiting.on_truncated(LogIndex(5));
+        assert_eq!(waiting.take_expired(Moment(4)), []);
+        assert_eq!(waiting.take_expired(Moment(5)), [client(50)]);
+        assert!(waiting.is_idle());
+    }
+
+    #[test]
+    fn an_expired_write_keeps_its_place_but_is_answered_once() {
+        let mut waiting = PendingWrites::default();
+        waiting.add_write(write(5, 1, 0, 50));
+        waiting.add_write(write(6, 1, 0, 60));
+        assert_eq!(waiting.take_expired(Moment(5)), [client(50)]);
+        assert_eq!(waiting.take_expired(Moment(5)), []);
+        assert_eq!(take(&mut waiting, LogIndex(5), Term(1), 0), None);
+        assert_eq!(take(&mut waiting, LogIndex(6), Term(1), 0), one(60));
+    }
+}

@@ -1,0 +1,261 @@
+//! The core of a node: its consensus, background and wal threads, and the channels between them. A node that keeps
+//! nothing has no wal thread.
+//!
+//! `start` connects the core to the network, and `embedded` to a router in memory.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::Receiver;
+use raftkv_api::access::Secret;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{LogIndex, Members, Moment, Random};
+use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
+use raftkv_metrics::Stages;
+use raftkv_raft::Recovered;
+use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
+use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
+use raftkv_tls::TlsMode;
+use raftkv_workers::background::images::Images;
+use raftkv_workers::background::report::Reporter;
+use raftkv_workers::background::scrubbing::Scrubber;
+use raftkv_workers::background::slow_log::SlowLog;
+use raftkv_workers::background::snapshotting::Snapshotter;
+use raftkv_workers::background::{Background, BackgroundEvent, BackgroundLoop};
+use raftkv_workers::consensus::{CompressionPolicy, Consensus, ConsensusEvent, ConsensusLoop};
+use raftkv_workers::end::{End, ShutdownHandle, spawn};
+use raftkv_workers::event_sink::Channels;
+use raftkv_workers::host::machine::Fact;
+use raftkv_workers::host::memory::MemoryWatch;
+use raftkv_workers::passwords::{PasswordWorker, random_bytes};
+use raftkv_workers::scripts::ScriptWorker;
+use raftkv_workers::wal::{WalEvent, WalLoop, WalWork};
+
+use super::settings::facts::settings_of;
+use super::settings::{MoreSettings, Tuning};
+
+/// Everything that a core needs at its start.
+pub struct CoreParts {
+    pub tuning: Tuning,
+    pub more: MoreSettings,
+    /// Also names the node and its cluster.
+    pub data_dir: DataDir,
+    /// See [`raftkv_raft::Config::bootstrap`].
+    pub bootstrap: Members,
+    /// Must differ between the starts of a node: see [`ReplicaConfig::raft`].
+    pub seed: u64,
+    /// The data is lost when the node ends. The core then has no wal thread, which triples the rate of writes compared
+    /// with a log on a disk in memory.
+    pub is_volatile: bool,
+    /// The consensus thread calls this function after each change of the role or the leader. It must not block.
+    pub on_role_change: Box<dyn Fn() + Send>,
+    /// The settings of the network, for reports. Empty in an embedded cluster.
+    pub network: Vec<Fact>,
+    /// A node that is alone waits this long for signs of another cluster, before it leads.
+    pub peers_awaited: Duration,
+}
+
+impl CoreParts {
+    /// The state of the consensus thread, from the recovered log and the loaded snapshot.
+    fn consensus(
+        &self,
+        recovered: Recovered,
+        state: Option<LoadedState>,
+        shared: Arc<SharedState>,
+        peer_credit: PeerCredit,
+        now: Moment,
+    ) -> Consensus {
+        let CoreParts { tuning, more, data_dir, .. } = self;
+        let config = ReplicaConfig {
+            retires_ids: more.tls.is_some()
+                || more.split_tls.as_ref().is_some_and(|tls| tls.has_node_names(data_dir.node())),
+            raft: tuning.raft_config(data_dir.node(), data_dir.instance(), self.bootstrap.clone(), self.seed),
+            cluster_name: data_dir.cluster_name(),
+            cluster: data_dir.cluster_id(),
+            request_timeout: tuning.request_timeout,
+            level: PEER_PROTOCOL_LEVEL,
+            state,
+            shared: Arc::clone(&shared),
+        };
+        let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
+        let replica = replica.retaining(more.retention).beginning_at_revision_one(more.begins_at_revision_one);
+        let replica = replica.running_scripts(more.interpreter.is_some()).placing_leader(more.leader_priority);
+        let replica = replica.dated_by(|_| raftkv_clock::unix_ms(std::time::SystemTime::now()));
+        let replica = replica.named(more.named_member.as_ref().map(|member| member.settings.clone()));
+        let replica = replica.awaiting_peers(now + self.peers_awaited).guarded(AccessSettings {
+            secret: Secret::new(random_bytes::<32>()),
+            rescue_password: more.rescue_password.clone(),
+            certifies_peers: match &more.split_tls {
+                Some(tls) => tls.certifies_peers(),
+                None => more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+            },
+            unverified_peers: more.split_tls.as_ref().map(|tls| tls.unverified_peers).unwrap_or_default(),
+            certifies_users: more.split_tls.as_ref().is_some_and(|tls| tls.certifies_users()),
+            audit: more.audit_scope,
+            audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
+        });
+        let history_bytes_max = if more.retention.is_some() { u64::MAX } else { more.history.bytes_max };
+        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now)
+            .volatile(self.is_volatile)
+            .compressing(shared, CompressionPolicy::for_history_of(history_bytes_max))
+    }
+}
+
+/// A recovered log, before any thread runs. So a failed recovery is an error of the start.
+pub struct OpenedCore {
+    parts: CoreParts,
+    log: OpenedLog,
+    pub wakes: wake_cost::SpinDecision,
+    pub inbox: InboxSender<ConsensusEvent>,
+    receiver: Inbox<ConsensusEvent>,
+    /// The applied state, for readers on other threads.
+    pub shared: Arc<SharedState>,
+    /// `None`: the node does not measure the stages of requests.
+    pub stages: Option<Arc<Stages>>,
+}
+
+impl OpenedCore {
+    /// Recovers the log, and makes everything in it durable again. Calls `progress` for each batch that it has read.
+    pub fn open(parts: CoreParts, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedCore, OpenError> {
+        let CoreParts { tuning, data_dir, .. } = &parts;
+        let wakes = wake_cost::choose(tuning.spin);
+        let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
+        let log = data_dir.open_log(tuning.wal_settings(), progress)?;
+        let (inbox, receiver) = inbox(wakes.spin());
+        let shared = Arc::new(SharedState { call_limits: parts.more.call_limits, ..SharedState::default() });
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, stages })
+    }
+
+    pub fn report(&self) -> &RecoveryReport {
+        &self.log.report
+    }
+
+    /// The members according to the log. `None` before the cluster has formed.
+    pub fn members(&self) -> Option<&Members> {
+        self.log.recovered.members.last().map(|(_, members)| &**members)
+    }
+
+    /// The members with which the node starts. Those in the options count only if the log names none.
+    pub fn known_members(&self) -> KnownMembers {
+        let (index, members) = match self.log.recovered.members.last() {
+            Some((index, members)) => (*index, Arc::clone(members)),
+            None => (LogIndex::ZERO, Arc::new(self.parts.bootstrap.clone())),
+        };
+        let recovered = &self.log.recovered;
+        let committed = recovered.members.iter().rfind(|(index, _)| *index <= recovered.applied);
+        KnownMembers { members, index, committed: committed.map_or(LogIndex::ZERO, |(index, _)| *index) }
+    }
+
+    /// Starts the threads.
+    pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
+        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, shared, stages } = self;
+        let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
+        let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
+        let consensus = parts.consensus(recovered, state, Arc::clone(&shared), peer_credit, now);
+        let CoreParts { tuning, more, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
+        let (to_wal, wal_inbox) = inbox(wakes.spin());
+        let (to_background, background_inbox) = inbox(Spin::OFF);
+        let (shutdown, ended) = ShutdownHandle::new();
+        let scrubber = Scrubber::new(tuning.scrub_interval, now).after(report.damaged.len());
+        if !report.damaged.is_empty() {
+            to_consensus.send(ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
+        }
+        let exits = |on_role_change| Channels {
+            to_consensus: to_consensus.clone(),
+            to_wal: to_wal.clone(),
+            to_background: to_background.clone(),
+            to_net: to_net.clone(),
+            passwords: PasswordWorker::new(format!("passwords-{id}"), shutdown.clone()),
+            scripts: more
+                .interpreter
+                .map(|new| ScriptWorker::new(format!("scripts-{id}"), shutdown.clone(), shared.clone(), new)),
+            audit: more.audit_sink.clone(),
+            on_role_change,
+        };
+        let consensus = ConsensusLoop {
+            consensus: consensus.measured(stages.clone()),
+            inbox: receiver,
+            exits: exits(on_role_change),
+            shutdown: shutdown.clone(),
+        };
+        let reporter = Reporter::new(&data_dir, [network, settings_of(&tuning, &more)].concat(), now);
+        let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
+        let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
+        let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);
+        let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, shared.clone(), more.slow_threshold));
+        let background = background.explaining(slow_log);
+        let background = BackgroundLoop {
+            background: background.watching(MemoryWatch::new(more.memory_bytes_max)).answering(images, reporter),
+            inbox: background_inbox,
+            exits: exits(Box::new(|| {})),
+            shutdown: shutdown.clone(),
+        };
+        let mut threads = vec![
+            spawn(format!("background-{id}"), shutdown.clone(), move || background.run())?,
+            spawn(format!("consensus-{id}"), shutdown.clone(), move || consensus.run())?,
+        ];
+        if !is_volatile {
+            let wal = WalLoop {
+                work: WalWork::new(wal).measured(stages.clone()),
+                inbox: wal_inbox,
+                exits: exits(Box::new(|| {})),
+                shutdown: shutdown.clone(),
+            };
+            threads.push(spawn(format!("wal-{id}"), shutdown.clone(), move || wal.run())?);
+        }
+        Ok(Core { inbox: to_consensus, to_wal, to_background, shutdown, ended, threads, stages })
+    }
+}
+
+/// The running threads.
+pub struct Core {
+    pub inbox: InboxSender<ConsensusEvent>,
+    to_wal: InboxSender<WalEvent>,
+    to_background: InboxSender<BackgroundEvent>,
+    /// For other threads that may have to end the node.
+    pub shutdown: ShutdownHandle,
+    pub ended: Receiver<End>,
+    threads: Vec<JoinHandle<()>>,
+    pub stages: Option<Arc<Stages>>,
+}
+
+impl Core {
+    /// Waits until the node ends, and then until the wal has finished its queue.
+    pub fn wait(&mut self) -> End {
+        let end = self.ended.recv().unwrap_or(End::Stopped);
+        self.join(WalEvent::Stop);
+        end
+    }
+
+    /// Ends all threads as a kill would. The wal does not write the rest of its queue.
+    pub fn abandon(&mut self) {
+        self.join(WalEvent::Abandon);
+    }
+
+    fn join(&mut self, last: WalEvent) {
+        self.inbox.send(ConsensusEvent::Abandon);
+        self.to_wal.send(last);
+        self.to_background.send(BackgroundEvent::Stop);
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                log::error!("a thread of this node has panicked");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_panics_ends_the_node() {
+        let (shutdown, ended) = ShutdownHandle::new();
+        let thread = spawn("wal-7".to_string(), shutdown, || panic!("as a test")).unwrap();
+        assert!(thread.join().is_err());
+        assert_eq!(ended.try_recv(), Ok(End::Io("the thread wal-7 has panicked".to_string())));
+    }
+}

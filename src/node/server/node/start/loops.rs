@@ -1,0 +1,153 @@
+//! The event loops of a node, and the way from consensus to them. Each port has one loop, unless the operator asks for more.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+
+use raftkv_interthread::events::{KnownMembers, LoopId, Outbox, ToNet};
+use raftkv_net::{LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
+use raftkv_threads::{InboxSender, Spin};
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::end::{End, ShutdownHandle, spawn};
+
+use super::{Node, NodeError, ToConsensus};
+
+/// The loops of one port before they run, in the order of their ids.
+pub struct PortLoops {
+    nets: Vec<Net>,
+    pub mailboxes: Vec<Mailbox>,
+}
+
+impl PortLoops {
+    /// `first` gets further loops if there are several `client_loops`.
+    pub fn new(
+        mut first: (Net, Mailbox),
+        client_loops: usize,
+        consensus: &InboxSender<ConsensusEvent>,
+    ) -> io::Result<PortLoops> {
+        let further = first.0.add_loops(client_loops, || ToConsensus::boxed(consensus))?;
+        let (nets, mailboxes) = [first].into_iter().chain(further).unzip();
+        Ok(PortLoops { nets, mailboxes })
+    }
+
+    /// The mailboxes of the node's own port.
+    pub fn own_mailboxes(&self) -> Mailboxes {
+        let first_with_clients = self.nets.iter().position(Net::serves_clients).expect("some loop serves clients");
+        Mailboxes { own: self.mailboxes.clone(), first_with_clients, http: OnceLock::new() }
+    }
+
+    /// The names of the threads begin with `name`. Without one of its loops, the node must end.
+    pub fn spawn(self, name: &str, shutdown: &ShutdownHandle) -> io::Result<Vec<JoinHandle<io::Result<()>>>> {
+        let mut client_loops = 0;
+        let spawn_one = |net: Net| {
+            let name = match net.role() {
+                None | Some(LoopRole::First) => name.to_string(),
+                Some(LoopRole::Handshakes) => format!("{name}-tls"),
+                Some(LoopRole::Clients) => {
+                    client_loops += 1;
+                    format!("{name}-c{client_loops}")
+                }
+            };
+            let on_failure = shutdown.clone();
+            let report = move |error: &io::Error| on_failure.end(End::Io(format!("the network loop failed: {error}")));
+            spawn(name, shutdown.clone(), move || net.run().inspect_err(report))
+        };
+        self.nets.into_iter().map(spawn_one).collect()
+    }
+}
+
+pub struct Mailboxes {
+    /// Those of the node's own port.
+    pub own: Vec<Mailbox>,
+    /// From this place on, the loops of `own` serve clients.
+    first_with_clients: usize,
+    pub http: OnceLock<Vec<Mailbox>>,
+}
+
+impl Outbox for Mailboxes {
+    fn send_all(&self, events: &mut Vec<ToNet>) {
+        match (&self.own[..], self.http.get()) {
+            ([only], None) => raftkv_net::send_all(only, events),
+            (_, http) => self.sort_and_send(events, http.map_or(&[], Vec::as_slice)),
+        }
+    }
+}
+
+impl Mailboxes {
+    fn sort_and_send(&self, events: &mut Vec<ToNet>, http: &[Mailbox]) {
+        // For each port, one bit for each loop that has got a message.
+        let (ports, mut written) = ([&self.own[..], http], [0_u128; 2]);
+        let mut put = |LoopId(id): LoopId, event| {
+            let (port, place) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
+            ports[usize::from(port)][usize::from(place)].put(LoopMessage::Event(event));
+            written[usize::from(port)] |= 1 << place;
+        };
+        for event in events.drain(..) {
+            match &event {
+                ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
+                ToNet::WatchSignal(engine) => put(LoopId(engine.0 as u8), event),
+                ToNet::Notices(notices) if self.own.len() > 1 => {
+                    for place in self.first_with_clients..self.own.len() {
+                        put(LoopId(place as u8), ToNet::Notices(notices.clone()));
+                    }
+                }
+                ToNet::Dismiss(dismissal) => {
+                    for mailbox in ports.into_iter().flatten() {
+                        mailbox.send(LoopMessage::Event(ToNet::Dismiss(*dismissal)));
+                    }
+                }
+                _ => put(LoopId::FIRST, event),
+            }
+        }
+        // The first loop comes first, because it has the messages for peers.
+        for (mailboxes, mut places) in ports.into_iter().zip(written) {
+            while places != 0 {
+                mailboxes[places.trailing_zeros() as usize].ring();
+                places &= places - 1;
+            }
+        }
+    }
+
+    pub fn stop_all(&self) {
+        for mailbox in self.http.get().into_iter().flatten().chain(&self.own) {
+            mailbox.send(LoopMessage::Event(ToNet::Stop));
+        }
+    }
+}
+
+impl Node {
+    /// Starts the loops of the HTTP port. Call this once at most.
+    #[doc(hidden)]
+    pub fn serve_multiplexed(&mut self, settings: MultiplexedSettings) -> Result<(), NodeError> {
+        let MultiplexedSettings { listeners, limits, counters, open } = settings;
+        let failed = |source| super::io("the HTTP thread can't be started", source);
+        let config = NetConfig {
+            me: Me { known: KnownMembers::default(), ..self.me.clone() },
+            optional_addresses: Vec::new(),
+            listeners: Vec::new(),
+            tls: self.access.tls.clone(),
+            split_tls: None,
+            limits,
+            spin: Spin::OFF,
+            seed: 0,
+            shared: Arc::clone(&self.shared),
+            clock: raftkv_clock::now,
+            stages: self.access.stages.clone(),
+        };
+        let entrance = self.core.inbox.clone();
+        // Both ports have the same number of loops.
+        let draining = AtomicUsize::new(self.mailboxes.own.len());
+        let after_drain = Arc::new(move || {
+            if draining.fetch_sub(1, Ordering::Relaxed) == 1 {
+                entrance.send(ConsensusEvent::Stop);
+            }
+        });
+        let (port, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
+        let first = Net::multiplexed(config, listeners, open, port, to_consensus, after_drain).map_err(failed)?;
+        let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
+        assert!(self.mailboxes.http.set(loops.mailboxes.clone()).is_ok(), "a node has one HTTP port");
+        self.loops.extend(loops.spawn("http", &self.core.shutdown).map_err(failed)?);
+        Ok(())
+    }
+}

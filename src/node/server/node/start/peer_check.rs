@@ -1,0 +1,141 @@
+//! The thread `peer check`. It runs only in a cluster of one node whose options name other nodes, and asks these for their cluster.
+//!
+//! Such a node has no links, because its log names no other members. The replica decides what an answer means
+//! (`replica/cluster/wrong_cluster.rs`). The thread ends when the cluster gets a second member.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use raftkv_api::{ErrorCode, Status};
+use raftkv_base::LogIndex;
+use raftkv_base::url::Url;
+use raftkv_client::{Client, ClientSettings, Patience};
+use raftkv_interthread::events::{ClusterSign, FromNet, OtherCluster};
+use raftkv_net::{MemberQuery, QueryAnswer, SharedRoster};
+use raftkv_threads::InboxSender;
+use raftkv_tls::Certificates;
+use raftkv_workers::consensus::ConsensusEvent;
+
+/// Time limit for one question.
+const ATTEMPT: Duration = Duration::from_secs(1);
+/// Pause between two questions to one peer. Nodes that start at the same time must notice each other before they lead.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause grows to this length while the node runs.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The threads, one for each peer, so that a silent address delays no other.
+pub struct PeerCheck {
+    ends: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+/// The facts about this node that each checking thread needs.
+#[derive(Clone)]
+pub struct CheckedNode {
+    pub cluster_name: String,
+    pub roster: SharedRoster,
+    pub certificates: Option<Certificates>,
+    pub to_consensus: InboxSender<ConsensusEvent>,
+}
+
+/// A node in the options, and the way to ask it.
+pub enum CheckedPeer {
+    /// As a client, which all versions understand.
+    Address(Arc<str>),
+    /// As a peer, because the port may admit no clients.
+    Url(Url, MemberQuery),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckRound {
+    /// The question at the start of this node.
+    First,
+    Later,
+}
+
+impl PeerCheck {
+    pub fn begin(node: &CheckedNode, peers: Vec<CheckedPeer>) -> io::Result<PeerCheck> {
+        let mut check = PeerCheck { ends: Arc::default(), threads: Vec::new() };
+        for peer in peers {
+            let (node, ends) = (node.clone(), Arc::clone(&check.ends));
+            let ask = move || node.keep_asking(&peer, &ends);
+            check.threads.push(thread::Builder::new().name("peer check".into()).spawn(ask)?);
+        }
+        Ok(check)
+    }
+
+    pub fn end(self) {
+        self.ends.store(true, Ordering::Relaxed);
+        for thread in self.threads {
+            if thread.join().is_err() {
+                log::error!("the thread that checks a peer has panicked");
+            }
+        }
+    }
+}
+
+impl CheckedNode {
+    fn keep_asking(&self, peer: &CheckedPeer, ends: &Arc<AtomicBool>) {
+        let settings =
+            ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
+        let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
+        let started = Instant::now();
+        let mut question = CheckRound::First;
+        while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
+            let sign = match peer {
+                CheckedPeer::Address(address) => self.ask_as_client(&client, address, question),
+                CheckedPeer::Url(url, query) => self.ask_as_peer(query, url, question),
+            };
+            if let Some(sign) = sign {
+                self.to_consensus.send(ConsensusEvent::FromNet(sign));
+            }
+            question = CheckRound::Later;
+            let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
+            Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
+        }
+    }
+
+    fn ask_as_client(&self, client: &Client, address: &Arc<str>, question: CheckRound) -> Option<FromNet> {
+        match client.status(address) {
+            Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
+            Err(error) if error.is(ErrorCode::LoginRequired) => Some(FromNet::ProtectedCluster(Arc::clone(address))),
+            Err(_) => None,
+        }
+    }
+
+    /// The rules are those of [`CheckedNode::other_cluster`].
+    fn ask_as_peer(&self, query: &MemberQuery, url: &Url, question: CheckRound) -> Option<FromNet> {
+        let QueryAnswer { node, cluster_name, report } = query.ask(url).ok()?;
+        let own = self.roster.get().known.members.cluster;
+        let members = report.members.filter(|members| cluster_name == self.cluster_name && members.cluster != own)?;
+        let serves = if members.all().count() == 1 {
+            // A takeover keeps etcd's revision, so only the index of its members shows that the cluster did not begin empty.
+            report.follows_restore || report.index > LogIndex(1)
+        } else {
+            question == CheckRound::First && report.reaches_majority
+        };
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        let other =
+            OtherCluster { node, address: url.address.as_str().into(), cluster: members.cluster.to_string(), sign };
+        Some(FromNet::OtherCluster(Box::new(other)))
+    }
+
+    /// A cluster with another name is unrelated, and has only taken over the address.
+    fn other_cluster(&self, address: &Arc<str>, status: &Status, question: CheckRound) -> Option<OtherCluster> {
+        let (name, id) = status.cluster_name_and_id();
+        let own = self.roster.get().known.members.cluster.to_string();
+        let cluster = id.filter(|id| name == self.cluster_name && *id != own)?.to_string();
+        let connected = status.peers.iter().filter(|peer| peer.down_because.is_empty()).count();
+        let serves = if status.peers.is_empty() {
+            status.revision.follows_restore()
+        } else {
+            // Old nodes that return later must not stop their successor.
+            question == CheckRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
+        };
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })
+    }
+}

@@ -1,0 +1,611 @@
+//! Takes snapshots of the state on the background thread, and drops the log that they replace.
+//!
+//! When the log has grown enough, this thread asks consensus for a frozen copy of the state. Consensus may first wait for
+//! this node's turn, or until the node has caught up. The thread writes the copy in small steps. Between two steps it
+//! pauses, and does its other work.
+//!
+//! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
+//! again before it answers, because the disk may have damaged them.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use raftkv_api::{Error, ErrorCode};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{LEAN_STORAGE_LEVEL, SNAPSHOT_LOG_BYTES};
+use raftkv_base::{EntryId, LogIndex, Moment, Revision, brief, mebibytes};
+use raftkv_disk::{Pace, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
+use raftkv_kv::Frozen;
+use raftkv_raft::{DiskEvent, SnapshotRead};
+use raftkv_replica::LogGrowth;
+use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
+
+use crate::consensus::ConsensusEvent;
+use crate::end::End;
+use crate::event_sink::EventSink;
+use crate::limits::SCRUB_STEP_BYTES;
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";
+
+/// The pause before the next check of a log that is not durable far enough yet.
+const DURABLE_RETRY: Duration = Duration::from_millis(10);
+
+/// While clients write, the thread pauses this many times as long as a step took. With three nodes on one disk and two
+/// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With the factor 1, it is 2.7 times that.
+pub(crate) const PAUSE_FACTOR: u32 = 7;
+
+/// Like [`PAUSE_FACTOR`], while another node waits for its turn. One such node works as much as three nodes that don't take turns.
+pub(super) const AWAITED_PAUSE_FACTOR: u32 = 2;
+
+/// Like [`PAUSE_FACTOR`], for the steps that free the dropped files.
+const FREEING_PAUSE_FACTOR: u32 = 3;
+
+/// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
+/// has no entry after the last sound snapshot.
+const REPLACE_RETRY: Duration = Duration::from_secs(30);
+
+/// If a check takes longer than this, its result counts for the same time. A client's request may have expired during the
+/// check, and the check must not begin anew when the client asks again.
+const LONG_CHECK: Duration = Duration::from_secs(1);
+
+struct SnapshotCheck {
+    scrub: SnapshotScrub,
+    begun: Moment,
+    /// The time of the next step.
+    due_at: Moment,
+}
+
+pub struct Snapshotter {
+    pub(crate) snapshots: Snapshots,
+    /// See [`Snapshots::is_due`]. `None`: the node takes a snapshot only for a client or another node.
+    log_bytes_min: Option<u64>,
+    pace: Pace,
+    job: Option<SnapshotJob>,
+    /// The longest pause after a step of the job, as a multiple of the time of that step.
+    pause_factor: u32,
+    /// Another node needs the next snapshot.
+    is_needed_by_peer: bool,
+    /// The history was refilled after the job in progress had frozen it.
+    is_job_outdated: bool,
+    /// Consensus knows that there is a job.
+    is_job_told: bool,
+    /// The time at which the job began.
+    begun: Moment,
+    due_at: Option<Moment>,
+    /// A check of the snapshots for the clients that wait for one.
+    check: Option<SnapshotCheck>,
+    /// The newest snapshot after the last check, if that was a long one, and the time until which it counts as sound.
+    checked: Option<(EntryId, Moment)>,
+    /// Clients wait for a snapshot that includes this entry.
+    wanted: Option<LogIndex>,
+    /// A snapshot is damaged, or its history needs a repair. This is the time of the next attempt to replace it.
+    replace_at: Option<Moment>,
+    /// The time of the next step that frees the dropped files.
+    free_at: Option<Moment>,
+}
+
+impl Snapshotter {
+    pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotter {
+        let replace_at = (snapshots.has_lost_one() || snapshots.needs_history_repair()).then_some(Moment::ZERO);
+        Snapshotter {
+            snapshots,
+            log_bytes_min,
+            pace,
+            job: None,
+            pause_factor: PAUSE_FACTOR,
+            is_needed_by_peer: false,
+            is_job_outdated: false,
+            is_job_told: false,
+            begun: Moment::ZERO,
+            due_at: None,
+            check: None,
+            checked: None,
+            wanted: None,
+            replace_at,
+            free_at: None,
+        }
+    }
+
+    /// The time at which the snapshot in progress began.
+    pub fn writing_since(&self) -> Option<Moment> {
+        self.job.as_ref().map(|_| self.begun)
+    }
+
+    /// How far the snapshot in progress is.
+    pub fn percent(&self) -> Option<u32> {
+        self.job.as_ref().map(SnapshotJob::percent)
+    }
+
+    pub fn on_trimmed(&mut self, applied: EntryId, trimmed: Revision) {
+        if let Some(job) = &mut self.job {
+            job.on_trimmed(applied, trimmed);
+        }
+    }
+
+    pub fn on_history_refilled(&mut self) {
+        self.is_job_outdated = self.job.is_some();
+        if self.job.is_none() {
+            self.snapshots.rewrite_history();
+            self.replace_at = Some(Moment::ZERO);
+        }
+    }
+
+    /// Hurries the snapshot in progress.
+    pub fn limit_pause_factor(&mut self, pause_factor: u32) {
+        self.pause_factor = self.pause_factor.min(pause_factor);
+    }
+
+    /// Tells consensus when a snapshot has begun or ended, for whatever reason.
+    pub fn report_writing(&mut self, exits: &mut impl EventSink) {
+        if self.is_job_told != self.job.is_some() {
+            self.is_job_told = self.job.is_some();
+            exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
+        }
+    }
+
+    pub fn due_at(&self) -> Option<Moment> {
+        let job = if self.job.is_some() { self.due_at } else { self.replace_at };
+        let check = self.check.as_ref().map(|check| check.due_at);
+        [job, check, self.free_at].into_iter().flatten().min()
+    }
+
+    /// A snapshot may be damaged. If there is a sound one before it, it is removed at once, and a start uses the
+    /// sound one. A new snapshot follows.
+    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        if !self.snapshots.has_damaged() {
+            return Ok(());
+        }
+        let removed = self.snapshots.remove_damaged();
+        removed.map_err(|error| End::Io(format!("a damaged snapshot can't be removed: {error}")))?;
+        self.replace_at = Some(now);
+        exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
+        self.report_newest(exits);
+        Ok(())
+    }
+
+    /// Tells consensus which snapshot could replace lost entries, after another one turned out to be damaged.
+    fn report_newest(&self, exits: &mut impl EventSink) {
+        let newest = self.snapshots.newest();
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
+    }
+
+    fn on_replaced(&mut self, exits: &mut impl EventSink) {
+        if self.replace_at.take().is_some() {
+            exits.to_consensus(ConsensusEvent::SnapshotDamaged(false));
+        }
+    }
+
+    /// The wal has installed another node's snapshot, which ends with `last`. An older snapshot in progress is then useless.
+    /// Returns its state, for the caller to free.
+    pub fn on_installed(&mut self, last: EntryId, exits: &mut impl EventSink) -> Option<Frozen> {
+        self.on_replaced(exits);
+        let outdated = self.job.take_if(|job| job.about().last <= last)?;
+        self.due_at = None;
+        outdated.give_up()
+    }
+
+    /// The state is wrong, and so may be the snapshots that end after `sound_until`. Returns the state of the one that is
+    /// being written, for the caller to free.
+    pub fn on_wrong_state(&mut self, sound_until: LogIndex) -> Result<Option<Frozen>, End> {
+        let removed = self.snapshots.remove_after(sound_until);
+        removed.map_err(|error| End::Io(format!("a snapshot of a wrong state can't be removed: {error}")))?;
+        self.due_at = None;
+        Ok(self.job.take().and_then(SnapshotJob::give_up))
+    }
+
+    /// The log has taken another segment into use.
+    pub fn on_growth(&self, exits: &mut impl EventSink) {
+        let Some(bytes_min) = self.log_bytes_min.filter(|_| self.job.is_none()) else { return };
+        if self.snapshots.is_overdue(bytes_min) {
+            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Overdue));
+        } else if self.snapshots.is_due(bytes_min) {
+            let newest = self.snapshots.newest().unwrap_or_default().index;
+            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Due { newest }));
+        }
+    }
+
+    /// Clients wait for a snapshot that includes the entry `at_least`, which is applied.
+    pub fn on_wanted(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
+        self.wanted = self.wanted.max(Some(at_least));
+        let newest = self.snapshots.newest().filter(|newest| newest.index >= at_least);
+        let is_checked = |newest: EntryId| self.checked.is_some_and(|(last, until)| last == newest && now < until);
+        if newest.is_none_or(is_checked) {
+            return self.satisfy(now, at_least, exits);
+        }
+        self.check.get_or_insert_with(|| SnapshotCheck { scrub: self.snapshots.scrub(), begun: now, due_at: now });
+        Ok(())
+    }
+
+    /// Reads the next part of the snapshots. After the last one, answers the clients.
+    fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
+        let begun = Instant::now();
+        let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
+        let step = step.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))?;
+        if !step.damaged.is_empty() {
+            step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
+            self.replace_damaged(now, exits)?;
+        }
+        if !step.is_finished {
+            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(begun, 1), ..check });
+            return Ok(());
+        }
+        let is_long = now.since(check.begun) >= LONG_CHECK;
+        self.checked = self.snapshots.newest().filter(|_| is_long).map(|newest| (newest, now + LONG_CHECK));
+        self.wanted.map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
+    }
+
+    /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
+    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
+        if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
+            self.tell(EndedSnapshot::of(&about, bytes), exits);
+        } else if self.job.is_none() {
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+        Ok(())
+    }
+
+    /// Reads the description of the newest snapshot, and its size with the history. `None`: no snapshot includes the entry `at_least`.
+    pub fn newest(
+        &mut self,
+        now: Moment,
+        at_least: LogIndex,
+        exits: &mut impl EventSink,
+    ) -> Result<Option<(SnapshotAbout, u64)>, End> {
+        while let Some(newest) = self.snapshots.newest().filter(|newest| newest.index >= at_least) {
+            match self.snapshots.describe_newest() {
+                Ok(described) => return Ok(Some(described)),
+                Err(error) => {
+                    let damaged = self.snapshots.on_damaged(newest, error);
+                    let damaged = damaged.map_err(|error| End::Io(format!("a snapshot can't be read: {error}")))?;
+                    damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
+                    self.replace_damaged(now, exits)?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Answers the clients. If some of them need a newer snapshot, it is the next one.
+    fn tell(&mut self, ended: EndedSnapshot, exits: &mut impl EventSink) {
+        let Some(wanted) = self.wanted else { return };
+        let is_satisfied = ended.result.is_err() || wanted <= ended.index;
+        exits.to_consensus(ConsensusEvent::SnapshotEnded(Box::new(ended)));
+        if is_satisfied {
+            self.wanted = None;
+        } else if self.job.is_none() {
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+    }
+
+    fn fail(&mut self, code: ErrorCode, why: String, exits: &mut impl EventSink) {
+        self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, exits);
+    }
+
+    /// Begins a snapshot, unless another one is being written, or nothing has changed since the last one. In that case, the job
+    /// may still repair the history files.
+    pub fn begin(&mut self, now: Moment, state: FrozenState) {
+        let is_new = self.snapshots.newest().is_none_or(|newest| newest.index < state.about.last.index);
+        let repairs_history = self.snapshots.needs_history_repair()
+            && self.snapshots.newest() == Some(state.about.last)
+            && state.about.level >= LEAN_STORAGE_LEVEL;
+        if self.job.is_none() && (is_new || repairs_history) {
+            self.job = Some(self.snapshots.begin(state.about, state.records));
+            (self.begun, self.due_at) = (now, Some(now));
+            self.pause_factor = PAUSE_FACTOR;
+        }
+    }
+
+    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        self.step_freeing(now)?;
+        self.step_check(now, exits)?;
+        if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
+            self.replace_at = Some(now + REPLACE_RETRY);
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+        self.step_job(now, exits)?;
+        if self.is_job_outdated {
+            self.on_history_refilled();
+        }
+        if self.snapshots.needs_history_repair() && self.replace_at.is_none() {
+            // Under a quota, the spare segments may hold the room that the history lacks.
+            self.snapshots.obsolete.remove_spares();
+            self.replace_at = Some(now + REPLACE_RETRY);
+        }
+        if self.snapshots.drop_obsolete_history().map_err(unremoved)? {
+            self.free_at = Some(now);
+        }
+        Ok(())
+    }
+
+    fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
+        let begun = Instant::now();
+        let last = job.about().last;
+        let is_urgent =
+            self.is_needed_by_peer || self.wanted.is_some() || self.replace_at.is_some() || self.pause_factor == 0;
+        job.allow_waiting(self.log_bytes_min.filter(|_| !is_urgent).map_or(0, waiting_bytes_max));
+        let step = match job.step() {
+            Ok(step) => step,
+            Err(error) if job.is_unfinished() && holds(Guard::SnapshotGivenUp) => {
+                self.end();
+                self.give_up(&error, exits);
+                return Ok(());
+            }
+            Err(error) => return Err(End::Io(format!("a snapshot can't be written: {error}"))),
+        };
+        match step {
+            SnapshotStep::More => {
+                let pause_factor = if job.may_hurry() { self.pause_factor.min(1) } else { self.pause_factor };
+                self.due_at = Some(now + self.pace.interval(begun, pause_factor));
+            }
+            SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
+            SnapshotStep::Done(snapshot) => {
+                let ended = EndedSnapshot::of(job.about(), snapshot.bytes() + self.snapshots.history_bytes());
+                self.on_taken(now, snapshot, exits)?;
+                self.tell(ended, exits);
+            }
+            SnapshotStep::HistoryRepairEnded => self.on_history_repair_ended(now, exits)?,
+            SnapshotStep::StateIsDamaged => {
+                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::StateDamaged { index: last.index }));
+                self.end();
+                let why =
+                    "the state in this node's memory is damaged; ask another node, and test this machine's memory";
+                self.fail(ErrorCode::NoSnapshot, why.to_string(), exits);
+            }
+        }
+        Ok(())
+    }
+
+    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, exits: &mut impl EventSink) -> Result<(), End> {
+        let last = snapshot.last();
+        let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
+        log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
+        let added = self.snapshots.add(snapshot);
+        let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
+        self.on_replaced(exits);
+        exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
+        self.end();
+        Ok(())
+    }
+
+    fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+        self.end();
+        if !self.snapshots.needs_history_repair() {
+            log::info!(target: LOG_TARGET, "the history files match the history in memory again");
+            exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        }
+        if !self.snapshots.has_damaged() && !self.snapshots.has_lost_one() {
+            self.on_replaced(exits);
+        }
+        // A client that has asked during the repair still waits for its snapshot.
+        self.wanted.filter(|_| self.check.is_none()).map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
+    }
+
+    /// The file can't be written. The log stays, and the next snapshot is another attempt.
+    fn give_up(&mut self, error: &io::Error, exits: &mut impl EventSink) {
+        if is_full(error) {
+            // A quota does not show in the free space.
+            self.snapshots.obsolete.remove_spares();
+        }
+        let (code, way_out) = match is_full(error) {
+            true => (ErrorCode::NoSpace, "make room"),
+            false => (ErrorCode::NoSnapshot, "fix that"),
+        };
+        log::warn!(target: LOG_TARGET, "a snapshot can't be written, so the log grows: {error}; {way_out}");
+        exits.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
+        self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), exits);
+    }
+
+    /// Reads a part of a snapshot for another node. Without a snapshot that helps the node, asks for a new one.
+    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl EventSink) {
+        let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
+        if self.snapshots.newest() != newest {
+            self.report_newest(exits);
+        }
+        if self.snapshots.needs_history_repair() {
+            self.replace_at.get_or_insert(Moment::ZERO);
+        }
+        self.is_needed_by_peer |= matches!(read, Ok(None));
+        match read {
+            Ok(Some(part)) => {
+                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotRead { to: wanted.to, part }));
+            }
+            Ok(None) if self.job.is_none() => exits.to_consensus(ConsensusEvent::SnapshotDue),
+            Ok(None) => {}
+            Err(error) => log::warn!(target: LOG_TARGET, "a snapshot can't be read for node {}: {error}", wanted.to),
+        }
+    }
+
+    fn end(&mut self) {
+        self.is_needed_by_peer = false;
+        (self.job, self.due_at) = (None, None);
+    }
+
+    /// Consensus no longer needs the log up to `last`, nor older snapshots.
+    pub fn drop_before(&mut self, now: Moment, last: EntryId) -> Result<(), End> {
+        self.free_at = Some(now);
+        self.snapshots.drop_before(last).map_err(unremoved)
+    }
+
+    fn step_freeing(&mut self, now: Moment) -> Result<(), End> {
+        if self.free_at.is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
+        obsolete.step().map_err(unremoved)?;
+        let pause_factor = if obsolete.is_overdue() { 0 } else { FREEING_PAUSE_FACTOR };
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, pause_factor));
+        Ok(())
+    }
+}
+
+/// The growth of the log for which a snapshot may wait for trims. It should still end within two of the shortest intervals.
+fn waiting_bytes_max(log_bytes_min: u64) -> u64 {
+    log_bytes_min.min(SNAPSHOT_LOG_BYTES) / 8 * 13
+}
+
+fn unremoved(error: io::Error) -> End {
+    End::Io(format!("the old part of the log can't be removed: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::{EntryKind, HardState, PersistSeq, Term};
+    use raftkv_disk::{MemoryDisk, OpenedLog, Wal, WalSettings};
+    use raftkv_interthread::events::ToNet;
+    use raftkv_kv::Store;
+    use raftkv_raft::{Body, Persist};
+    use raftkv_replica::testing::{Rig, entry, members, noop};
+
+    use super::*;
+    use crate::background::BackgroundEvent;
+    use crate::event_sink::DiscardingSink;
+    use crate::wal::WalEvent;
+
+    fn id(index: u64) -> EntryId {
+        EntryId { index: LogIndex(index), term: Term(1) }
+    }
+
+    fn state(index: u64) -> FrozenState {
+        let records = Store::new().freeze();
+        let members = (LogIndex(1), members().into());
+        let about = SnapshotAbout::of(&records, id(index), SNAPSHOTS_LEVEL, 0, members);
+        FrozenState { about, records }
+    }
+
+    /// For each request for a snapshot, whether it waits for its turn.
+    #[derive(Default)]
+    struct SnapshotRequestsSeen(Vec<bool>);
+
+    impl EventSink for SnapshotRequestsSeen {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            self.0.push(matches!(event, ConsensusEvent::LogGrown(LogGrowth::Due { .. })));
+        }
+        fn to_wal(&mut self, _: WalEvent) {}
+        fn to_background(&mut self, _: BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+    }
+
+    #[test]
+    fn a_growing_log_first_asks_for_a_turn_and_then_for_a_snapshot_at_once() {
+        let mut opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let (snapshotter, mut asked) =
+            (Snapshotter::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), SnapshotRequestsSeen::default());
+        for index in 1..=3 {
+            let entries = vec![entry(index, 1, EntryKind::Commands, vec![0; 500_000].into())];
+            let hard_state = Some(HardState { term: Term(1), vote: None });
+            opened
+                .wal
+                .persist(&[Persist { seq: PersistSeq(index), hard_state, entries, ..Persist::default() }])
+                .unwrap();
+            snapshotter.on_growth(&mut asked);
+        }
+        assert_eq!(asked.0, [true, false]);
+    }
+
+    /// The log never becomes durable up to the end of the outdated snapshot, so that one would wait for ever.
+    #[test]
+    fn an_install_ends_an_older_snapshot_that_is_being_written() {
+        let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
+        snapshotter.begin(Moment::ZERO, state(5));
+        for _ in 0..9 {
+            let due = snapshotter.due_at().expect("it goes on");
+            snapshotter.step(due, &mut DiscardingSink).unwrap();
+        }
+        snapshotter.on_installed(id(4), &mut DiscardingSink);
+        assert!(snapshotter.due_at().is_some(), "it is newer than the installed one");
+        snapshotter.on_installed(id(9), &mut DiscardingSink);
+        assert_eq!(snapshotter.due_at(), None);
+        snapshotter.begin(Moment::ZERO, state(10));
+        assert!(snapshotter.due_at().is_some(), "the next one begins");
+    }
+
+    /// Counts the answers to clients.
+    #[derive(Default)]
+    struct Answers(usize);
+
+    impl EventSink for Answers {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            self.0 += usize::from(matches!(event, ConsensusEvent::SnapshotEnded(_)));
+        }
+        fn to_wal(&mut self, _: WalEvent) {}
+        fn to_background(&mut self, _: BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+    }
+
+    /// The disk may damage a snapshot at any time. But if a check takes longer than a request may wait, the client must get its
+    /// result when it asks again.
+    #[test]
+    fn only_the_result_of_a_long_check_answers_another_request() {
+        for (check_ms, is_known) in [(900, false), (1100, true)] {
+            let mut snapshotter = Snapshotter::new(two_snapshots(), None, Pace::AtOnce);
+            let (mut answers, mut now) = (Answers::default(), Moment::ZERO);
+            let mut ask = |now, answers: &mut Answers| {
+                let before = answers.0;
+                snapshotter.on_wanted(now, LogIndex(6), answers).unwrap();
+                let is_answered = answers.0 > before;
+                snapshotter.step(now + Duration::from_millis(check_ms), answers).unwrap();
+                assert_eq!(answers.0, before + 1);
+                is_answered
+            };
+            assert!(!ask(now, &mut answers), "the snapshot is not checked yet");
+            now = now + Duration::from_millis(check_ms + 20);
+            assert_eq!(ask(now, &mut answers), is_known, "{check_ms} ms");
+            now = now + Duration::from_secs(5);
+            assert!(!ask(now, &mut answers), "the check is too old");
+        }
+    }
+
+    /// Snapshots after entries 4 and 6 of term 2.
+    fn two_snapshots() -> Snapshots {
+        let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let OpenedLog { mut wal, mut snapshots, .. } = opened;
+        let hard_state = Some(HardState { term: Term(2), vote: None });
+        let entries = (1..=6).map(|index| noop(index, 2)).collect();
+        wal.persist(&[Persist { hard_state, entries, ..Persist::default() }]).unwrap();
+        for index in [4, 6] {
+            let records = Store::new().freeze();
+            let members = (LogIndex(1), members().into());
+            let about = SnapshotAbout::of(&records, noop(index, 2).id(), SNAPSHOTS_LEVEL, 0, members);
+            let mut job = snapshots.begin(about, records);
+            let snapshot = loop {
+                if let SnapshotStep::Done(snapshot) = job.step().unwrap() {
+                    break snapshot;
+                }
+            };
+            snapshots.add(snapshot).unwrap();
+        }
+        snapshots
+    }
+
+    /// A majority has confirmed the state after entry 4, but not yet that after entry 6. Node 3 can use either, and could make a
+    /// wrong state the majority's.
+    #[test]
+    fn a_confirmed_snapshot_is_sent_rather_than_a_newer_one() {
+        let (mut rig, mut snapshots) = (Rig::following_to_entry_4(), two_snapshots());
+        rig.confirm_entry_4();
+        rig.append(2, 2, (4, 2), vec![noop(5, 2), noop(6, 2)], 6);
+        let wanted = Body::SnapshotWanted { at_least: LogIndex(3), last: EntryId::default(), offset: 0 };
+        let sent_in = |event: &ToNet| match event {
+            ToNet::Send { message } => match &message.body {
+                Body::SnapshotPart(part) => Some(part.last),
+                _ => None,
+            },
+            _ => None,
+        };
+        let mut sent = Vec::new();
+        for _ in 0..6 {
+            for read in rig.receive(3, 2, wanted.clone()).raft.snapshot_reads {
+                let part = snapshots.read(&read).unwrap().expect("both are new enough");
+                let answer = rig.on_disk(DiskEvent::SnapshotRead { to: read.to, part });
+                sent.extend(answer.net.iter().filter_map(sent_in));
+            }
+        }
+        assert!(!sent.is_empty() && sent.iter().all(|last| *last == noop(4, 2).id()), "{sent:?}");
+    }
+}

@@ -1,0 +1,135 @@
+//! The background thread on a disk in memory: full disks, and scarce memory.
+
+use raftkv_api::ErrorCode;
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{InstanceId, NodeId};
+use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
+use raftkv_interthread::events::ToNet;
+use raftkv_kv::Store;
+use raftkv_replica::jobs::{ImageFormat, ImageStart};
+use raftkv_replica::testing::members;
+
+use super::*;
+
+#[derive(Default)]
+struct Told {
+    shortages: Vec<Option<SpaceShortage>>,
+    writes_again: usize,
+    refusals: Vec<ErrorCode>,
+}
+
+impl EventSink for Told {
+    fn to_consensus(&mut self, event: ConsensusEvent) {
+        match event {
+            ConsensusEvent::SpaceShortage(shortage) => self.shortages.push(shortage),
+            ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
+            _ => {}
+        }
+    }
+    fn to_wal(&mut self, event: WalEvent) {
+        self.writes_again += usize::from(matches!(event, WalEvent::WriteAgain));
+    }
+    fn to_background(&mut self, _: BackgroundEvent) {}
+    fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+}
+
+fn background(memory: &MemoryDisk) -> (Background, Wal) {
+    let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".to_string() };
+    let data_dir = DataDir::on(memory.attach(), &wanted, InstanceId(1)).unwrap();
+    let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+    let opened = Wal::open(data_dir.disk(), settings, None).unwrap();
+    let scrubber = Scrubber::new(None, Moment::ZERO);
+    let snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
+    (Background::new(data_dir, opened.reader, opened.repairer, scrubber, snapshotter, Pace::AtOnce), opened.wal)
+}
+
+/// The reports to consensus while two attempts to create a segment fail and the third succeeds.
+fn told(is_full: bool) -> Vec<Option<SpaceShortage>> {
+    let memory = MemoryDisk::new();
+    let (mut background, mut wal) = background(&memory);
+    let job = wal.wants_segment().expect("none is ready");
+    let (mut told, mut now) = (Told::default(), Moment::ZERO);
+    let mut event = Some(BackgroundEvent::PrepareSegment(job));
+    for fails in [true, true, false] {
+        match is_full {
+            true => memory.set_capacity(if fails { 0 } else { u64::MAX }),
+            false if fails => memory.fail_nth(DiskOperation::Create, 1),
+            false => {}
+        }
+        match event.take() {
+            Some(event) => background.on_event(now, event, &mut told).unwrap(),
+            None => background.on_time(now, &mut told).unwrap(),
+        }
+        now = now + FULL_RETRY;
+    }
+    told.shortages
+}
+
+#[test]
+fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
+    let (mut background, _) = background(&MemoryDisk::new());
+    let (mut told, mut now) = (Told::default(), Moment::ZERO);
+    for tries in 0..3 {
+        let error = io::Error::new(io::ErrorKind::StorageFull, "no space is left");
+        background.on_event(now, BackgroundEvent::WriteInterrupted { error }, &mut told).unwrap();
+        background.on_time(now, &mut told).unwrap();
+        assert_eq!(told.writes_again, tries, "it is too early");
+        now = background.sleeps_until().expect("it is to be tried again");
+        background.on_time(now, &mut told).unwrap();
+    }
+    background.on_event(now, BackgroundEvent::WriteResumed, &mut told).unwrap();
+    assert_eq!((told.writes_again, background.sleeps_until()), (3, None));
+    let [Some(shortage), None] = &told.shortages[..] else { panic!("{:?}", told.shortages) };
+    assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
+}
+
+/// The request for an image of `store`.
+fn image_of(store: &mut Store) -> BackgroundEvent {
+    let (records, members) = (store.freeze(), (LogIndex(1), members().into()));
+    let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
+    let start = ImageStart {
+        format: ImageFormat::Chunks { prefix: "".into() },
+        state: FrozenState { about, records },
+        data_bytes: 0,
+    };
+    BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) }
+}
+
+/// An image keeps the old value of each key that changes. Only on Linux, a process knows its memory.
+#[test]
+fn a_process_near_its_memory_limit_gives_no_image() {
+    let refused = if cfg!(target_os = "linux") { &[ErrorCode::Busy][..] } else { &[] };
+    for (limit, refusals) in [(None, &refused[..0]), (Some(1000), refused)] {
+        let (background, _) = background(&MemoryDisk::new());
+        let (mut background, mut told) = (background.watching(MemoryWatch::new(limit)), Told::default());
+        background.on_time(Moment::ZERO, &mut told).unwrap();
+        background.on_event(Moment::ZERO, image_of(&mut Store::new()), &mut told).unwrap();
+        assert_eq!(told.refusals, refusals);
+    }
+}
+
+#[test]
+fn an_idle_image_ends_only_when_consensus_finds_its_copy_costly() {
+    let (mut background, _) = background(&MemoryDisk::new());
+    let (mut store, mut told) = (Store::new(), Told::default());
+    let hour_later = Moment::ZERO + Duration::from_secs(3600);
+    let mut handle = |now: Moment, event: BackgroundEvent| {
+        background.on_event(now, event, &mut told).unwrap();
+        (0..10).for_each(|step| background.on_time(now + Duration::from_secs(step), &mut told).unwrap());
+    };
+    handle(Moment::ZERO, image_of(&mut store));
+    handle(hour_later, BackgroundEvent::SnapshotAwaited);
+    assert!(store.has_copies());
+    handle(hour_later + Duration::from_secs(10), BackgroundEvent::CopiesCostly);
+    assert!(!store.has_copies());
+}
+
+#[test]
+fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
+    for is_full in [true, false] {
+        let told = told(is_full);
+        let [Some(shortage), None] = &told[..] else { panic!("{told:?}") };
+        assert_eq!(shortage.is_full, is_full, "{shortage:?}");
+        assert_eq!(shortage.what.contains("only if 16 MiB are free"), is_full, "{shortage:?}");
+    }
+}

@@ -1,0 +1,484 @@
+//! The consensus thread: takes events from its inbox, passes them to the replica, and passes the effects on.
+//!
+//! Each turn first handles events from the disk and from peers, and then a bounded number of client requests. The other
+//! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
+//! until the next tick. Its sends never block.
+//!
+//! A follower's turn that only replicates passes the entries to the wal, and *defers* applying. A later turn applies the
+//! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
+//! applying the deferred entries, so no read, election or snapshot notices the delay.
+
+mod compression;
+mod incidents;
+mod passing_on;
+mod tracer;
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
+use raftkv_auth::logins::JobResult;
+use raftkv_base::limits::TURN_REQUESTS_MAX;
+use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Revision, SpaceShortage};
+use raftkv_disk::LoadedState;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
+pub use raftkv_kv::CompressionPolicy;
+use raftkv_metrics::{ConsensusMeter, Stages};
+use raftkv_raft::{Body, DiskEvent};
+use raftkv_replica::jobs::EndedSnapshot;
+use raftkv_replica::script_work::ScriptResult;
+use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
+use raftkv_threads::{Gone, Inbox, WokenBy};
+
+use self::compression::CompressionPacer;
+use self::incidents::IncidentDetector;
+use self::tracer::Tracer;
+use super::end::{End, ShutdownHandle};
+use super::logging::journal::OperatorLog;
+use crate::event_sink::{Channels, EventSink};
+use crate::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX};
+
+/// A tick that is this late shows that the process was stopped.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// The inbox of the consensus thread.
+#[derive(Debug)]
+pub enum ConsensusEvent {
+    FromNet(FromNet),
+    FromDisk(DiskEvent),
+    /// All persists up to `seq` are durable. `at` is the time of the fsync, or zero in a node that does not measure.
+    Persisted {
+        seq: PersistSeq,
+        at: Moment,
+    },
+    /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
+    SpaceShortage(Option<SpaceShortage>),
+    /// A periodic sample of the memory of this process.
+    Memory(MemoryUse),
+    /// A sample of the free space on the disk, in bytes.
+    DiskFree(u64),
+    /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
+    Scrubbed {
+        status: ScrubStatus,
+        beyond_repair: Option<String>,
+    },
+    /// A snapshot must begin now.
+    SnapshotDue,
+    /// The log has grown enough for a snapshot.
+    LogGrown(LogGrowth),
+    /// Whether the background thread is writing a snapshot.
+    SnapshotWriting(bool),
+    /// A snapshot for which clients may wait.
+    SnapshotEnded(Box<EndedSnapshot>),
+    /// The answer to a [`BackgroundEvent::Request`](super::background::BackgroundEvent::Request).
+    Answered {
+        request: u64,
+        result: Result<Outcome, Error>,
+    },
+    /// The result of the last job for the thread that hashes passwords.
+    PasswordResult(JobResult),
+    /// The results of the last job for the thread that runs scripts.
+    ScriptResults(Vec<ScriptResult>),
+    /// How much of another node's data is installed.
+    StateProgress {
+        percent: u64,
+    },
+    /// Whether a snapshot is damaged and has no replacement yet.
+    SnapshotDamaged(bool),
+    /// Why the disk has refused the last snapshot. `None`: it has accepted one.
+    SnapshotRefused(Option<String>),
+    /// The state of an adopted snapshot.
+    StateLoaded(Box<LoadedState>),
+    /// Refuse new requests, answer the accepted ones, then end.
+    Stop,
+    /// End at once, as if killed.
+    Abandon,
+}
+
+impl ConsensusEvent {
+    fn only_replicates(&self) -> bool {
+        match self {
+            ConsensusEvent::FromNet(FromNet::Raft { message }) => matches!(message.body, Body::Append { .. }),
+            other => matches!(other, ConsensusEvent::Persisted { .. }),
+        }
+    }
+}
+
+/// The state of the thread without its channels and its clock: the replica, waiting requests, and the time of the next
+/// tick.
+pub struct Consensus {
+    replica: Replica,
+    peer_credit: PeerCredit,
+    operator_log: OperatorLog,
+    tick: Duration,
+    tick_at: Moment,
+    stop_at: Option<Moment>,
+    requests: VecDeque<FromNet>,
+    /// The events of this turn, without the requests. The vector keeps its memory between turns.
+    taken: Vec<ConsensusEvent>,
+    effects: Effects,
+    meter: ConsensusMeter,
+    /// `None`: the node does not measure.
+    observers: Option<(IncidentDetector, Tracer)>,
+    /// `None`: the history stays plain.
+    compression: Option<CompressionPacer>,
+    /// The last trim of which the snapshot in progress has learnt. `None`: there is no such snapshot.
+    reported_trim: Option<Revision>,
+    is_volatile: bool,
+}
+
+/// The loop's next action after a turn.
+#[derive(Debug, PartialEq, Eq)]
+pub enum AfterTurn {
+    Another,
+    /// The thread ends at once, as if killed, and reports no reason.
+    Abandoned,
+    /// The node ends.
+    End(End),
+}
+
+impl Consensus {
+    /// The replica gets a tick at least once every `tick`.
+    pub fn new(replica: Replica, peer_credit: PeerCredit, tick: Duration, now: Moment) -> Consensus {
+        Consensus {
+            operator_log: OperatorLog::new(),
+            replica,
+            peer_credit,
+            tick,
+            tick_at: now + tick,
+            stop_at: None,
+            requests: VecDeque::new(),
+            taken: Vec::new(),
+            effects: Effects::default(),
+            meter: ConsensusMeter::default(),
+            observers: None,
+            compression: None,
+            reported_trim: None,
+            is_volatile: false,
+        }
+    }
+
+    /// For a node that keeps nothing, and so has no wal thread. This struct then acknowledges each persist at once.
+    pub fn volatile(self, is_volatile: bool) -> Consensus {
+        Consensus { is_volatile, ..self }
+    }
+
+    /// Compresses the history in `shared`, which must be the state of the replica.
+    pub fn compressing(self, shared: Arc<SharedState>, policy: CompressionPolicy) -> Consensus {
+        Consensus { compression: Some(CompressionPacer::new(shared, policy)), ..self }
+    }
+
+    /// Measures the stages of requests.
+    pub fn measured(self, stages: Option<Arc<Stages>>) -> Consensus {
+        // A node that keeps nothing commits within its turn, and has no port.
+        let observed = stages.clone().filter(|_| !self.is_volatile);
+        let observers =
+            observed.map(|stages| (IncidentDetector::new(stages.clone()), Tracer::new(stages, self.replica.id())));
+        Consensus { meter: stages.map(ConsensusMeter::new).unwrap_or_default(), observers, ..self }
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// The latest time for the next turn, if no event arrives. `None`: now, because requests wait.
+    pub fn sleeps_until(&self) -> Option<Moment> {
+        self.requests.is_empty().then_some(self.tick_at)
+    }
+
+    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. Most completions of the wal can wait.
+    fn woken_by(&self) -> WokenBy {
+        if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
+    }
+
+    /// Whether the last turn has deferred entries. The next append then follows an fsync, which is too late for polling.
+    fn expects_pause(&self) -> bool {
+        !self.effects.raft.committed.is_empty()
+    }
+
+    /// Handles a bounded number of `events`, and passes the effects on. It reads the clock after it has taken the last
+    /// event. Otherwise the promise for a heartbeat could count from a time before the leader sent the heartbeat.
+    pub fn turn(
+        &mut self,
+        clock: impl Fn() -> Moment,
+        mut events: impl Iterator<Item = ConsensusEvent>,
+        exits: &mut impl EventSink,
+    ) -> AfterTurn {
+        let mut taken = std::mem::take(&mut self.taken);
+        #[cfg(feature = "mutants")]
+        let clock = clock_read_early(clock);
+        let mut room = TURN_INBOX_EVENTS_MAX;
+        let requests_left = self.requests.len();
+        while room > 0
+            && let Some(event) = events.next()
+        {
+            let commands = match &event {
+                ConsensusEvent::FromNet(event) => commands_of(event),
+                _ => 1,
+            };
+            room = room.saturating_sub(commands);
+            match event {
+                ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
+                other => taken.push(other),
+            }
+        }
+        let now = clock();
+        let has_tick = now >= self.tick_at;
+        if has_tick && now.since(self.tick_at) >= PAUSE_MIN {
+            self.replica.on_pause(now.since(self.tick_at));
+        }
+        if has_tick && let Some((detector, _)) = &mut self.observers {
+            detector.on_tick(now, self.tick_at, requests_left > 0, &self.replica, &mut self.effects.net);
+        }
+        let after = self.turn_at(now, &mut taken, exits);
+        self.taken = taken;
+        if has_tick {
+            self.report_trim(exits);
+        }
+        if let (Some(pacer), AfterTurn::Another) = (&mut self.compression, &after) {
+            if !has_tick {
+                pacer.after_turn();
+            } else if let Some(step_at) = pacer.after_tick(now) {
+                self.tick_at = self.tick_at.min(step_at);
+            }
+        }
+        after
+    }
+
+    /// `Break`: the thread must end at once.
+    fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
+        match event {
+            ConsensusEvent::FromNet(event) => self.on_peer(now, event),
+            ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
+            ConsensusEvent::Persisted { seq, at } => {
+                self.meter.on_persisted(at, seq);
+                if let Some((_, tracer)) = self.observers.as_mut().filter(|(_, tracer)| tracer.is_busy()) {
+                    tracer.on_persisted(at, seq);
+                }
+                self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
+                self.observe_commit(now, self.replica.id());
+            }
+            ConsensusEvent::SpaceShortage(shortage) => self.replica.on_shortage(shortage),
+            ConsensusEvent::DiskFree(bytes) => self.replica.on_disk_free(bytes),
+            ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
+            ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
+            ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
+            ConsensusEvent::LogGrown(growth) => self.replica.on_log_grown(now, growth, &mut self.effects),
+            ConsensusEvent::SnapshotWriting(is_writing) => {
+                self.reported_trim = is_writing.then_some(Revision::ZERO);
+                self.replica.on_writing(now, is_writing, &mut self.effects)
+            }
+            ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
+            ConsensusEvent::Answered { request, result } => {
+                self.replica.on_answered(request, result, &mut self.effects);
+            }
+            ConsensusEvent::PasswordResult(result) => self.replica.on_password_result(result),
+            ConsensusEvent::ScriptResults(results) => self.replica.on_script_results(now, results, &mut self.effects),
+            ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
+            ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
+            ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
+            ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
+            ConsensusEvent::Stop => {
+                self.replica.stop(now, &mut self.effects);
+                self.stop_at = Some(now + DRAIN_DEADLINE);
+            }
+            ConsensusEvent::Abandon => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
+        let only_replicates =
+            now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
+        let only_serves =
+            now < self.tick_at && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
+        if !only_replicates {
+            self.replica.apply_committed(now, &mut self.effects);
+        }
+        if events.drain(..).try_for_each(|event| self.on_event(now, event)).is_break() {
+            return AfterTurn::Abandoned;
+        }
+        if now >= self.tick_at {
+            self.replica.tick(now, &mut self.effects);
+            self.tick_at = now + self.tick;
+        }
+        self.take_requests(now);
+        if only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
+            self.end_turn_deferring(now);
+        } else {
+            self.end_turn(now);
+        }
+        self.measure(now);
+        if self.replica.has_more_work() {
+            self.tick_at = now;
+        } else if let Some(at) = self.replica.wakes_at(now) {
+            self.tick_at = self.tick_at.min(at);
+        }
+        self.operator_log.on_turn(&self.replica, &self.effects);
+        if !only_serves {
+            self.operator_log.report_conditions(now, &self.replica);
+        }
+        if let Some(error) = self.effects.fatal.take() {
+            return AfterTurn::End(End::Damaged(error.to_string()));
+        }
+        let is_drained = self.replica.is_idle() && self.requests.is_empty();
+        if self.stop_at.is_some_and(|at| now >= at || is_drained) {
+            self.replica.give_up(now, &mut self.effects);
+            self.pass_on(exits);
+            return AfterTurn::End(End::Stopped);
+        }
+        self.pass_on(exits);
+        AfterTurn::Another
+    }
+
+    fn end_turn(&mut self, now: Moment) {
+        self.replica.end_turn(now, &mut self.effects);
+        while self.is_volatile && self.acknowledge_persists(now) {
+            self.replica.end_turn(now, &mut self.effects);
+        }
+        if self.is_volatile && self.effects.snapshot_wanted.take().is_some() {
+            let why = "this node keeps its data only in memory, so it takes no snapshots";
+            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+        }
+    }
+
+    /// Leaves the committed entries to a later turn. With enough entries, that turn follows at once, during the fsync.
+    fn end_turn_deferring(&mut self, now: Moment) {
+        let deferred = std::mem::take(&mut self.effects.raft.committed);
+        self.replica.end_turn(now, &mut self.effects);
+        if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
+            self.tick_at = now;
+        }
+        self.effects.raft.committed = deferred;
+    }
+
+    /// Passes a bounded number of client requests to the replica.
+    fn take_requests(&mut self, now: Moment) {
+        let mut room = TURN_REQUESTS_MAX;
+        while room > 0
+            && let Some(request) = self.requests.pop_front()
+        {
+            room = room.saturating_sub(commands_of(&request));
+            if let FromNet::Request { origin, handed_on, .. } = request {
+                self.meter.on_request(now, handed_on, origin.requests);
+                if origin.in_flight.is_traced()
+                    && let Some((_, tracer)) = &mut self.observers
+                {
+                    tracer.on_request(now, origin.in_flight, handed_on);
+                }
+            }
+            self.replica.on_net(now, request, &mut self.effects);
+        }
+    }
+
+    /// Measures the stages of this turn, and adds the time to its answers.
+    fn measure(&mut self, now: Moment) {
+        let Effects { raft, net, .. } = &mut self.effects;
+        self.meter.on_persist(now, &raft.persists);
+        let answers = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
+        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, answers);
+        if answers && at > Moment::ZERO {
+            for event in net {
+                if let ToNet::Reply { ready, .. } = event {
+                    *ready = at;
+                }
+            }
+        }
+        if let Some((detector, tracer)) = &mut self.observers {
+            detector.end_turn(now, at, &self.replica, &self.effects);
+            if tracer.is_busy() {
+                tracer.end_turn(now, at, &self.replica, &mut self.effects);
+            }
+        }
+    }
+
+    fn on_peer(&mut self, now: Moment, event: FromNet) {
+        self.operator_log.on_net(now, &event, &self.replica);
+        self.peer_credit.give_back(event.credit_bytes());
+        if let Some((detector, tracer)) = &mut self.observers {
+            detector.on_peer(now, &event, &mut self.effects.net);
+            if tracer.is_busy() || matches!(event, FromNet::Told { .. }) {
+                tracer.on_peer(now, &event);
+            }
+        }
+        let sender = if let FromNet::Raft { message } = &event { Some(message.from) } else { None };
+        self.replica.on_net(now, event, &mut self.effects);
+        if let Some(sender) = sender {
+            self.observe_commit(now, sender);
+        }
+    }
+
+    /// The replica has just heard from the disk of `node`. So that disk has completed the majority for any new commit.
+    #[inline]
+    fn observe_commit(&mut self, now: Moment, node: NodeId) {
+        if let (Some((detector, tracer)), Some(entry)) = (&mut self.observers, self.effects.raft.committed.last()) {
+            detector.on_committed(now, node, entry.index);
+            if tracer.is_busy() {
+                tracer.on_committed(now, node, entry.index);
+            }
+        }
+    }
+
+    /// Acknowledges all persists at once and sends their messages. Returns false if there were none.
+    fn acknowledge_persists(&mut self, now: Moment) -> bool {
+        let persists = std::mem::take(&mut self.effects.raft.persists);
+        let Some(seq) = persists.last().map(|persist| persist.seq) else { return false };
+        let messages = persists.into_iter().flat_map(|persist| persist.messages);
+        self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
+        self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
+        true
+    }
+}
+
+/// Plants a bug for a mutant: the clock stands still from this call on.
+#[cfg(feature = "mutants")]
+fn clock_read_early(clock: impl Fn() -> Moment) -> impl Fn() -> Moment {
+    use raftkv_base::guard::{Guard, holds};
+    let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
+    move || early.unwrap_or_else(&clock)
+}
+
+/// The share of a turn's limit that an event uses.
+fn commands_of(event: &FromNet) -> usize {
+    match event {
+        FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => request.describe().turn_share(),
+        _ => 1,
+    }
+}
+
+/// The thread's struct with its channels.
+pub struct ConsensusLoop {
+    pub consensus: Consensus,
+    pub inbox: Inbox<ConsensusEvent>,
+    pub exits: Channels,
+    pub shutdown: ShutdownHandle,
+}
+
+impl ConsensusLoop {
+    pub fn run(mut self) {
+        loop {
+            if self.wait().is_err() {
+                return; // all senders are gone, because the node is being dropped
+            }
+            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.exits) {
+                AfterTurn::Another => {}
+                AfterTurn::Abandoned => return,
+                AfterTurn::End(end) => return self.shutdown.end(end),
+            }
+        }
+    }
+
+    fn wait(&mut self) -> Result<(), Gone> {
+        let Some(tick_at) = self.consensus.sleeps_until() else { return Ok(()) };
+        if self.consensus.expects_pause() {
+            self.inbox.skip_spin();
+        }
+        self.inbox.wait(self.consensus.woken_by(), Some(tick_at))
+    }
+}
+
+#[cfg(test)]
+mod tests;

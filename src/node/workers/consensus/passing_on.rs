@@ -1,0 +1,122 @@
+//! Passes the effects of a turn to the other threads. Consensus thread; no send blocks.
+
+use raftkv_interthread::events::ToNet;
+use raftkv_replica::{Effects, Replica};
+
+use super::Consensus;
+use crate::background::BackgroundEvent;
+use crate::event_sink::EventSink;
+use crate::wal::WalEvent;
+
+impl Consensus {
+    /// A snapshot in progress need not write the versions that are trimmed meanwhile.
+    pub(super) fn report_trim(&mut self, exits: &mut impl EventSink) {
+        if let Some(reported) = &mut self.reported_trim
+            && let Some((applied, trimmed)) = self.replica.applied_trim()
+            && trimmed > *reported
+        {
+            *reported = trimmed;
+            exits.to_background(BackgroundEvent::HistoryTrimmed { applied, trimmed });
+        }
+    }
+
+    /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
+    pub(super) fn pass_on(&mut self, exits: &mut impl EventSink) {
+        let effects = &mut self.effects;
+        self.replica.finish_audit(effects);
+        if !effects.raft.persists.is_empty() {
+            let persists = std::mem::take(&mut effects.raft.persists);
+            exits.to_wal(WalEvent::Persist { persists });
+        }
+        if let Some(members) = effects.known_members.take() {
+            effects.net.push(ToNet::SetMembers { members });
+        }
+        effects.members = None;
+        if let Some(cluster) = effects.record_cluster.take() {
+            effects.net.push(ToNet::SetClusterId { cluster });
+            exits.to_background(BackgroundEvent::RecordCluster { cluster });
+        }
+        if !effects.net.is_empty() {
+            exits.to_net(&mut effects.net);
+        }
+        if let Some(job) = effects.password_job.take() {
+            exits.to_passwords(job);
+        }
+        if let Some(job) = effects.script_job.take() {
+            exits.to_scripts(job);
+        }
+        if !effects.audit.is_empty() {
+            exits.to_audit(std::mem::take(&mut effects.audit));
+        }
+        pass_to_background(&self.replica, effects, exits);
+        if !effects.raft.role_changes.is_empty() {
+            effects.raft.role_changes.clear();
+            exits.role_changed();
+        }
+    }
+}
+
+#[inline]
+fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl EventSink) {
+    take_each(&mut effects.raft.fetches, |fetch| {
+        let event = if replica.is_only_for_learners(fetch) {
+            BackgroundEvent::FetchForLearners
+        } else {
+            BackgroundEvent::Fetch
+        };
+        exits.to_background(event(fetch));
+    });
+    if !effects.raft.refilled.is_empty() {
+        exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
+    }
+    if let Some(at_least) = effects.snapshot_wanted.take() {
+        exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
+    }
+    take_each(&mut effects.node_requests, |(number, request)| {
+        exits.to_background(BackgroundEvent::Request { number, request });
+    });
+    if let Some(state) = effects.frozen.take() {
+        exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
+    }
+    if std::mem::take(&mut effects.is_snapshot_awaited) {
+        exits.to_background(BackgroundEvent::SnapshotAwaited);
+    }
+    if std::mem::take(&mut effects.is_history_refilled) {
+        exits.to_background(BackgroundEvent::HistoryRefilled);
+    }
+    if std::mem::take(&mut effects.are_copies_costly) {
+        exits.to_background(BackgroundEvent::CopiesCostly);
+    }
+    if let Some(last) = effects.raft.log_begins_after.take() {
+        exits.to_background(BackgroundEvent::DropLog { last });
+    }
+    if let Some(right_until) = effects.raft.right_until.take() {
+        exits.to_background(BackgroundEvent::StateIsWrong { right_until });
+    }
+    take_each(&mut effects.raft.snapshot_reads, |wanted| {
+        exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
+    });
+    take_each(&mut effects.raft.useless_transfers, |transfer| {
+        exits.to_background(BackgroundEvent::ForgetParts { transfer });
+    });
+    take_each(&mut effects.raft.snapshot_parts, |(transfer, part)| {
+        exits.to_background(BackgroundEvent::StorePart { transfer, part });
+    });
+    if let Some(old) = effects.replaced.take() {
+        exits.to_background(BackgroundEvent::FreeState(old));
+    }
+    if std::mem::take(&mut effects.scrub) {
+        exits.to_background(BackgroundEvent::Scrub);
+    }
+    if std::mem::take(&mut effects.raft.cleared) {
+        exits.to_background(BackgroundEvent::ClearMark);
+    }
+}
+
+/// These lists are nearly always empty, and even an empty drain has its cost.
+#[inline(always)]
+fn take_each<T>(list: &mut Vec<T>, take: impl FnMut(T)) {
+    if !list.is_empty() {
+        list.drain(..).for_each(take);
+    }
+}

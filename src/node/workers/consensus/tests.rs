@@ -1,0 +1,247 @@
+//! Tests of single turns of the consensus thread.
+
+use std::cell::Cell;
+
+use raftkv_api::{IfNotLeading, Operation, Request};
+use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
+use raftkv_base::{EntryKind, LogIndex, Term};
+use raftkv_interthread::events::Origin;
+use raftkv_interthread::status::NodeCondition;
+use raftkv_raft::{Check, Fetch, Message};
+use raftkv_replica::testing::{CLIENT, Rig, config, entry, get, instance, node, put, put_entry};
+
+use super::*;
+use crate::background::BackgroundEvent;
+use crate::wal::WalEvent;
+
+/// Keeps the events for the network and for the background thread.
+#[derive(Default)]
+struct Sent {
+    net: Vec<ToNet>,
+    background: Vec<BackgroundEvent>,
+}
+
+impl EventSink for Sent {
+    fn to_consensus(&mut self, _: ConsensusEvent) {}
+    fn to_wal(&mut self, _: WalEvent) {}
+    fn to_background(&mut self, event: BackgroundEvent) {
+        self.background.push(event);
+    }
+    fn to_net(&mut self, events: &mut Vec<ToNet>) {
+        self.net.append(events);
+    }
+}
+
+/// Otherwise a client with many lists could delay heartbeats.
+#[test]
+fn a_turn_takes_as_many_writes_in_lists_as_single_ones() {
+    let rig = Rig::start(1);
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+    let operation = Operation::Delete { key: "k".into() };
+    let request = |sequence| {
+        let origin = Origin::single(CLIENT, sequence);
+        let request = Request::Writes(vec![operation.clone(); WRITES_MAX]);
+        let if_not_leading = IfNotLeading::Forward;
+        let handed_on = Moment::ZERO;
+        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on })
+    };
+    let lists = TURN_REQUESTS_MAX / WRITES_MAX;
+    consensus.turn(|| rig.now, (0..3 * lists as u64).map(request), &mut Sent::default());
+    assert_eq!(consensus.requests.len(), 2 * lists);
+}
+
+fn from_peer(from: u32, body: Body) -> ConsensusEvent {
+    let message = Message { from: node(from), to: node(1), instance: instance(from), term: Term(1), body };
+    ConsensusEvent::FromNet(FromNet::Raft { message })
+}
+
+/// Otherwise the leader would send no heartbeat while it encodes hundreds of thousands of writes.
+#[test]
+fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
+    let rig = Rig::start(1);
+    let now = rig.now;
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), now);
+    let list = Request::Writes(vec![Operation::Delete { key: "k".into() }; WRITES_MAX]);
+    let forwarded =
+        |id| FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(1), request: list.clone() };
+    let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
+    consensus.peer_credit.take(1 << 30);
+    consensus.turn(|| now, &mut events, &mut Sent::default());
+    assert_eq!(events.count(), 1000 - TURN_INBOX_EVENTS_MAX / WRITES_MAX);
+}
+
+/// The thread stalls between two turns or within a turn. Meanwhile, the leader sends the heartbeat that the thread
+/// takes next.
+#[test]
+fn a_promise_counts_from_the_time_at_which_its_heartbeat_was_taken() {
+    let rig = Rig::start(1);
+    let awake = Cell::new(rig.now + 3 * PROMISE_MAX);
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+    let mut sent = Sent::default();
+    let (commit, check, promise_ms) = (LogIndex::ZERO, Check::default(), 100);
+    let late = std::iter::once_with(|| {
+        awake.set(awake.get() + 2 * PROMISE_MAX);
+        from_peer(2, Body::Heartbeat { commit, round: 1, check, promise_ms })
+    });
+    consensus.peer_credit.take(1 << 20);
+    consensus.turn(|| awake.get(), late, &mut sent);
+    awake.set(awake.get() + Duration::from_millis(99));
+    let (proposed, last_index, last_term) = (Term(2), LogIndex(9), Term(1));
+    let asked = std::iter::once(from_peer(3, Body::PreVote { proposed, last_index, last_term }));
+    consensus.turn(|| awake.get(), asked, &mut sent);
+    let sent_on = sent.net.iter().filter_map(|event| match event {
+        ToNet::Send { message } => Some(&message.body),
+        _ => None,
+    });
+    let answers: Vec<&Body> = sent_on.collect();
+    let granted = |body: &&Body| matches!(body, Body::PreVoteReply { granted: true, .. });
+    assert!(answers.len() == 2 && !answers.iter().any(granted), "{answers:?}");
+}
+
+/// A follower of node 2 that has applied the first entry.
+fn follower() -> (Consensus, Moment) {
+    let mut rig = Rig::start(1);
+    rig.append(2, 1, (1, 1), Vec::new(), 1);
+    let consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_millis(10), rig.now);
+    consensus.peer_credit.take(1 << 30);
+    (consensus, rig.now)
+}
+
+/// Appends and commits the entry `index`, which puts a value of `bytes` bytes.
+fn committed_put(index: u64, bytes: usize) -> ConsensusEvent {
+    let entries = vec![put_entry(index, 1, bytes)];
+    let (prev_index, commit) = (LogIndex(index - 1), LogIndex(index));
+    from_peer(2, Body::Append { prev_index, prev_term: Term(1), entries, commit, round: 0 })
+}
+
+fn applied_after(consensus: &mut Consensus, now: Moment, event: Option<ConsensusEvent>) -> u64 {
+    consensus.turn(|| now, event.into_iter(), &mut Sent::default());
+    consensus.replica.applied().0
+}
+
+#[test]
+fn a_follower_applies_at_the_next_tick_or_when_enough_entries_wait() {
+    let (mut consensus, now) = follower();
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 1);
+    let now = consensus.sleeps_until().filter(|at| *at > now).unwrap();
+    assert_eq!(applied_after(&mut consensus, now, None), 3);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(4, APPLY_DEFERRED_BYTES_MAX))), 3);
+    assert_eq!(consensus.sleeps_until(), Some(now));
+    assert_eq!(applied_after(&mut consensus, now, None), 4);
+}
+
+#[test]
+fn a_follower_applies_at_once_while_a_read_waits() {
+    let (mut consensus, now) = follower();
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
+    let origin = Origin::single(CLIENT, 0);
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    assert_eq!(applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read))), 2);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 3);
+}
+
+#[test]
+fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
+    assert_eq!(follower().0.woken_by(), WokenBy::UrgentEvents);
+    let mut rig = Rig::start(1);
+    rig.lead();
+    // Unlike `Rig::ask`, this leaves the persist incomplete.
+    let (origin, mut effects) = (Origin::single(CLIENT, 0), Effects::default());
+    let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
+    rig.replica.on_net(rig.now, write, &mut effects);
+    rig.replica.end_turn(rig.now, &mut effects);
+    let view = rig.replica.view();
+    let awaits = [2, 3, 4].map(|peer| {
+        rig.receive(peer, view.term.0, Body::AppendAccepted { matched: view.last, round: 0 });
+        rig.replica.awaits_disk()
+    });
+    assert_eq!(awaits, [false, true, false], "three of five nodes are a majority");
+}
+
+/// The background thread then gives up idle images. Their readers may pause as long as the copies cost little.
+#[test]
+fn the_background_thread_hears_of_frozen_copies_only_while_they_hold_much_memory() {
+    let (mut consensus, now) = follower();
+    let hears_at = |consensus: &mut Consensus, resident_mib: u64| {
+        let memory = ConsensusEvent::Memory(MemoryUse { resident: resident_mib << 20, limit: 4000 << 20 });
+        let mut sent = Sent::default();
+        consensus.turn(|| now, std::iter::once(memory), &mut sent);
+        sent.background.iter().any(|event| matches!(event, BackgroundEvent::CopiesCostly))
+    };
+    let level = entry(2, 1, EntryKind::Level, SNAPSHOTS_LEVEL.to_be_bytes().to_vec().into());
+    let (prev_index, commit) = (LogIndex(1), LogIndex(2));
+    let append = Body::Append { prev_index, prev_term: Term(1), entries: vec![level], commit, round: 0 };
+    applied_after(&mut consensus, now, Some(from_peer(2, append)));
+    assert!(!hears_at(&mut consensus, 20));
+    let mut with_copy = Sent::default();
+    consensus.turn(|| now, std::iter::once(ConsensusEvent::SnapshotDue), &mut with_copy);
+    assert!(with_copy.background.iter().any(|event| matches!(event, BackgroundEvent::WriteSnapshot(_))));
+    assert!(!hears_at(&mut consensus, 40));
+    assert!(hears_at(&mut consensus, 400));
+    drop(with_copy);
+    assert!(!hears_at(&mut consensus, 400));
+}
+
+#[test]
+fn a_leader_paces_no_read_of_the_log_that_a_voter_or_a_repair_may_need() {
+    let is_paced = |voters_with_entry: &[u32], lo: u64, hi: u64| {
+        let mut rig = Rig::start(1);
+        rig.lead();
+        for voter in voters_with_entry {
+            rig.receive(*voter, 2, Body::AppendAccepted { matched: LogIndex(2), round: 0 });
+        }
+        let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+        consensus.effects.raft.fetches.push(Fetch { lo: LogIndex(lo), hi: LogIndex(hi) });
+        let mut sent = Sent::default();
+        consensus.pass_on(&mut sent);
+        matches!(sent.background[..], [BackgroundEvent::FetchForLearners(_)])
+    };
+    assert!(is_paced(&[2, 3, 4, 5], 1, 2));
+    assert!(!is_paced(&[2, 3, 4], 1, 2), "node 5 lacks the entries");
+    assert!(!is_paced(&[2, 3, 4, 5], 1, 1), "a repair may need the entry");
+}
+
+/// Returns the time for which a follower must run without its leader until it ends its streams. A `pause` comes first.
+fn time_to_lose_leader(election_timeout: Duration, pause: Duration) -> Duration {
+    let shared = Arc::<SharedState>::default();
+    let mut config = config(1, Arc::clone(&shared));
+    config.raft.election_timeout_min = election_timeout;
+    config.raft.election_timeout_max = 2 * election_timeout;
+    let (start, tick) = (Moment::ZERO + Duration::from_secs(1), Duration::from_millis(100));
+    let replica = Replica::new(config, Default::default(), start);
+    let mut consensus = Consensus::new(replica, PeerCredit::default(), tick, start);
+    applied_after(&mut consensus, start + tick, None);
+    let mut running = Duration::ZERO;
+    while !shared.status.conditions.has(NodeCondition::LeaderLost) {
+        assert!(running < Duration::from_secs(60), "the leader never counts as lost");
+        running += tick;
+        applied_after(&mut consensus, start + tick + pause + running, None);
+    }
+    running
+}
+
+#[test]
+fn a_leader_is_lost_after_three_election_timeouts_in_which_the_process_has_run() {
+    for pause in [Duration::ZERO, Duration::from_secs(60)] {
+        assert_eq!(time_to_lose_leader(Duration::from_millis(150), pause).as_secs(), 2);
+        assert_eq!(time_to_lose_leader(Duration::from_secs(5), pause).as_secs(), 15);
+    }
+}
+
+#[test]
+fn a_confirmed_read_does_not_time_out_during_a_pause() {
+    let (mut consensus, now) = follower();
+    let origin = Origin::single(CLIENT, 0);
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    let mut sent = Sent::default();
+    consensus.turn(|| now, std::iter::once(ConsensusEvent::FromNet(read)), &mut sent);
+    let token = sent.net.iter().find_map(|event| match event {
+        ToNet::Send { message: Message { body: Body::ReadIndex { token, .. }, .. } } => Some(*token),
+        _ => None,
+    });
+    let confirmation = from_peer(2, Body::ReadIndexReply { token: token.unwrap(), index: LogIndex(1) });
+    consensus.turn(|| now + Duration::from_secs(60), std::iter::once(confirmation), &mut sent);
+    let is_answered = |event: &ToNet| matches!(event, ToNet::Reply { reply, .. } if reply.result.is_ok());
+    assert!(sent.net.iter().any(is_answered), "{:?}", sent.net);
+}

@@ -1,0 +1,345 @@
+//! The wal thread: takes all persists from its inbox, and makes them durable with one write and one fsync. Then it
+//! sends their messages and informs consensus.
+//!
+//! During an fsync, the next batch collects in the inbox, so group commit needs no timer. The thread makes no
+//! decisions.
+//!
+//! A failed write or fsync ends the node. The thread never retries an fsync, because the state of the disk is unknown
+//! after a failure. A full disk does not end the node. The thread informs consensus before the free space runs out. A
+//! persist without enough space waits in this thread. The full disk can even refuse an overwrite, if the file system
+//! needs new space for it. The thread then repeats this write once a second. Until the write succeeds, it writes and
+//! acknowledges nothing else.
+
+use std::sync::Arc;
+
+use raftkv_base::{Moment, PersistSeq, Space, Stage, Step};
+use raftkv_disk::{PreparedSegment, SyncTimer, Wal, WalError};
+use raftkv_interthread::events::ToNet;
+use raftkv_metrics::Stages;
+use raftkv_raft::{DiskEvent, Persist};
+use raftkv_threads::{Inbox, WokenBy};
+
+use super::background::BackgroundEvent;
+use super::consensus::ConsensusEvent;
+use super::end::{End, ShutdownHandle};
+use crate::event_sink::{Channels, EventSink};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::wal";
+
+/// The inbox of the wal thread.
+pub enum WalEvent {
+    /// Persists in order. The answer is `ConsensusEvent::Persisted`.
+    Persist { persists: Vec<Persist> },
+    /// A new segment that is already filled with zeros.
+    SegmentPrepared { segment: PreparedSegment },
+    /// The background thread can't create a segment at the moment.
+    NoRoom,
+    /// Repeat the write that the full disk refused.
+    WriteAgain,
+    /// Write both term slots again, because one of them is damaged on the disk.
+    RewriteSlots,
+    /// Make all earlier persists durable, then end.
+    Stop,
+    /// End at once, as if killed.
+    Abandon,
+}
+
+/// The state of the thread without its inbox.
+pub struct WalWork {
+    wal: Wal,
+    persists: Vec<Persist>,
+    net: Vec<ToNet>,
+    /// The last report to consensus.
+    space: Space,
+    slots_are_damaged: bool,
+    interrupted: Option<Interrupted>,
+    stopping: bool,
+    /// Shows zero in a node that does not measure.
+    clock: fn() -> Moment,
+}
+
+/// A write that the full disk refused.
+struct Interrupted {
+    /// The number of persists that are durable once the write succeeds.
+    persists: usize,
+    /// Repeat the write in this turn.
+    is_due: bool,
+}
+
+impl WalWork {
+    pub fn new(wal: Wal) -> WalWork {
+        let (persists, net, space) = (Vec::new(), Vec::new(), Space::Plenty);
+        let clock = || Moment::ZERO;
+        WalWork { wal, persists, net, space, slots_are_damaged: false, interrupted: None, stopping: false, clock }
+    }
+
+    /// Measures each fsync.
+    pub fn measured(mut self, stages: Option<Arc<Stages>>) -> WalWork {
+        if let Some(stages) = stages {
+            let clock = stages.clock();
+            self.clock = clock;
+            let report = Box::new(move |now, took| {
+                stages.record(Stage::Fsync, now, took, 1);
+                stages.fsyncs.record(took);
+                stages.recorder.on_fsync(now - took, now);
+            });
+            self.wal.time_syncs(SyncTimer { clock, report });
+        }
+        self
+    }
+
+    /// Call this before the thread sleeps. It reports the free space, and asks for a new segment if none is ready.
+    pub fn before_sleep(&mut self, exits: &mut impl EventSink) {
+        self.report_space(exits);
+        if let Some(job) = self.wal.wants_segment() {
+            exits.to_background(BackgroundEvent::PrepareSegment(job));
+        }
+    }
+
+    /// Returns false if the thread must end at once, as if killed.
+    #[must_use]
+    pub fn take(&mut self, event: WalEvent) -> bool {
+        match event {
+            WalEvent::Persist { persists } => self.persists.extend(persists),
+            WalEvent::SegmentPrepared { segment } => {
+                self.wal.add_segment(segment);
+                self.write_again(); // the new segment shows that there is space
+            }
+            WalEvent::NoRoom => {} // `before_sleep` reports it to consensus
+            WalEvent::WriteAgain => self.write_again(),
+            WalEvent::RewriteSlots => self.slots_are_damaged = true,
+            WalEvent::Stop => {
+                self.write_again();
+                self.stopping = true;
+            }
+            WalEvent::Abandon => return false,
+        }
+        true
+    }
+
+    /// The persists that are not durable yet.
+    pub fn persists(&self) -> &[Persist] {
+        &self.persists
+    }
+
+    /// Whether a write waits for free space.
+    fn is_interrupted(&self) -> bool {
+        self.interrupted.is_some()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stopping
+    }
+
+    fn report_space(&mut self, exits: &mut impl EventSink) {
+        let space = self.wal.space();
+        if space != self.space {
+            self.space = space;
+            exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Space(space)));
+        }
+    }
+
+    fn write_again(&mut self) {
+        if let Some(interrupted) = &mut self.interrupted {
+            interrupted.is_due = true;
+        }
+    }
+
+    /// Makes the queued persists durable as far as there is space. Then it sends their messages and informs consensus.
+    /// A refused write comes first.
+    pub fn persist(&mut self, exits: &mut impl EventSink) -> Result<(), WalError> {
+        if let Some(Interrupted { persists, .. }) = self.interrupted.take_if(|interrupted| interrupted.is_due) {
+            let written = self.wal.resume();
+            if self.has_written(written, persists, exits)? {
+                exits.to_background(BackgroundEvent::WriteResumed);
+                self.release(persists, exits);
+            }
+        }
+        if self.is_interrupted() {
+            return Ok(());
+        }
+        if std::mem::take(&mut self.slots_are_damaged) {
+            let written = self.wal.rewrite_slots();
+            if !self.has_written(written, 0, exits)? {
+                return Ok(());
+            }
+        }
+        // One pass, unless a persist installs a snapshot.
+        while !self.persists.is_empty() && !self.is_interrupted() {
+            let fitting = self.wal.fitting(&self.persists)?;
+            if fitting == 0 {
+                break;
+            }
+            let written = self.wal.persist(&self.persists[..fitting]);
+            if self.has_written(written, fitting, exits)? {
+                self.release(fitting, exits);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the full disk refused the write. The first `persists` persists then wait for it.
+    fn has_written(
+        &mut self,
+        written: Result<(), WalError>,
+        persists: usize,
+        exits: &mut impl EventSink,
+    ) -> Result<bool, WalError> {
+        let Err(WalError::NoRoom(error)) = written else { return written.map(|()| true) };
+        self.interrupted = Some(Interrupted { persists, is_due: false });
+        self.report_space(exits);
+        exits.to_background(BackgroundEvent::WriteInterrupted { error });
+        Ok(false)
+    }
+
+    /// Sends the messages of the first `count` persists, which are durable, and informs consensus.
+    fn release(&mut self, count: usize, exits: &mut impl EventSink) {
+        let durable = &self.persists[..count];
+        let Some(last) = durable.last() else { return };
+        let seq: PersistSeq = last.seq;
+        // A persist with only a term or a vote is not a step of a PUT.
+        if let Some(entry) = durable.iter().rev().find_map(|persist| persist.entries.last()) {
+            Step::Persisted.pass(format_args!("up to entry {}", entry.index));
+        }
+        for message in Persist::promises(self.persists.drain(..count)) {
+            self.net.push(ToNet::Send { message });
+        }
+        if !self.net.is_empty() {
+            exits.to_net(&mut self.net);
+        }
+        if let Some(snapshot) = self.wal.take_installed() {
+            exits.to_background(BackgroundEvent::Installed(snapshot));
+        }
+        // Consensus must know the free space before it learns about the durable persists, because it then sends more.
+        self.report_space(exits);
+        exits.to_consensus(ConsensusEvent::Persisted { seq, at: (self.clock)() });
+        if self.wal.take_given_up() {
+            exits.to_background(BackgroundEvent::MendGivenUp);
+        }
+    }
+}
+
+pub struct WalLoop {
+    pub work: WalWork,
+    pub inbox: Inbox<WalEvent>,
+    pub exits: Channels,
+    pub shutdown: ShutdownHandle,
+}
+
+impl WalLoop {
+    pub fn run(mut self) {
+        while !self.work.is_stopping() {
+            self.work.before_sleep(&mut self.exits);
+            if self.inbox.wait(WokenBy::AllEvents, None).is_err() {
+                return;
+            }
+            for event in self.inbox.drain() {
+                if !self.work.take(event) {
+                    return;
+                }
+            }
+            if let Err(error) = self.work.persist(&mut self.exits) {
+                return self.shutdown.end(End::Io(format!("the log can't be written: {error}")));
+            }
+        }
+        if self.work.is_interrupted() {
+            log::warn!(target: LOG_TARGET, "the disk is still full: it lacks the writes that were not acknowledged");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::{Entry, EntryKind, HardState, LogIndex, Term};
+    use raftkv_disk::{DiskOperation, MemoryDisk, WalSettings};
+    use raftkv_raft::{Body, Message};
+    use raftkv_replica::testing::{instance, node};
+
+    use super::*;
+
+    /// Records the events for the other threads as words.
+    #[derive(Default)]
+    struct Told(Vec<String>);
+
+    impl EventSink for Told {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            match event {
+                ConsensusEvent::Persisted { seq, .. } => self.0.push(format!("persisted {}", seq.0)),
+                ConsensusEvent::FromDisk(DiskEvent::Space(space)) => self.0.push(format!("{space:?}")),
+                other => panic!("{other:?}"),
+            }
+        }
+        fn to_wal(&mut self, _: WalEvent) {}
+        fn to_background(&mut self, event: BackgroundEvent) {
+            match event {
+                BackgroundEvent::WriteInterrupted { .. } => self.0.push("interrupted".to_string()),
+                BackgroundEvent::WriteResumed => self.0.push("resumed".to_string()),
+                _ => {}
+            }
+        }
+        fn to_net(&mut self, events: &mut Vec<ToNet>) {
+            for event in events.drain(..) {
+                let ToNet::Send { message: Message { term, body: Body::AppendAccepted { matched, .. }, .. } } = event
+                else {
+                    panic!("{event:?}")
+                };
+                self.0.push(format!("accepted {matched} in term {term}"));
+            }
+        }
+    }
+
+    /// A persist with a term, and with an entry if `index` is given.
+    fn persist(seq: u64, term: u64, index: Option<u64>) -> WalEvent {
+        let (term, kind, data) = (Term(term), EntryKind::Commands, vec![7; 3000]);
+        let entry = |index| Entry { index: LogIndex(index), term, kind, data: data.into() };
+        let (seq, entries) = (PersistSeq(seq), index.map(entry).into_iter().collect());
+        let hard_state = Some(HardState { term, vote: None });
+        WalEvent::Persist {
+            persists: vec![Persist { seq, install: None, cut_from: None, hard_state, entries, messages: Vec::new() }],
+        }
+    }
+
+    fn turn(work: &mut WalWork, event: WalEvent) -> Vec<String> {
+        let mut told = Told::default();
+        assert!(work.take(event));
+        work.persist(&mut told).expect("a full disk ends nothing");
+        told.0
+    }
+
+    #[test]
+    fn one_fsync_sends_one_acknowledgement_for_each_term() {
+        let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+        let mut work = WalWork::new(Wal::open(MemoryDisk::new().attach(), settings, None).unwrap().wal);
+        for (index, term) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
+            assert!(work.take(persist(index, term, Some(index))));
+            let body = Body::AppendAccepted { matched: LogIndex(index), round: 0 };
+            let message = Message { from: node(1), to: node(2), instance: instance(1), term: Term(term), body };
+            work.persists.last_mut().unwrap().messages.push(message);
+        }
+        assert_eq!(turn(&mut work, WalEvent::NoRoom), ["accepted 2 in term 1", "accepted 4 in term 2", "persisted 4"]);
+    }
+
+    #[test]
+    fn a_refused_write_is_repeated_in_time_and_later_persists_wait_for_it() {
+        let disk = MemoryDisk::new();
+        let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+        let mut work = WalWork::new(raftkv_disk::Wal::open(disk.attach(), settings.clone(), None).unwrap().wal);
+        assert_eq!(turn(&mut work, persist(1, 1, Some(1))), ["persisted 1"]);
+        disk.refuse_writes(1, 2, 512);
+        assert_eq!(turn(&mut work, persist(2, 1, Some(2))), ["Exhausted", "interrupted"]);
+        let written = disk.performed(DiskOperation::Write);
+        assert_eq!(turn(&mut work, persist(3, 2, None)), [""; 0]);
+        assert_eq!(disk.performed(DiskOperation::Write), written, "it does not try again with each event");
+        assert_eq!(turn(&mut work, WalEvent::WriteAgain), ["interrupted"]);
+        assert_eq!(turn(&mut work, WalEvent::WriteAgain), ["resumed", "Low", "persisted 2", "persisted 3"]);
+
+        disk.refuse_writes(1, 9, 0);
+        assert_eq!(turn(&mut work, persist(4, 2, Some(3))), ["Exhausted", "interrupted"]);
+        assert_eq!(turn(&mut work, WalEvent::Stop), ["interrupted"]);
+        assert!(work.is_stopping() && work.is_interrupted());
+        disk.kill();
+        let found = raftkv_disk::Wal::open(disk.attach(), settings, None).unwrap().recovered;
+        assert_eq!((found.log.last_index, found.hard_state.term), (LogIndex(2), Term(2)));
+    }
+}

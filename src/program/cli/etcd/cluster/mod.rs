@@ -1,0 +1,153 @@
+//! This member's id, and the other members.
+//!
+//! | the directory has | `--initial-cluster-state` | the id comes from |
+//! |---|---|---|
+//! | log entries | any | the directory |
+//! | none | `new` | a hash of the peer URLs and the token |
+//! | none | `existing` | the member with these peer URLs in the running cluster |
+//!
+//! | file | content |
+//! |---|---|
+//! | `initial` | reads and checks `--initial-cluster` |
+//! | `running` | asks a running cluster about a member without data |
+//! | `forced` | `--force-new-cluster` |
+
+mod forced;
+mod initial;
+mod running;
+
+use std::time::Duration;
+
+use initial::InitialCluster;
+use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, PROFILES_LEVEL};
+use raftkv_base::url::Scheme;
+use raftkv_base::{InstanceId, LogIndex, MemberProfile};
+use raftkv_disk::{DirectoryOwner, Layout, Wanted};
+use raftkv_interthread::events::KnownMembers;
+use raftkv_interthread::status::NodeCondition;
+use raftkv_net::{LocalAccess, MemberQuery};
+use raftkv_server::node::start::named_member::{MemberSettings, MemberStart, NamedMember};
+use raftkv_server::node::{Node, Settings};
+use raftkv_tls::Certificates;
+use running::RunningCluster;
+
+use super::Setup;
+use super::flags::Flags;
+use super::tls::EtcdTls;
+
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+fn own_profile(flags: &Flags) -> MemberProfile {
+    MemberProfile {
+        name: flags.text("name").to_string(),
+        peer_urls: flags.urls("initial-advertise-peer-urls"),
+        client_urls: flags.urls("advertise-client-urls"),
+    }
+}
+
+/// Checks the flags that count with any data directory.
+pub fn check(flags: &Flags) -> Result<(), String> {
+    if flags.text("name").is_empty() {
+        return Err("--name is empty, and only a member that has never started has no name".to_string());
+    }
+    own_profile(flags).check()
+}
+
+fn member_settings(flags: &Flags) -> MemberSettings {
+    let mut profile = own_profile(flags);
+    if !flags.is_given("initial-advertise-peer-urls") {
+        profile.peer_urls.clear();
+    }
+    MemberSettings {
+        profile,
+        peer_scheme: flags.urls("listen-peer-urls").first().map_or(Scheme::Http, |url| url.scheme),
+        learners_max: usize::try_from(flags.number("max-learners")).unwrap_or(0),
+        protects_quorum: flags.is_on("strict-reconfig-check"),
+    }
+}
+
+/// Returns the layout for a directory that has none yet.
+pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, String> {
+    let Setup { settings, more, .. } = setup;
+    let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
+    let member = member_settings(flags);
+    if flags.is_on("force-new-cluster") {
+        forced::keep_only_this_member(&settings.data_dir, &member, certificates.as_ref())
+            .map_err(|why| format!("--force-new-cluster: {why}; see also raftkv recover --help"))?;
+    }
+    settings.advertise = own_profile(flags).address().to_string();
+    let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(|error| error.to_string())? {
+        DirectoryOwner::Member(identity) => {
+            settings.id = identity.node;
+            settings.cluster_name = identity.cluster_name;
+            (MemberStart::Resume, Layout::InMember)
+        }
+        DirectoryOwner::Provisional(identity) => {
+            first_start(flags, Some(identity.instance), certificates.clone(), settings)?
+        }
+        DirectoryOwner::Nobody => first_start(flags, None, certificates.clone(), settings)?,
+    };
+    // With data, even a faulty value stops no start.
+    let other_urls = InitialCluster::parse(flags).map(|initial| initial.other_urls()).unwrap_or_default();
+    more.named_member = Some(NamedMember { settings: member, start, other_urls, certificates });
+    Ok(layout)
+}
+
+/// Chooses the id of a member without data. `instance` is that of an earlier attempt on this directory.
+fn first_start(
+    flags: &Flags,
+    instance: Option<InstanceId>,
+    certificates: Option<Certificates>,
+    settings: &mut Settings,
+) -> Result<(MemberStart, Layout), String> {
+    let initial = InitialCluster::parse(flags)?;
+    let query =
+        MemberQuery { id: initial.own_id(), address: initial.own_urls()[0].address.as_str().into(), certificates };
+    let start = if flags.text("initial-cluster-state") == "existing" {
+        let (id, running) = running::find_added_member(&query, &initial, instance)?;
+        settings.id = id;
+        settings.cluster_name = running.name;
+        // Below this level, the operator may still return to a program that knows only the flat layout.
+        let layout = if running.level < MEMBER_FOLDER_LEVEL { Layout::Flat } else { Layout::InMember };
+        (MemberStart::Join(running.members.profiles.clone()), layout)
+    } else {
+        let founders = initial.founders(&own_profile(flags))?;
+        if let Ok(running) = RunningCluster::ask(&query, &initial.other_urls()) {
+            running.check_founder(&initial, instance)?;
+        }
+        settings.id = initial.own_id();
+        (MemberStart::Form(founders), Layout::InMember)
+    };
+    let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
+    DirectoryOwner::reassign(&settings.data_dir, &wanted).map_err(|error| error.to_string())?;
+    Ok(start)
+}
+
+/// Whether the list of members has this member's name and client URLs, or can't have them because of older members.
+pub fn is_published(flags: &Flags, access: &LocalAccess) -> bool {
+    let roster = access.roster.get();
+    let KnownMembers { members, index, committed } = &roster.known;
+    let Some(own) = access.roster.own().and_then(|id| members.get(id)) else { return false };
+    let is_shown = match members.profiles.get(&own.id) {
+        Some(listed) => listed.shows(&own_profile(flags)),
+        None => members.all().count() > 1 && access.shared.served.level_at_most() < PROFILES_LEVEL,
+    };
+    is_shown && *index > LogIndex::ZERO && index == committed
+}
+
+/// Starts the thread `removal`, which stops the node like a signal does. So the node first answers its open calls.
+pub fn stop_when_removed(node: &Node) -> Result<(), String> {
+    let (shared, stopper) = (node.access.shared.clone(), node.stopper());
+    let watch = move || {
+        while !shared.status.conditions.has(NodeCondition::RemovalConfirmed) {
+            std::thread::sleep(REMOVAL_POLL_INTERVAL);
+        }
+        // Tools wait for the first half of this line.
+        log::warn!(
+            "the member has been permanently removed from the cluster; to add it again, empty its data directory"
+        );
+        stopper.stop();
+    };
+    let thread = std::thread::Builder::new().name("removal".into()).spawn(watch);
+    thread.map(drop).map_err(|error| format!("a thread can't be started: {error}"))
+}

@@ -1,0 +1,88 @@
+//! The options of a node for the audit log, for scripts, and for a lost root password.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{ArgAction, Args};
+use raftkv_api::access::Secret;
+use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
+use raftkv_base::NodeId;
+use raftkv_interthread::audit::{AuditScope, AuditSink};
+use raftkv_server::node::settings::MoreSettings;
+use raftkv_workers::scripts::NewInterpreter;
+
+use super::args::on_or_off;
+use super::audit_log::AuditLog;
+use crate::input::secrets;
+use crate::output::destination::check_writable;
+
+const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
+
+#[cfg(feature = "scripts")]
+const INTERPRETER: Option<NewInterpreter> = Some(raftkv_lua::interpreter);
+#[cfg(not(feature = "scripts"))]
+const INTERPRETER: Option<NewInterpreter> = None;
+
+#[derive(Args, Clone, Debug)]
+pub struct AccessArgs {
+    /// Append logins, refusals, backups and changes of users and members to this file, as lines of JSON [default: no audit log]
+    #[arg(long, value_name = "FILE")]
+    audit_log: Option<PathBuf>,
+
+    /// Add the user and the key of each write to the audit log. Without a value, the option means on
+    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "off", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_missing_value = "on")]
+    audit_writes: bool,
+
+    /// Run Redis's Lua scripts. Give all nodes the same value
+    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = ArgAction::Set)]
+    scripts: bool,
+
+    /// For a lost root password: at this node, root can log in with the password in this file [default: none]
+    #[arg(long, value_name = "FILE")]
+    rescue_password_file: Option<PathBuf>,
+}
+
+impl AccessArgs {
+    /// Sets all that needs no change on the disk.
+    pub fn fill(&self, more: &mut MoreSettings) -> Result<(), String> {
+        more.audit_scope = match (&self.audit_log, self.audit_writes) {
+            (None, true) => return Err("--audit-writes needs --audit-log FILE".to_string()),
+            (None, false) => AuditScope::Nothing,
+            (Some(_), false) => AuditScope::Access,
+            (Some(_), true) => AuditScope::AccessAndWrites,
+        };
+        more.interpreter = INTERPRETER.filter(|_| self.scripts);
+        more.rescue_password = self.rescue_password()?;
+        Ok(())
+    }
+
+    fn rescue_password(&self) -> Result<Option<Secret>, String> {
+        let Some(path) = &self.rescue_password_file else { return Ok(None) };
+        let password = secrets::from_file(path, "--rescue-password-file")?;
+        if !(RESCUE_PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
+            return Err(format!(
+                "the password in --rescue-password-file needs {RESCUE_PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(Some(password))
+    }
+
+    /// Finds a faulty path before the node's id is known.
+    pub fn check_audit_log(&self) -> Result<(), String> {
+        let Some(path) = &self.audit_log else { return Ok(()) };
+        check_writable(path).map_err(|error| audit_log_error(path, &error))
+    }
+
+    pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
+        let Some(path) = &self.audit_log else { return Ok(None) };
+        let log = AuditLog::open(path, node).map_err(|error| audit_log_error(path, &error))?;
+        let log = Arc::new(log);
+        more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
+        Ok(Some(log))
+    }
+}
+
+fn audit_log_error(path: &Path, error: &std::io::Error) -> String {
+    format!("--audit-log {} can't be opened: {error}; name a file in a folder that this user may write", path.display())
+}

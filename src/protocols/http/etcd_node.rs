@@ -1,0 +1,250 @@
+//! The node, as one call of etcd's services sees it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, SystemTime};
+
+use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
+use raftkv_api::{CapacityLimit, Error, Request};
+use raftkv_base::{Members, Moment, NodeId, Revision};
+use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
+use raftkv_etcd::{Answer, CallHost, ReadNeeds};
+use raftkv_interthread::call_limits::CallLimits;
+use raftkv_interthread::counters::WatchCounters;
+use raftkv_interthread::quota::SharedQuota;
+use raftkv_interthread::status::NodeCondition;
+use raftkv_interthread::watch_index::WatchIndex;
+use raftkv_kv::View;
+use raftkv_net::{CallTag, RequestContext};
+
+use super::port::{Site, has_memory};
+
+pub struct EtcdNode<'a, 'v> {
+    pub site: &'a Site,
+    pub context: &'a mut RequestContext<'v>,
+    /// The number of the call in its connection.
+    pub call: u32,
+    pub known_users: &'a mut KnownUsers,
+}
+
+/// The users that the calls of one connection have had since the last change of the users.
+#[derive(Default)]
+pub struct KnownUsers {
+    access_changes: u64,
+    /// The outer `None`: no call has looked yet.
+    of_certificate: Option<Option<Arc<Identity>>>,
+    of_last_token: Option<KnownToken>,
+}
+
+struct KnownToken {
+    token: Secret,
+    identity: Arc<Identity>,
+    until_s: u64,
+}
+
+impl EtcdNode<'_, '_> {
+    fn forget_outdated_users(&mut self) {
+        let access_changes = self.access_changes();
+        if self.known_users.access_changes != access_changes {
+            *self.known_users = KnownUsers { access_changes, ..KnownUsers::default() };
+        }
+    }
+
+    fn look_up(&self, token: &Secret) -> Option<KnownToken> {
+        let access = Some(self.context.shared().served.access()).filter(|access| !access.ignores_logins())?;
+        let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
+        let rules = self.context.shared().served.token_rules();
+        let (identity, until_s) = access.identify_signed(token.expose(), rules).or_else(of_program)?;
+        Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
+    }
+}
+
+/// A proxy can send the calls of several clients on one connection. So the time must not show where two tokens differ.
+fn is_same_token(one: &Secret, other: &Secret) -> bool {
+    let (one, other) = (one.expose(), other.expose());
+    one.len() == other.len() && one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other)) == 0
+}
+
+impl CallHost for EtcdNode<'_, '_> {
+    fn now(&self) -> Moment {
+        self.context.port.running_time()
+    }
+
+    fn clock_at_turn(&self) -> Moment {
+        self.context.port.now
+    }
+
+    fn sample_clock(&self) -> Moment {
+        self.context.sample_clock()
+    }
+
+    fn unix_ms(&self) -> u64 {
+        raftkv_clock::unix_ms(SystemTime::now())
+    }
+
+    fn note_read(&self, key: &[u8]) {
+        if self.site.shared.read_samples.are_wanted() {
+            self.site.shared.read_samples.offer(key);
+        }
+    }
+
+    fn header(&self) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.site.roster.short_cluster_id(),
+            member_id: self.site.roster.own().map_or(0, NodeId::get).into(),
+            revision: 0,
+            raft_term: self.context.shared().status.term().0,
+        }
+    }
+
+    fn members(&self) -> Arc<Members> {
+        Arc::clone(&self.site.roster.get().known.members)
+    }
+
+    fn url_of(&self, member: NodeId) -> Option<String> {
+        self.site.roster.get().http_urls.get(&member).cloned()
+    }
+
+    fn leaderless_since(&self) -> Option<Moment> {
+        self.context.shared().status.leaderless_since()
+    }
+
+    fn has_lost_leader(&self) -> bool {
+        self.leaderless_since().is_some() && self.context.shared().status.conditions.has(NodeCondition::LeaderLost)
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.context.shared().status.election_timeout()
+    }
+
+    fn answers_within(&self) -> Duration {
+        self.site.node_timeout
+    }
+
+    fn known_revision(&self) -> Revision {
+        Revision(self.site.known_revision.load(Relaxed))
+    }
+
+    fn note_revision(&self, revision: Revision) {
+        // Most reads bring no news, and so write no memory that the loops share.
+        if revision > self.known_revision() {
+            self.site.known_revision.fetch_max(revision.0, Relaxed);
+        }
+    }
+
+    fn count_refusal(&self, limit: CapacityLimit) {
+        self.context.shared().refusals.count(limit);
+    }
+
+    fn is_removed(&self) -> bool {
+        self.context.shared().status.conditions.has(NodeCondition::Removed)
+    }
+
+    fn is_diverged(&self) -> bool {
+        self.context.shared().status.conditions.has(NodeCondition::Diverged)
+    }
+
+    fn is_full(&self) -> bool {
+        self.context.shared().status.conditions.has(NodeCondition::Full)
+    }
+
+    fn quota(&self) -> &SharedQuota {
+        &self.site.shared.status.quota
+    }
+
+    fn limits(&self) -> &CallLimits {
+        &self.site.shared.call_limits
+    }
+
+    fn has_memory(&self) -> bool {
+        has_memory(&self.context.port)
+    }
+
+    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
+        self.context.shared().served.read_sound(caller, needs, read).unwrap_or(Ok(()))
+    }
+
+    fn sound_revision(&self) -> Option<Revision> {
+        self.context.shared().served.sound_revision()
+    }
+
+    fn confirm_by_lease(&mut self) -> Option<Revision> {
+        self.context.confirm_by_lease()
+    }
+
+    fn count_visits(&mut self, caller: Caller, visits: usize) {
+        self.context.count_visits(caller, visits);
+    }
+
+    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+        self.context.ask_until(CallTag { call: self.call, part }, caller, request, deadline)
+    }
+
+    fn is_queued(&self) -> bool {
+        self.context.has_backlog() && self.context.is_queued(self.call)
+    }
+
+    fn withdraw(&mut self) -> usize {
+        self.context.withdraw(self.call)
+    }
+
+    fn end_wait(&mut self) {
+        self.context.end_wait(self.call);
+    }
+
+    fn watch_index(&self) -> WatchIndex {
+        self.context.shared().watch_index.clone()
+    }
+
+    fn watch_counters(&self) -> Arc<WatchCounters> {
+        Arc::clone(&self.site.shared.watch_counters)
+    }
+
+    fn access_changes(&self) -> u64 {
+        self.context.shared().served.access_changes()
+    }
+
+    fn access_mode(&self) -> AccessMode {
+        self.context.shared().served.access_mode()
+    }
+
+    fn ignores_logins(&self) -> bool {
+        self.access_changes() == 0 || self.context.shared().served.access().ignores_logins()
+    }
+
+    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>> {
+        self.forget_outdated_users();
+        if !self.known_users.of_last_token.as_ref().is_some_and(|last| is_same_token(&last.token, token)) {
+            self.context.has_seen_secret = true;
+            self.known_users.of_last_token = self.look_up(token);
+        }
+        let known = self.known_users.of_last_token.as_ref()?;
+        (self.unix_ms() / 1000 < known.until_s).then(|| Arc::clone(&known.identity))
+    }
+
+    fn certified_user(&mut self) -> Option<Arc<Identity>> {
+        self.forget_outdated_users();
+        self.known_users.of_certificate.get_or_insert_with(|| self.context.certified_user().map(Arc::new)).clone()
+    }
+
+    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
+        raftkv_interthread::users::check_users_confirmed(self.context.shared(), answer)
+    }
+
+    fn doubt_about_certificate(&self) -> Option<Error> {
+        self.context.unmatched_certificate()?.doubt()
+    }
+
+    fn sign_login(&self, caller: Caller) -> Option<String> {
+        let served = &self.context.shared().served;
+        served.access().sign_login(caller, served.token_rules(), self.unix_ms())
+    }
+
+    fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {
+        self.context.shared().served.enforce(caller, needs)
+    }
+
+    fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool {
+        self.context.shared().served.may_bypass_consensus(caller, needs)
+    }
+}

@@ -1,0 +1,328 @@
+//! One connection in HTTP/2. Each stream carries one call of gRPC, or one plain request.
+//!
+//! | file | content |
+//! |---|---|
+//! | `streams` | the open streams, as HTTP/2 sees them |
+//! | `head`, `responder` | the headers of a new stream; the protocol that they choose |
+//! | `plain` | a stream with a request for any path of HTTP/1 |
+//! | `table` | finds a stream by its id |
+//! | `turns` | the order in which the streams send |
+//! | `uploads` | when a large request gets its window |
+//!
+//! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory, and
+//! when the message would not merely wait for the scheduler. A call writes only a little ahead of its client. While the calls of a
+//! connection hold too much unsent output, the others wait.
+//! A stream that makes no progress is reset, unless it is a stream of events and harms no other call.
+
+mod head;
+mod plain;
+mod responder;
+mod streams;
+mod table;
+mod turns;
+mod uploads;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::BytesMut;
+use raftkv_api::{Answer, CloseReason};
+use raftkv_base::Moment;
+use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
+use raftkv_interthread::status::NodeCondition;
+use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
+use responder::Responder;
+pub use responder::{StreamTurn, TrafficClass};
+use streams::{OpenStreams, Stream};
+
+use super::etcd_node::{EtcdNode, KnownUsers};
+use super::login::HttpUser;
+use super::port::{PAUSE, SWEEP_INTERVAL, Site};
+use crate::limits::{
+    GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
+};
+
+/// A connection runs this many calls, or does this much work, before the next one has its turn.
+const TURN_CALLS_MAX: usize = 256;
+const TURN_BYTES_MAX: usize = 256 * 1024;
+/// The connection reads nothing while more frames wait for its client.
+const QUEUED_FRAMES_MAX: usize = 4096;
+/// An estimate of the memory of a frame that waits. The library's session, about 32 KiB, does not count as a buffer: the limit on
+/// connections bounds that memory.
+const FRAME_BYTES: usize = 256;
+const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
+/// The heads of the three frames of a short answer, with its compressed headers and its trailer.
+const FRAMING_BYTES: usize = 48;
+/// A stream that has stalled for this many sweeps is reset.
+const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
+
+pub struct Http2Connection {
+    site: Arc<Site>,
+    known_users: KnownUsers,
+    last_user: HttpUser,
+    http2: Connection,
+    streams: OpenStreams,
+    /// The streams that wait for the end of a pause, for memory, or for other streams' output.
+    pausing: Vec<StreamId>,
+    pauses_until: Option<Moment>,
+    sweep_at: Option<Moment>,
+    active_at: Moment,
+    /// A removed node sends nothing before the first request. gRPC's balancers wait for the server's settings, and so choose other
+    /// nodes. An operator's curl or browser does not wait.
+    withholds_settings: bool,
+    /// The connection counts in [`Site::uploading_connections`].
+    is_uploading: bool,
+    end: Option<ConnectionPhase>,
+}
+
+impl Http2Connection {
+    pub fn new(site: Arc<Site>) -> Http2Connection {
+        let http2 = Connection::new(Http2Settings {
+            streams_max: site.rules.streams_max,
+            stream_window_bytes: GRPC_STREAM_WINDOW_BYTES as u32,
+            connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
+            resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),
+            resets_per_second: GRPC_RESETS_PER_SECOND,
+        });
+        Http2Connection {
+            withholds_settings: site.shared.status.conditions.has(NodeCondition::Removed),
+            site,
+            known_users: KnownUsers::default(),
+            last_user: HttpUser::default(),
+            http2,
+            streams: OpenStreams::default(),
+            pausing: Vec::new(),
+            pauses_until: None,
+            sweep_at: None,
+            active_at: Moment::ZERO,
+            is_uploading: false,
+            end: None,
+        }
+    }
+
+    fn cancel_closed(&mut self, context: &mut RequestContext<'_>) {
+        for (id, responder) in self.streams.canceled.drain(..) {
+            responder.cancel(&mut EtcdNode {
+                site: &self.site,
+                context,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
+        }
+    }
+
+    /// Sends the client to another node. The streams that would never end do so now.
+    fn go_away(&mut self, context: &mut RequestContext<'_>) {
+        self.streams.go_away();
+        self.http2.go_away();
+        self.streams.change_all(|id, stream| {
+            if let Responder::Grpc(stream) = &mut stream.responder {
+                stream.on_drain(&mut EtcdNode {
+                    site: &self.site,
+                    context,
+                    call: id.cast_unsigned(),
+                    known_users: &mut self.known_users,
+                });
+            }
+        });
+    }
+
+    fn end_pauses(&mut self) {
+        self.pausing.sort_unstable();
+        for id in self.pausing.drain(..) {
+            self.streams.change(id, |stream| {
+                stream.is_pausing = false;
+                if let Responder::Grpc(stream) = &mut stream.responder {
+                    stream.call.on_pause_end();
+                }
+            });
+            self.streams.make_ready(id);
+        }
+    }
+
+    fn sweep(&mut self, context: &mut RequestContext<'_>) {
+        let backpressure = self.streams.backpressure(&context.port);
+        self.streams.change_all(|id, stream| {
+            stream.responder.on_sweep(&mut EtcdNode {
+                site: &self.site,
+                context,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
+            if stream.count_stalled(backpressure[stream.class as usize], context) == STALLED_SWEEPS_MAX {
+                self.http2.reset(id);
+            }
+        });
+    }
+
+    fn publish_uploads(&mut self) {
+        let is_uploading = self.streams.reserved_bytes() > 0;
+        if is_uploading && !self.is_uploading {
+            self.site.uploading_connections.fetch_add(1, Relaxed);
+        } else if self.is_uploading && !is_uploading {
+            self.site.uploading_connections.fetch_sub(1, Relaxed);
+        }
+        self.is_uploading = is_uploading;
+    }
+
+    /// A count writes almost nothing, so the visited keys end the turn too.
+    fn run_ready(&mut self, context: &mut RequestContext<'_>) {
+        let work_bytes_max = context.work_bytes() + TURN_BYTES_MAX;
+        let mut made_bytes = 0;
+        for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
+            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
+            if made_bytes + context.work_bytes() >= work_bytes_max {
+                break;
+            }
+        }
+    }
+
+    /// Runs a stream. Returns [`StreamTurn::work_bytes`].
+    fn run(&mut self, id: StreamId, context: &mut RequestContext<'_>) -> usize {
+        let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
+        let backpressure = streams.backpressure(&context.port);
+        let mut turn = StreamTurn {
+            id,
+            http2,
+            last_user,
+            has_backpressure: false,
+            room: streams.offer_room(id),
+            node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
+            must_pause: false,
+            is_long_lived: false,
+            work_bytes: 0,
+        };
+        streams.change(id, |stream: &mut Stream| {
+            stream.is_ready = false;
+            turn.has_backpressure = backpressure[stream.class as usize];
+            stream.responder.run(&mut turn);
+            if turn.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
+                pausing.push(id);
+            }
+        });
+        if turn.room.is_awaited() {
+            streams.await_room(id);
+        }
+        if turn.is_long_lived {
+            streams.mark_long_lived(id);
+        }
+        turn.work_bytes
+    }
+
+    fn send(&mut self, out: &mut BytesMut) -> Result<(), Broken> {
+        // A growing buffer would copy the output several times.
+        if self.http2.wants_to_send() {
+            let body_bytes = self.streams.unsent_bytes().min(TURN_BYTES_MAX + DATA_FRAME_BYTES_MAX);
+            let frames = self.http2.queued_frames() + body_bytes.div_ceil(DATA_FRAME_BYTES_MAX);
+            out.reserve(body_bytes + frames * FRAMING_BYTES);
+        }
+        loop {
+            self.http2.send(out, TURN_BYTES_MAX, &mut self.streams)?;
+            if !self.streams.needs_new_round(&self.http2) {
+                return Ok(());
+            }
+            self.streams.begin_round(&mut self.http2);
+        }
+    }
+}
+
+impl MultiplexedProtocol for Http2Connection {
+    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
+        if self.end.is_none()
+            && let Err(why) = self.http2.receive(bytes, &mut self.streams)
+        {
+            log::debug!("http: a connection of HTTP/2 is closed: {why}");
+            self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
+        }
+        if self.withholds_settings && !self.streams.is_empty() {
+            self.withholds_settings = false;
+        }
+        None
+    }
+
+    fn on_end(&mut self) {
+        self.end.get_or_insert(ConnectionPhase::Finished);
+    }
+
+    fn on_answer(&mut self, tag: CallTag, answer: Answer) {
+        self.streams.change(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
+    }
+
+    fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
+        if self.end.is_some() || self.withholds_settings {
+            return;
+        }
+        let now = context.port.running_time();
+        self.active_at = context.port.now;
+        self.cancel_closed(context);
+        let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);
+        if must_leave && !self.streams.has_gone_away() {
+            self.go_away(context);
+        }
+        if self.pauses_until.take_if(|until| *until <= now).is_some() {
+            self.end_pauses();
+        }
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.sweep(context);
+        }
+        self.run_ready(context);
+        if self.send(out).is_err() {
+            self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
+        } else if self.http2.is_over() {
+            self.end = Some(ConnectionPhase::Finished);
+        }
+        self.publish_uploads();
+        if !self.pausing.is_empty() {
+            self.pauses_until.get_or_insert(now + PAUSE);
+        }
+        if !self.streams.is_empty() {
+            self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+        }
+    }
+
+    fn announce_close(&mut self, out: &mut BytesMut) {
+        // The library ends a connection only after a GOAWAY.
+        if !self.http2.is_over() && !self.withholds_settings {
+            self.http2.write_last_frame(out);
+        }
+    }
+
+    fn on_close(&mut self, context: &mut RequestContext<'_>) {
+        self.end.get_or_insert(ConnectionPhase::Finished);
+        self.streams.close_all();
+        self.publish_uploads();
+        self.cancel_closed(context);
+    }
+
+    fn has_work(&self) -> bool {
+        let has_calls = self.streams.ready_count() > 0 || !self.streams.canceled.is_empty();
+        let has_frames = || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
+        self.end.is_none() && (has_calls || has_frames() || self.http2.is_over()) && !self.withholds_settings
+    }
+
+    fn wakes_at(&self) -> Option<Moment> {
+        self.pauses_until.or(self.sweep_at).filter(|_| self.end.is_none())
+    }
+
+    fn wants_input(&self) -> bool {
+        let is_behind = self.streams.ready_count() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
+        self.end.is_none() && !is_behind && self.http2.queued_frames() < QUEUED_FRAMES_MAX
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+    }
+
+    fn phase(&self) -> ConnectionPhase {
+        match self.end {
+            Some(end) => end,
+            None if self.streams.is_empty() => ConnectionPhase::Idle { since: self.active_at },
+            None if self.streams.has_long_lived() => ConnectionPhase::LongLived,
+            None => ConnectionPhase::Working,
+        }
+    }
+
+    fn delays_drain(&self) -> bool {
+        self.end.is_none() && (!self.streams.has_gone_away() || self.streams.has_short_lived())
+    }
+}

@@ -1,0 +1,139 @@
+//! Starts the loop of the HTTP port, and holds the state that its connections share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use raftkv_base::Moment;
+use raftkv_interthread::SharedState;
+use raftkv_interthread::audit::AuditSink;
+use raftkv_metrics::{NetCounters, Stages};
+use raftkv_net::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
+use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, NodeTls, PortState, SharedRoster};
+use raftkv_server::node::start::{Node, NodeError};
+use raftkv_tls::{Certificates, TlsMode};
+
+use super::activity::{ActivitySamples, spawn_sampler};
+use super::connection::HttpConnection;
+use super::origin::LoggedRefusals;
+use super::rules::{ListenerRules, Services};
+use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
+
+/// A connection that waits for memory, or for a leader, looks again after this time.
+pub const PAUSE: Duration = Duration::from_millis(10);
+/// A connection looks at the deadlines of its calls this often.
+pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// Between the limit of [`has_memory`] and this one, the port still serves small answers, and one large request at a time.
+pub const SPARE_MEMORY_END_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 32 * 23;
+
+pub struct HttpListener {
+    pub socket: ListeningSocket,
+    /// The mode in which the listener uses the node's certificates for clients. `None`: it has no TLS.
+    pub tls_mode: Option<TlsMode>,
+    pub rules: ListenerRules,
+}
+
+impl HttpListener {
+    fn into_settings(self, site: &Site) -> ListenerSettings {
+        let tls = self.tls_mode.map(|mode| {
+            let certificates =
+                site.certificates.clone().expect("only a node with certificates has a listener with TLS");
+            NodeTls { certificates, mode }
+        });
+        let pool = match self.rules.services {
+            Services::All | Services::Grpc | Services::Http => ConnectionPool::Clients,
+            Services::Monitoring => ConnectionPool::Monitoring,
+        };
+        ListenerSettings { socket: self.socket, tls, pool }
+    }
+}
+
+pub struct HttpSettings {
+    pub listeners: Vec<HttpListener>,
+    /// See [`Site::names`].
+    pub names: Vec<String>,
+    pub connections_max: usize,
+    pub request_timeout: Duration,
+}
+
+/// Each listener has a clone with its own rules.
+#[derive(Clone, Default)]
+pub struct Site {
+    pub rules: ListenerRules,
+    /// The host names of this node, with or without a port.
+    pub names: Vec<String>,
+    pub certificates: Option<Certificates>,
+    /// `None`: the port has no limit.
+    pub connections_max: Option<usize>,
+    /// The counters of the first loop of the node's own port, and of this port.
+    pub counters: [Arc<NetCounters>; 2],
+    pub stages: Option<Arc<Stages>>,
+    pub activity: Arc<ActivitySamples>,
+    pub roster: SharedRoster,
+    pub shared: Arc<SharedState>,
+    pub audit: Option<Arc<dyn AuditSink>>,
+    /// The node answers each request within this time, unless it hangs.
+    pub node_timeout: Duration,
+    /// When the last write of `/ready?write` has succeeded.
+    pub ready_at: Arc<Mutex<Option<Instant>>>,
+    /// The room that writes in progress hold for their answers.
+    pub promised_bytes: Arc<AtomicUsize>,
+    /// The number of connections in HTTP/2 that have reserved memory for a large request.
+    pub uploading_connections: Arc<AtomicUsize>,
+    /// See [`raftkv_etcd::CallHost::known_revision`].
+    pub known_revision: Arc<AtomicU64>,
+    pub logged_refusals: Arc<LoggedRefusals>,
+}
+
+impl Site {
+    /// The sum of a counter over all loops.
+    pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
+        self.counters.iter().map(|counters| counters.total(&count)).sum()
+    }
+}
+
+/// Whether a large request or answer may begin. The loop stops reading only later, so those that have begun can end.
+pub fn has_memory(port: &PortState) -> bool {
+    port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
+}
+
+/// The protocol of a connection that was accepted at the running time `now`.
+pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProtocol> {
+    Box::new(HttpConnection::new(Arc::clone(site), now))
+}
+
+/// The port is served until the node ends.
+pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
+    let HttpSettings { listeners, names, connections_max, request_timeout } = settings;
+    let LocalAccess { counters, stages, tls, roster, shared, audit } = node.access.clone();
+    let own_counters = Arc::<NetCounters>::default();
+    let site = Site {
+        names,
+        certificates: tls.map(|tls| tls.certificates),
+        connections_max: Some(connections_max),
+        counters: [counters, Arc::clone(&own_counters)],
+        stages,
+        roster,
+        shared,
+        audit,
+        activity: Arc::new(ActivitySamples::new(raftkv_clock::now())),
+        node_timeout: 2 * request_timeout,
+        ..Site::default()
+    };
+    let site_of = |listener: &HttpListener| Arc::new(Site { rules: listener.rules.clone(), ..site.clone() });
+    let sites: Vec<Arc<Site>> = listeners.iter().map(site_of).collect();
+    if let Some(site) = sites.iter().find(|site| site.rules.has_json) {
+        let what = "the activity thread can't be started".to_string();
+        spawn_sampler(site).map_err(|source| NodeError::Io { what, source })?;
+    }
+    let listeners = listeners.into_iter().map(|listener| listener.into_settings(&site)).collect();
+    let limits = NetLimits {
+        connections_max,
+        buffered_bytes_max: HTTP_BUFFERED_BYTES_MAX,
+        write_deadline: HTTP_IDLE_DEADLINE,
+        ..NetLimits::default()
+    };
+    let open = Arc::new(move |listener: usize, now| open_connection(&sites[listener], now));
+    node.serve_multiplexed(MultiplexedSettings { listeners, limits, counters: own_counters, open })
+}
