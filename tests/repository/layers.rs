@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::crates::crate_folder;
+use crate::crates::{crate_folder, folders_in};
 
 /// The pure crates, each with the impure crates that it may use.
 const PURE_CRATES: &[(&str, &[&str])] = &[
@@ -14,7 +14,7 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("kv", &[]),
     ("raft", &[]),
-    ("redis", &["parking_lot"]),
+    ("redis", &["parking_lot", "raftkv-interthread"]),
     ("replica", &["raftkv-interthread"]),
     ("watch", &["raftkv-interthread"]),
     ("wire", &[]),
@@ -105,6 +105,16 @@ fn replica_and_net_do_not_know_each_other() {
     assert!(depends_on("server", "replica") && depends_on("server", "net"));
     assert!(!depends_on("replica", "net"));
     assert!(!depends_on("net", "replica"));
+}
+
+#[test]
+fn the_replica_and_the_shared_state_know_no_protocol() {
+    let protocols = folders_in(Path::new("src/protocols"));
+    assert!(depends_on("net", "redis") && protocols.iter().any(|folder| folder.ends_with("redis")));
+    for protocol in protocols.iter().map(|folder| folder.file_name().unwrap().to_str().unwrap()) {
+        assert!(!depends_on("replica", protocol), "replica uses {protocol}");
+        assert!(!depends_on("interthread", protocol), "interthread uses {protocol}");
+    }
 }
 
 #[test]

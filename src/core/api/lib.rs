@@ -17,6 +17,7 @@
 // | `latency`, `slow`, `incident`, `timeline` | the timing of requests |
 // | `redis` | calls of scripts, and the cursors of scans |
 // | `protobuf`, `packing` | the encodings |
+// | `quoting` | keys and values as text that people can read and type back |
 // | `decimal`, `into_bytes`, `prefetch` | conversions, and a hint to the processor |
 // | `testing` | random values for tests |
 
@@ -57,6 +58,9 @@ pub mod past;
 pub mod prefetch;
 #[doc(hidden)]
 pub mod protobuf;
+#[cfg(feature = "quoting")]
+#[doc(hidden)]
+pub mod quoting;
 #[doc(hidden)]
 pub mod range;
 #[doc(hidden)]

@@ -12,9 +12,9 @@ use raftkv_api::{
 };
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term};
 use raftkv_raft::Message;
-use raftkv_redis::Notice;
 
 pub use crate::charge::{Charge, Lane};
+use crate::subscribers::Notice;
 use crate::watch_index::EngineId;
 
 /// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed

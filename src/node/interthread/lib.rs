@@ -5,6 +5,7 @@
 //! | [`events`], `charge` | the events between consensus and the event loops; a request's part of an admission window |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
+//! | [`subscribers`], [`script_jobs`] | the notices for the subscribers of channels; the jobs of the script worker |
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
@@ -26,7 +27,9 @@ pub mod light_writers;
 pub mod quota;
 pub mod range_index;
 pub mod reads;
+pub mod script_jobs;
 pub mod status;
+pub mod subscribers;
 pub mod users;
 pub mod watch_index;
 
@@ -38,7 +41,7 @@ pub struct SharedState {
     pub call_limits: call_limits::CallLimits,
     pub light_writers: light_writers::LightWriters,
     pub watch_index: watch_index::WatchIndex,
-    pub redis: raftkv_redis::SharedRedis,
+    pub subscribers: subscribers::SubscriberInterest,
     pub read_samples: reads::ReadSamples,
     pub client_shares: client_shares::ClientShares,
     pub cluster_events: cluster_events::ClusterEvents,

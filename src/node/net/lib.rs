@@ -98,6 +98,7 @@ pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
 use raftkv_metrics::Stages;
+use raftkv_redis::SharedRedis;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
 pub use settings::{Memory, NetLimits};
@@ -124,6 +125,8 @@ pub struct NetConfig {
     pub seed: u64,
     /// The applied state, for reads that this thread answers without consensus.
     pub shared: Arc<SharedState>,
+    /// The subscriptions of Redis's clients, which all loops share with the script worker.
+    pub redis: Arc<SharedRedis>,
     /// The node's clock, which counts suspended time.
     pub clock: fn() -> Moment,
     /// The histograms for the stages of requests. `None`: this node does not measure.

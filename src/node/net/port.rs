@@ -8,6 +8,7 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::counters::RefusalCounts;
 use raftkv_metrics::Stages;
+use raftkv_redis::SharedRedis;
 
 use crate::event_loop::group::GroupMessage;
 use crate::tls::TlsPolicy;
@@ -28,6 +29,7 @@ pub struct PortHandles {
     pub kind: PortKind,
     pub limits: Arc<NetLimits>,
     pub shared: Arc<SharedState>,
+    pub redis: Arc<SharedRedis>,
     pub roster: SharedRoster,
     pub tls: TlsPolicy,
     pub counts: Arc<PortCounts>,
@@ -50,6 +52,7 @@ impl PortHandles {
             kind,
             limits: Arc::new(config.limits.clone()),
             shared: Arc::clone(&config.shared),
+            redis: Arc::clone(&config.redis),
             roster,
             tls: TlsPolicy::new(config.tls.clone()).with_split(config.split_tls.clone()),
             counts: Arc::new(counts),

@@ -14,7 +14,7 @@ use raftkv_kv::apply::ApplyError;
 use raftkv_raft::Outputs;
 
 use crate::jobs::{FrozenState, NodeRequest};
-use crate::script_work::ScriptJob;
+use raftkv_interthread::script_jobs::ScriptJob;
 
 /// The address of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

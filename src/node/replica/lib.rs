@@ -29,7 +29,7 @@
 //! | `snapshots` | when the node takes a snapshot, and the clients that wait for it |
 //! | `health` | the problems of this node, and its status |
 //! | `defragmenter` | when the node defragments its memory |
-//! | `jobs`, `log_pages`, `script_work` | the work that the replica gives to other threads |
+//! | `jobs`, `log_pages` | the work that the replica gives to other threads |
 //! | `limits` | the limits of this crate |
 //! | `testing`, `mutants` | support for tests; planted bugs |
 
@@ -56,7 +56,6 @@ mod reads;
 mod replica;
 mod reply;
 mod route;
-pub mod script_work;
 mod scripts;
 mod snapshots;
 mod state_machine;

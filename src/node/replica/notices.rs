@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::ToNet;
+use raftkv_interthread::subscribers::{LeaderChange, Notice};
 use raftkv_kv::View;
 use raftkv_kv::apply::AppliedEntry;
-use raftkv_redis::{Notice, switch_messages};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::has_lost_leader;
@@ -42,23 +42,23 @@ pub fn notify_of_entry(
     applied: &mut AppliedEntry,
     effects: &mut Effects,
 ) {
-    if state.shared().redis.wants_keys() && view.revision() > before {
+    if state.shared().subscribers.wants_keys() && view.revision() > before {
         send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
     }
-    if state.shared().redis.wants_messages() || state.shared().redis.wants_keys() {
+    if state.shared().subscribers.wants_messages() || state.shared().subscribers.wants_keys() {
         let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
         send(messages.collect(), effects);
     }
 }
 
 pub fn notify_of_gap(state: &StateMachine, effects: &mut Effects) {
-    if state.shared().redis.has_subscribers() {
+    if state.shared().subscribers.has_subscribers() {
         send(vec![Notice::Gap], effects);
     }
 }
 
 pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-    if state.shared().redis.begin_round(now) {
+    if state.shared().subscribers.begin_round(now) {
         effects.net.push(ToNet::ExchangeCounts);
     }
     // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
@@ -69,7 +69,9 @@ pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Momen
 
 /// Tells the clients of Redis's Sentinel that the leader has moved from the address `old` to `new`.
 pub fn notify_of_leader(state: &StateMachine, cluster_name: &str, old: &str, new: &str, effects: &mut Effects) {
-    if state.shared().redis.has_subscribers() {
-        send(switch_messages(cluster_name, old, new).into_iter().map(Notice::Leader).collect(), effects);
+    if state.shared().subscribers.has_subscribers() {
+        let change =
+            LeaderChange { cluster_name: cluster_name.into(), old_address: old.into(), new_address: new.into() };
+        send(vec![Notice::Leader(Box::new(change))], effects);
     }
 }

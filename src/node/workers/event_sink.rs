@@ -10,7 +10,7 @@ use std::sync::Arc;
 use raftkv_auth::logins::PasswordJob;
 use raftkv_interthread::audit::{AuditEvent, AuditSink};
 use raftkv_interthread::events::{Outbox, ToNet};
-use raftkv_replica::script_work::ScriptJob;
+use raftkv_interthread::script_jobs::ScriptJob;
 use raftkv_threads::InboxSender;
 
 use super::background::BackgroundEvent;

@@ -6,8 +6,8 @@ use std::time::{Instant, SystemTime};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raftkv_interthread::SharedState;
-use raftkv_redis::Interpreter;
-use raftkv_replica::script_work::{JOB_TIME, ScriptJob, ScriptWork};
+use raftkv_interthread::script_jobs::{JOB_TIME, ScriptJob};
+use raftkv_redis::{Interpreter, ScriptWork, SharedRedis};
 use raftkv_threads::InboxSender;
 
 use super::consensus::ConsensusEvent;
@@ -24,6 +24,7 @@ pub struct ScriptWorker {
     name: String,
     shutdown: ShutdownHandle,
     shared: Arc<SharedState>,
+    redis: Arc<SharedRedis>,
     new_interpreter: NewInterpreter,
     jobs: Option<Sender<ScriptJob>>,
 }
@@ -33,17 +34,20 @@ impl ScriptWorker {
         name: String,
         shutdown: ShutdownHandle,
         shared: Arc<SharedState>,
+        redis: Arc<SharedRedis>,
         new_interpreter: NewInterpreter,
     ) -> ScriptWorker {
-        ScriptWorker { name, shutdown, shared, new_interpreter, jobs: None }
+        ScriptWorker { name, shutdown, shared, redis, new_interpreter, jobs: None }
     }
 
     pub fn send(&mut self, job: ScriptJob, to_consensus: &InboxSender<ConsensusEvent>) {
         let jobs = self.jobs.get_or_insert_with(|| {
             let ((sender, jobs), to_consensus) = (unbounded(), to_consensus.clone());
-            let (shared, new_interpreter) = (Arc::clone(&self.shared), self.new_interpreter);
+            let shared = Arc::clone(&self.shared);
+            let redis = Arc::clone(&self.redis);
+            let new_interpreter = self.new_interpreter;
             let run = move || {
-                let work = ScriptWork::new(shared, new_interpreter()).with_clock(raftkv_clock::now);
+                let work = ScriptWork::new(shared, redis, new_interpreter()).with_clock(raftkv_clock::now);
                 work_on(&jobs, work, &to_consensus)
             };
             let settings = Builder::new().stack_size(STACK_BYTES);

@@ -41,13 +41,13 @@ mod scripting;
 mod shared;
 
 pub use commands::databases::{RESERVED, Scope, database_of};
-pub use commands::sentinel::switch_messages;
 pub use connection::Resp;
 pub use host::{NodeFigures, PlanHost, RespHost};
-pub use pubsub::channels::{Channels, Delivery, Notice};
+pub use pubsub::channels::{Channels, Delivery};
 pub use pubsub::counts::CountCursor;
 pub use resp::inline::is_pipe;
 pub use resp::value::{RespValue, RespVersion};
 pub use scripting::interpreter::{Abort, CommandRunner, Interpreter, Script, sha1_hex};
 pub use scripting::runner::{ScriptStore, answer_script_call};
+pub use scripting::work::ScriptWork;
 pub use shared::SharedRedis;

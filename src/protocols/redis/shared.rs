@@ -1,33 +1,24 @@
 //! The state that the threads of a node share for Redis's clients.
 //!
-//! Only the loops of clients change the subscriptions. Consensus reads their summary without a lock, and sends only the notices that somebody
-//! wants. The worker of scripts counts the receivers of a message. The loop of the peers exchanges the numbers of subscribers.
+//! Only the loops of clients change the subscriptions. Each change publishes their summary for consensus.
+//! The worker of scripts counts the receivers of a message. The loop of the peers exchanges the numbers of subscribers.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use raftkv_base::Moment;
+use raftkv_interthread::subscribers::SubscriberInterest;
 
 use crate::pubsub::channels::Channels;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::reads::redis";
 
-/// The time between two exchanges of the numbers of subscribers.
-const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 const PERIOD_MS: i64 = 20;
 const PERIOD_WORK_BYTES_MAX: usize = 512 * 1024;
 
 #[derive(Debug, Default)]
 pub struct SharedRedis {
     channels: RwLock<Channels>,
-    has_subscribers: AtomicBool,
-    wants_messages: AtomicBool,
-    wants_keys: AtomicBool,
-    needs_rounds: AtomicBool,
-    /// A [`Moment`]. Only consensus uses it.
-    next_round: AtomicU64,
     /// The present period of [`PERIOD_MS`], and the bytes that [`SharedRedis::receivers`] has compared in it.
     counting: Mutex<(i64, usize)>,
     /// The minute of the last warning, since 1970.
@@ -53,35 +44,10 @@ impl SharedRedis {
         }
     }
 
-    pub fn change_channels(&self, change: impl FnOnce(&mut Channels)) {
+    pub fn change_channels(&self, summary: &SubscriberInterest, change: impl FnOnce(&mut Channels)) {
         let mut channels = self.channels.write();
         change(&mut channels);
-        self.wants_messages.store(channels.wants_messages(), Ordering::SeqCst);
-        self.wants_keys.store(channels.wants_keys(), Ordering::SeqCst);
-        self.has_subscribers.store(!channels.is_empty(), Ordering::SeqCst);
-        self.needs_rounds.store(channels.needs_rounds(), Ordering::Relaxed);
-    }
-
-    /// Returns whether an exchange of the numbers of subscribers is due. A cluster without subscribers needs none.
-    pub fn begin_round(&self, now: Moment) -> bool {
-        let is_due = self.needs_rounds.load(Ordering::Relaxed) && now.0 >= self.next_round.load(Ordering::Relaxed);
-        if is_due {
-            self.next_round.store((now + ROUND_INTERVAL).0, Ordering::Relaxed);
-        }
-        is_due
-    }
-
-    #[inline]
-    pub fn has_subscribers(&self) -> bool {
-        self.has_subscribers.load(Ordering::SeqCst)
-    }
-
-    pub fn wants_messages(&self) -> bool {
-        self.wants_messages.load(Ordering::SeqCst)
-    }
-
-    pub fn wants_keys(&self) -> bool {
-        self.wants_keys.load(Ordering::SeqCst)
+        summary.publish(channels.interest());
     }
 
     /// Logs one line a minute at most.

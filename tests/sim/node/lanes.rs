@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_base::Random;
 use raftkv_interthread::events::ToNet;
-use raftkv_replica::script_work::ScriptJob;
+use raftkv_interthread::script_jobs::ScriptJob;
 use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;

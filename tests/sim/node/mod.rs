@@ -6,7 +6,7 @@
 //! consensus   from net, wal, background      node::consensus::Consensus::turn  lanes to all others
 //! wal         from consensus, background     node::wal::WalWork                takes a random time; then lanes
 //! background  from consensus, from wal       node::background::Background      takes a random time; then lanes
-//! scripts     from consensus                 node::scripts::ScriptWork         a lane to consensus, after a random time
+//! scripts     from consensus                 redis::ScriptWork                 a lane to consensus, after a random time
 //! ```
 //!
 //! Events in one lane arrive in order. Chance decides the order between lanes, and between actors. The wal writes a
@@ -26,8 +26,8 @@ use std::sync::Arc;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
 use raftkv_disk::MemoryDisk;
+use raftkv_redis::ScriptWork;
 use raftkv_replica::Replica;
-use raftkv_replica::script_work::ScriptWork;
 use raftkv_workers::background::{Background, BackgroundEvent};
 use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;

@@ -10,7 +10,7 @@ use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettin
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::KnownMembers;
 use raftkv_net::NetLimits;
-use raftkv_replica::script_work::ScriptWork;
+use raftkv_redis::ScriptWork;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_workers::background::Background;
 use raftkv_workers::background::scrubbing::Scrubber;
@@ -114,7 +114,7 @@ impl World {
             net.set_work_min(bytes);
         }
         net.me.advertise = self.nodes[at].address();
-        let scripts = ScriptWork::new(Arc::clone(&shared), Box::new(NoLua));
+        let scripts = ScriptWork::new(Arc::clone(&shared), Arc::default(), Box::new(NoLua));
         let config = ReplicaConfig {
             retires_ids: false,
             raft: self.raft_config(id, instance, bootstrap, seed),

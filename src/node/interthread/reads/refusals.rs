@@ -1,5 +1,6 @@
 //! The sentences for the errors of the store. Reads and writes share them. Pure.
 
+use raftkv_api::quoting::{Quotes, key_text};
 use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult};
 use raftkv_base::limits::{
     COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
@@ -7,7 +8,6 @@ use raftkv_base::limits::{
 };
 use raftkv_base::mebibytes;
 use raftkv_kv::{RevisionError, RoutineError, TransactionError};
-use raftkv_wire::{Quotes, key_text};
 
 pub fn of_routine(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
     result.map(|result| Outcome::Routine(Box::new(result))).map_err(routine_error)

@@ -43,8 +43,9 @@ use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet, LoopId, Origin, reply_cost_bytes};
 use raftkv_interthread::fair_queue::Flow;
+use raftkv_interthread::subscribers::Notice;
 use raftkv_metrics::NetCounters;
-use raftkv_redis::Notice;
+use raftkv_redis::SharedRedis;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
@@ -104,6 +105,7 @@ pub struct Clients {
     budget: TurnBudget,
     sampler: CostSampler,
     notices: Notices,
+    redis: Arc<SharedRedis>,
     watches: LoopWatches,
     postponed: PostponedPages,
     /// The buffer for one read. All clients share it.
@@ -130,6 +132,7 @@ impl Clients {
             budget: TurnBudget::new(limits.turn_client_bytes_max),
             sampler: CostSampler::new(loop_id.0.into()),
             notices: Notices::default(),
+            redis: Arc::clone(&handles.redis),
             watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
             postponed: PostponedPages::default(),
             chunk: vec![0; limits.read_chunk_bytes],
@@ -489,8 +492,14 @@ impl Clients {
         while !self.budget.is_spent()
             && let Some(notice) = self.notices.take()
         {
-            let lost =
-                deliver_notice(table, self.dispatcher.loop_id(), self.dispatcher.shared(), &notice, &mut self.budget);
+            let lost = deliver_notice(
+                table,
+                self.dispatcher.loop_id(),
+                self.dispatcher.shared(),
+                &self.redis,
+                &notice,
+                &mut self.budget,
+            );
             lost.into_iter().for_each(|(id, reason)| self.end_subscriber(table, id, reason));
         }
         self.note_memory(table);

@@ -11,7 +11,9 @@ use raftkv_api::access::Need;
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
-use raftkv_redis::{Delivery, Notice};
+use raftkv_interthread::subscribers::Notice;
+use raftkv_redis::Delivery;
+use raftkv_redis::SharedRedis;
 
 use crate::clients::budget::TurnBudget;
 use crate::connections::ConnectionTable;
@@ -76,10 +78,11 @@ pub fn deliver_notice(
     table: &mut ConnectionTable,
     loop_id: LoopId,
     shared: &SharedState,
+    redis: &SharedRedis,
     notice: &Notice,
     budget: &mut TurnBudget,
 ) -> Vec<(ConnectionId, CloseReason)> {
-    let (channels, mut lost) = (shared.redis.channels(), Vec::new());
+    let (channels, mut lost) = (redis.channels(), Vec::new());
     if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notice {
         budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
     }

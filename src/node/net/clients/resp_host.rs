@@ -15,6 +15,7 @@ use raftkv_base::Random;
 use raftkv_interthread::SharedState;
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
+use raftkv_redis::SharedRedis;
 use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 
 use crate::clients::bounded_cache::BoundedCache;
@@ -24,6 +25,7 @@ use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 #[derive(Debug, Default)]
 pub struct HostParts {
     pub shared: Arc<SharedState>,
+    pub redis: Arc<SharedRedis>,
     pub counters: Arc<NetCounters>,
     pub cluster_name: String,
     pub seed: u64,
@@ -90,11 +92,11 @@ impl PlanHost for NetHost {
     }
 
     fn receivers(&self, channel: &[u8]) -> usize {
-        self.parts.shared.redis.receivers(channel, self.unix_ms())
+        self.parts.redis.receivers(channel, self.unix_ms())
     }
 
     fn warn_of_flush(&self) {
-        self.parts.shared.redis.warn_of_flush(self.unix_ms());
+        self.parts.redis.warn_of_flush(self.unix_ms());
     }
 }
 
@@ -131,7 +133,7 @@ impl RespHost for NetHost {
     }
 
     fn with_channels(&self, work: &mut dyn FnMut(&mut Channels)) {
-        self.parts.shared.redis.change_channels(work);
+        self.parts.redis.change_channels(&self.parts.shared.subscribers, work);
     }
 
     fn figures(&self, caller: Caller) -> Option<NodeFigures> {

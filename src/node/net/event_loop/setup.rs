@@ -44,12 +44,13 @@ impl Net {
     /// The first loop of the node's own port. It calls `consensus`, which must not block.
     pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
         let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
-        let NetConfig { me, optional_addresses, listeners, spin, seed, shared, .. } = config;
+        let NetConfig { me, optional_addresses, listeners, spin, seed, shared, redis, .. } = config;
         let listener = |socket| Listener { socket, tls: port.tls.clone(), pool: ConnectionPool::Clients };
         let listeners = listeners.into_iter().map(|socket| ListeningSocket::tcp(socket).map(listener));
         let listeners = listeners.collect::<io::Result<_>>()?;
         let counters = Arc::<NetCounters>::default();
-        let parts = HostParts { shared, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
+        let parts =
+            HostParts { shared, redis, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
         let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
         let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;

@@ -89,7 +89,7 @@ impl Peers {
         table.make_peer(id, PeerInput { from, cluster, process, attempt, heard_at, input, output });
         self.inbound.insert(from, id);
         self.note_process(hello);
-        self.shared.redis.change_channels(|channels| channels.peers_mut().forget(from));
+        self.redis.change_channels(&self.shared.subscribers, |channels| channels.peers_mut().forget(from));
         consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
         // follow a newer one.
@@ -275,7 +275,9 @@ impl Peers {
             }
             PeerFrame::Reached(peers) => return self.on_reached(peers),
             PeerFrame::Subscribers(report) => {
-                return self.shared.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
+                return self.redis.change_channels(&self.shared.subscribers, |channels| {
+                    channels.peers_mut().on_report(from, report)
+                });
             }
         };
         self.credit.take(event.credit_bytes());

@@ -34,6 +34,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, Member, Moment, NodeId, Random, Term};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, Deliver, KnownMembers, PeerCredit};
+use raftkv_redis::SharedRedis;
 use raftkv_wire::HelloId;
 
 use crate::connections::connection::ConnectionRole;
@@ -61,6 +62,7 @@ pub struct Peers {
     me: Me,
     limits: Arc<NetLimits>,
     shared: Arc<SharedState>,
+    redis: Arc<SharedRedis>,
     roster: SharedRoster,
     clock: fn() -> Moment,
     tls: TlsPolicy,
@@ -98,6 +100,7 @@ impl Peers {
             me,
             limits: Arc::clone(&port.limits),
             shared: Arc::clone(&port.shared),
+            redis: Arc::clone(&port.redis),
             roster: port.roster.clone(),
             clock: port.clock,
             tls: port.tls.clone(),

@@ -156,6 +156,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
         spin: Spin::new(Duration::from_micros(100)),
         seed: u64::from(id),
         shared: Arc::default(),
+        redis: Arc::default(),
         clock: || Moment::ZERO,
         stages: None,
     }

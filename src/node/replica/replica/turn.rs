@@ -24,12 +24,12 @@ use crate::members::transfer::any_successor;
 use crate::notices::{notify_of_entry, notify_of_gap, tick_subscribers};
 use crate::replica::Replica;
 use crate::reply;
-use crate::script_work::ScriptResult;
 use crate::snapshots::catching_up::LogGrowth;
 use crate::state_machine::UnsettledEntry;
 use crate::time::refilling::history_block_note;
 use crate::watches::signal_watch_engines;
 use crate::writes::budget::MemoryUse;
+use raftkv_interthread::script_jobs::ScriptResult;
 
 impl Replica {
     pub fn on_net(&mut self, now: Moment, event: FromNet, effects: &mut Effects) {
@@ -416,7 +416,7 @@ impl Replica {
         if let Some(audited) = audited {
             audited.report(&applied.results, &mut effects.audit);
         }
-        if self.state.shared().redis.has_subscribers() {
+        if self.state.shared().subscribers.has_subscribers() {
             notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
         }
         self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());

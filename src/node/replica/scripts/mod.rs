@@ -35,10 +35,10 @@ use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::script_work::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::writes::proposal::Proposal;
+use raftkv_interthread::script_jobs::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
 
 /// Bounds the worker's pending effects.
 const PROPOSED_MAX: usize = 1024;

@@ -18,7 +18,7 @@ use raftkv_interthread::events::Requester;
 use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
 
 use crate::effects::Recipient;
-use crate::script_work::{JOB_TIME, ScriptResult};
+use raftkv_interthread::script_jobs::{JOB_TIME, ScriptResult};
 
 const JOB_SCRIPTS_MAX: usize = 256;
 /// One quick script says little about the next ones, so the jobs grow by this factor at most.

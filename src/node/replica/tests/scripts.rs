@@ -6,10 +6,10 @@ use std::sync::Arc;
 use raftkv_api::redis::{ScriptCall, ScriptClient};
 use raftkv_base::limits::REDIS_LEVEL;
 use raftkv_interthread::events::{ConnectionId, Origin, Requester};
-use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
+use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script, ScriptWork};
 
 use super::*;
-use crate::script_work::{ScriptJob, ScriptResult, ScriptWork};
+use raftkv_interthread::script_jobs::{ScriptJob, ScriptResult};
 
 struct NoLua;
 
@@ -44,7 +44,7 @@ impl Scripting {
     fn new() -> Scripting {
         let mut rig = leader_at(REDIS_LEVEL);
         rig.replica = rig.replica.running_scripts(true);
-        let work = ScriptWork::new(Arc::clone(&rig.shared), Box::new(NoLua));
+        let work = ScriptWork::new(Arc::clone(&rig.shared), Arc::default(), Box::new(NoLua));
         Scripting { rig, work, job: None, answers: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
     }
 

@@ -64,9 +64,9 @@ impl WatchedEntries {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let has_subscribers = state.shared().redis.has_subscribers();
-        let are_all = now < self.all_watched_until || (has_subscribers && state.shared().redis.wants_keys());
-        let are_messages = has_subscribers && state.shared().redis.wants_messages();
+        let has_subscribers = state.shared().subscribers.has_subscribers();
+        let are_all = now < self.all_watched_until || (has_subscribers && state.shared().subscribers.wants_keys());
+        let are_messages = has_subscribers && state.shared().subscribers.wants_messages();
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
         let has_watches = state.shared().watch_index.has_sets();
         if !has_watches

@@ -16,6 +16,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
 use raftkv_metrics::Stages;
 use raftkv_raft::Recovered;
+use raftkv_redis::SharedRedis;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 use raftkv_tls::TlsMode;
@@ -113,6 +114,8 @@ pub struct OpenedCore {
     receiver: Inbox<ConsensusEvent>,
     /// The applied state, for readers on other threads.
     pub shared: Arc<SharedState>,
+    /// The subscriptions of Redis's clients.
+    pub redis: Arc<SharedRedis>,
     /// `None`: the node does not measure the stages of requests.
     pub stages: Option<Arc<Stages>>,
 }
@@ -126,7 +129,7 @@ impl OpenedCore {
         let log = data_dir.open_log(tuning.wal_settings(), progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
         let shared = Arc::new(SharedState { call_limits: parts.more.call_limits, ..SharedState::default() });
-        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, stages })
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, redis: Arc::default(), stages })
     }
 
     pub fn report(&self) -> &RecoveryReport {
@@ -151,7 +154,7 @@ impl OpenedCore {
 
     /// Starts the threads.
     pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
-        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, shared, stages } = self;
+        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, shared, redis, stages } = self;
         let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
         let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
         let consensus = parts.consensus(recovered, state, Arc::clone(&shared), peer_credit, now);
@@ -169,9 +172,9 @@ impl OpenedCore {
             to_background: to_background.clone(),
             to_net: to_net.clone(),
             passwords: PasswordWorker::new(format!("passwords-{id}"), shutdown.clone()),
-            scripts: more
-                .interpreter
-                .map(|new| ScriptWorker::new(format!("scripts-{id}"), shutdown.clone(), shared.clone(), new)),
+            scripts: more.interpreter.map(|new| {
+                ScriptWorker::new(format!("scripts-{id}"), shutdown.clone(), shared.clone(), redis.clone(), new)
+            }),
             audit: more.audit_sink.clone(),
             on_role_change,
         };

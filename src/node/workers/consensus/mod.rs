@@ -25,11 +25,11 @@ use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Revision, SpaceShortage};
 use raftkv_disk::LoadedState;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
+use raftkv_interthread::script_jobs::ScriptResult;
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::jobs::EndedSnapshot;
-use raftkv_replica::script_work::ScriptResult;
 use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
 use raftkv_threads::{Gone, Inbox, WokenBy};
 

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
+use raftkv_interthread::subscribers::LeaderChange;
 
 use super::table::{ReportInput, unknown_subcommand};
 use crate::host::UserHost;
@@ -46,9 +47,11 @@ fn host_and_port(address: &str) -> (&str, &str) {
     (host.trim_matches(['[', ']']), port)
 }
 
-/// The messages of `+switch-master` after the lead has gone from the address `old` to `new`.
-pub fn switch_messages(cluster: &str, old: &str, new: &str) -> Vec<Bytes> {
-    let ((old_host, old_port), (new_host, new_port)) = (host_and_port(old), host_and_port(new));
+/// The messages of `+switch-master`, one for each name of the cluster.
+pub fn switch_messages(change: &LeaderChange) -> Vec<Bytes> {
+    let cluster = &change.cluster_name;
+    let (old_host, old_port) = host_and_port(&change.old_address);
+    let (new_host, new_port) = host_and_port(&change.new_address);
     names_of(cluster).map(|name| format!("{name} {old_host} {old_port} {new_host} {new_port}").into()).collect()
 }
 

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
+use raftkv_interthread::subscribers::{Interest, Notice};
 use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{BaseCounts, ChangedTopics, CountCursor, PeerCounts, page_of};
 use crate::commands::databases::database_of;
-use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event};
+use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event, switch_messages};
 use crate::glob::{Glob, GlobMatcher};
 
 const KEY_EVENTS: &[u8] = b"__key";
@@ -21,36 +22,6 @@ const KEY_EVENTS: &[u8] = b"__key";
 pub const PATTERNS_MAX: usize = 1024;
 /// One user must leave room for the others.
 pub const USER_PATTERNS_MAX: usize = 256;
-
-/// Something that has happened in the cluster. All nodes have the first two kinds in the same order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    Message {
-        channel: Bytes,
-        message: Bytes,
-    },
-    Key {
-        key: Bytes,
-        event: &'static str,
-    },
-    /// The text of Sentinel's message.
-    Leader(Bytes),
-    /// This node has missed notices, or can't expect further ones. Its subscribers must connect again.
-    Gap,
-    /// This node has missed changes of keys. Only their subscribers must connect again.
-    GapInKeys,
-}
-
-impl Notice {
-    pub fn held_bytes(&self) -> usize {
-        let content = match self {
-            Notice::Message { channel, message } => channel.len() + message.len(),
-            Notice::Key { key: text, .. } | Notice::Leader(text) => text.len(),
-            Notice::Gap | Notice::GapInKeys => 0,
-        };
-        content + size_of::<Notice>()
-    }
-}
 
 /// One notice for one subscription.
 #[derive(Clone, Copy, Debug)]
@@ -302,6 +273,16 @@ impl Channels {
         BTreeSet::from_iter(own.chain(self.peers.of_base(base).flat_map(BaseCounts::patterns))).len()
     }
 
+    /// The notices that consensus must send for these subscriptions.
+    pub(crate) fn interest(&self) -> Interest {
+        Interest {
+            has_subscribers: !self.is_empty(),
+            wants_messages: self.wants_messages(),
+            wants_keys: self.wants_keys(),
+            needs_rounds: self.needs_rounds(),
+        }
+    }
+
     /// The connections that must end after `notice`. The same one may come several times.
     pub fn lost_by(&self, notice: &Notice) -> Vec<u64> {
         let is_lost = match notice {
@@ -341,8 +322,10 @@ impl Channels {
                     subscriptions.deliver(&[&kind, event.as_bytes()].concat(), key, is_for_keys, to);
                 }
             }
-            Notice::Leader(text) => {
-                self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, text, |_| true, to))
+            Notice::Leader(change) => {
+                for text in switch_messages(change) {
+                    self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, &text, |_| true, to));
+                }
             }
             Notice::Gap | Notice::GapInKeys => {}
         }

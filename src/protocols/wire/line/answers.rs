@@ -10,8 +10,8 @@ use raftkv_api::{
 };
 use raftkv_base::{brief, counted};
 
-use super::quote::{sentence, write_key, write_value};
 use super::timelines::timelines_text;
+use raftkv_api::quoting::{sentence, write_key, write_value};
 
 /// The form of an answer, which the command chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use raftkv_api::{Action, Comparison, Condition, Found, KeyRange, LeaseCommand, O
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 use raftkv_base::time_text;
 
-use super::quote::{Quotes, key_text, write_value};
 use super::ranges::verb_of;
+use raftkv_api::quoting::{Quotes, key_text, write_value};
 
 /// The sentence for a condition that did not hold. It names the state of the key.
 pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {

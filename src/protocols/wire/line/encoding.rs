@@ -5,7 +5,7 @@
 use raftkv_api::Error;
 
 use super::commands::parse_line;
-use super::quote::bad_arguments;
+use raftkv_api::quoting::bad_arguments;
 
 /// U+FEFF in UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";

@@ -10,8 +10,8 @@ use raftkv_api::{Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
 use raftkv_base::Revision;
 
 use super::leases::{begins_with_id, take_lease_id, take_time};
-use super::quote::{bad_arguments, take_word};
 use super::words::{parsed, shown, take_verb};
+use raftkv_api::quoting::{bad_arguments, take_word};
 
 #[derive(Debug, Default)]
 pub struct Modifiers {

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use raftkv_api::past::{Author, KeyVersion, PagedVersions};
 use raftkv_api::{Error, check_key};
 
-use super::quote::{Quotes, bad_arguments, key_text, take_word, write_value};
 use super::ranges::parse_limit;
+use raftkv_api::quoting::{Quotes, bad_arguments, key_text, take_word, write_value};
 
 pub(super) fn parse_history(mut rest: &[u8]) -> Result<PagedVersions, Error> {
     let usage = || bad_arguments("write HISTORY key, or HISTORY key LIMIT n; put a key with spaces in double quotes");

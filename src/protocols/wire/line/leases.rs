@@ -5,8 +5,8 @@ use std::time::Duration;
 use raftkv_api::{Error, LeaseCommand, Request};
 use raftkv_base::{LeaseId, parse_time};
 
-use super::quote::bad_arguments;
 use super::words::{parsed, shown, take_verb};
+use raftkv_api::quoting::bad_arguments;
 
 const FORMS: &str = "LEASE GRANT 30s, LEASE KEEP id, LEASE END id, LEASE SHOW id, or LEASE id PUT key value";
 

@@ -14,8 +14,6 @@
 //! | `answers.rs` | writes an answer |
 //! | `timelines.rs` | writes the timelines after `TRACE` |
 //! | `describe.rs` | conditions and transactions as text for people |
-//! | `quote.rs` | how a key or value with spaces or other bytes is written |
-//! | `visible.rs` | which characters a reader sees, by the tables in `unicode.rs` |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
 //! | `simple` | finds the simple requests |
@@ -28,14 +26,10 @@ mod foreign;
 mod front;
 mod history;
 mod leases;
-mod quote;
 mod ranges;
 mod reader;
 mod simple;
 mod timelines;
-#[rustfmt::skip]
-mod unicode;
-mod visible;
 mod words;
 
 pub use answers::{LineForm, write_change, write_found, write_reply, write_reply_as};
@@ -44,9 +38,10 @@ pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Alternative, instead_of};
 pub use history::{author_text, utc_date, write_version, write_version_change};
-pub use quote::{Quotes, Word, key_text, sentence, take_word, write_key, write_value};
+pub use raftkv_api::quoting::{
+    Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,
+};
 pub use ranges::{Selection, prefix_to_delete, range_between};
 pub use reader::LineReader;
 pub use simple::simple_line;
 pub use timelines::timelines_text;
-pub use visible::{Purpose, characters};

@@ -10,8 +10,8 @@ use raftkv_base::Revision;
 
 use super::commands::LineCommand;
 use super::front::{KeySelector, Modifiers};
-use super::quote::{Word, bad_arguments, take_word};
 use super::words::{parsed, shown};
+use raftkv_api::quoting::{Word, bad_arguments, take_word};
 
 /// A prefix, and four keywords with an argument each.
 const WORDS_MAX: usize = 9;

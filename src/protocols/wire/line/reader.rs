@@ -21,9 +21,9 @@ use super::answers::LineForm;
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
 use super::front::{Modifiers, take_expected};
-use super::quote::{bad_arguments, take_word};
 use super::ranges::Selection;
 use super::words::{shown, take_verb};
+use raftkv_api::quoting::{bad_arguments, take_word};
 
 #[derive(Debug, Default)]
 pub struct LineReader {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::BytesMut;
 
-use super::quote::{Word, write_key};
+use raftkv_api::quoting::write_key;
 
 /// Takes the first word. Quotes have no meaning in a verb.
 pub fn take_verb<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -40,11 +40,4 @@ pub fn shown_verb(verb: &[u8]) -> String {
 /// The number that `word` spells.
 pub fn parsed<T: FromStr>(word: &[u8]) -> Option<T> {
     str::from_utf8(word).ok()?.parse().ok()
-}
-
-impl Word {
-    /// Whether the word is this keyword, in any case.
-    pub(super) fn is(&self, keyword: &str) -> bool {
-        !self.quoted && self.bytes.eq_ignore_ascii_case(keyword.as_bytes())
-    }
 }

@@ -146,7 +146,7 @@ impl Peers {
     #[inline(never)]
     pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let mut reports = Vec::new();
-        self.shared.redis.change_channels(|channels| {
+        self.redis.change_channels(&self.shared.subscribers, |channels| {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
             let changes = channels.take_changes();
             for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {

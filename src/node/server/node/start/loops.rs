@@ -132,6 +132,7 @@ impl Node {
             spin: Spin::OFF,
             seed: 0,
             shared: Arc::clone(&self.shared),
+            redis: Arc::clone(&self.redis),
             clock: raftkv_clock::now,
             stages: self.access.stages.clone(),
         };

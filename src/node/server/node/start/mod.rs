@@ -41,6 +41,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, PeerCredit};
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
+use raftkv_redis::SharedRedis;
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
@@ -75,6 +76,7 @@ pub struct Node {
     pub access: LocalAccess,
     me: Me,
     shared: Arc<SharedState>,
+    redis: Arc<SharedRedis>,
     mailboxes: Arc<Mailboxes>,
     loops: Vec<JoinHandle<std::io::Result<()>>>,
     /// See [`MoreSettings::net_threads`].
@@ -212,6 +214,7 @@ impl Node {
             spin: opened.wakes.spin(),
             seed: seed.rotate_left(32),
             shared: Arc::clone(&opened.shared),
+            redis: Arc::clone(&opened.redis),
             clock: raftkv_clock::now,
             stages: opened.stages.clone(),
         };
@@ -252,6 +255,7 @@ impl Node {
         let unprepared = |source| io("the network loop can't be set up", source);
         let first = Net::new(config, ToConsensus::boxed(&opened.inbox), peer_credit.clone()).map_err(unprepared)?;
         let (counters, roster, shared) = (first.0.counters(), first.0.roster(), opened.shared.clone());
+        let redis = Arc::clone(&opened.redis);
         let (net_threads, audit) = (more.net_threads, more.audit_sink.clone());
         let loops = PortLoops::new(first, net_threads, &opened.inbox).map_err(unprepared)?;
         let mailboxes = Arc::new(loops.own_mailboxes());
@@ -266,7 +270,20 @@ impl Node {
         let access =
             LocalAccess { counters, stages: core.stages.clone(), tls, roster, shared: Arc::clone(&shared), audit };
         let (joining, peer_check) = (None, None);
-        Ok(Node { core, access, me, shared, mailboxes, loops, net_threads, address, joining, peer_check, _reloading })
+        Ok(Node {
+            core,
+            access,
+            me,
+            shared,
+            redis,
+            mailboxes,
+            loops,
+            net_threads,
+            address,
+            joining,
+            peer_check,
+            _reloading,
+        })
     }
 
     fn check_peers(&mut self, cluster_name: &str, peers: Vec<CheckedPeer>) -> Result<(), NodeError> {

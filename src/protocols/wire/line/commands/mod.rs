@@ -13,10 +13,10 @@ use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
-use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
 use super::ranges::{parse_extent, parse_listing, parse_watch};
-use super::visible::Purpose;
 use super::words::{parsed, shown, shown_verb, take_verb};
+use raftkv_api::quoting::Purpose;
+use raftkv_api::quoting::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
 
 /// The answer to HELP.
 pub const HELP: &str = "\

@@ -1,6 +1,6 @@
 //! Runs Redis's scripts, on the worker's thread.
 //!
-//! Consensus gives it one job at a time, and keeps the queue: see `replica::scripts`. The worker never changes the store. It holds the
+//! Consensus gives it one job at a time, and keeps the queue: see `raftkv_replica::scripts`. The worker never changes the store. It holds the
 //! lock of the state for one command of a script at a time, so an endless script delays nothing but other scripts.
 
 use std::cell::RefCell;
@@ -10,71 +10,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::{Caller, Need, Needs};
-use raftkv_api::redis::{Cursor, ScriptCall};
-use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Routine};
+use raftkv_api::redis::Cursor;
+use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult};
 use raftkv_base::limits::REDIS_LEVEL;
 use raftkv_base::{Moment, Random};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::reads::routine_error;
+use raftkv_interthread::script_jobs::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
 use raftkv_kv::{PendingEffects, ScriptDraft, ScriptEffects, View};
-use raftkv_redis::{Interpreter, PlanHost, ScriptStore, answer_script_call};
 
-/// After this time, a job reports its results, and leaves its other scripts to the next job.
-/// Jobs of 0.1 ms lower the rate of short scripts. Each job costs two hand-overs between threads.
-pub const JOB_TIME: Duration = Duration::from_millis(2);
-/// A job also ends with the script whose effects reach this total.
+use super::interpreter::Interpreter;
+use super::runner::{ScriptStore, answer_script_call};
+use crate::{PlanHost, SharedRedis};
+
+/// A job ends with the script whose effects reach this total.
 const JOB_EFFECTS_BYTES_MAX: usize = 1024 * 1024;
-/// This much time of the worker counts as one byte of cost.
-const COST_BYTE_NS: u64 = 4;
 /// A transaction begins no further command after this time.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 /// A script keeps the keys of this many cursors.
 const CURSORS_MAX: usize = 64;
 
-#[derive(Debug)]
-pub struct ScriptJob {
-    pub scripts: Vec<JobScript>,
-    /// The cluster time.
-    pub now_ms: u64,
-    /// The effects of the scripts before this number are applied, or void.
-    pub settled_before: u64,
-}
-
-#[derive(Debug)]
-pub struct JobScript {
-    pub number: u64,
-    pub caller: Caller,
-    pub call: Arc<ScriptCall>,
-}
-
-#[derive(Debug)]
-pub struct ScriptResult {
-    pub outcome: ScriptOutcome,
-    pub time: Duration,
-}
-
-impl ScriptResult {
-    pub(crate) fn effects_bytes(&self) -> usize {
-        if let ScriptOutcome::Effects(routine, _) = &self.outcome { routine.demands().cost_bytes } else { 0 }
-    }
-
-    pub(crate) fn cost_bytes(&self) -> u64 {
-        self.time.as_nanos() as u64 / COST_BYTE_NS + self.effects_bytes() as u64
-    }
-}
-
-/// The bytes are the script's answer. See [`ScriptEffects`].
-#[derive(Debug)]
-pub enum ScriptOutcome {
-    Failed(Error),
-    Outdated,
-    Read(Bytes),
-    Effects(Routine, Bytes),
-}
-
 /// The state of the thread without its channel and its clocks.
 pub struct ScriptWork {
     shared: Arc<SharedState>,
+    redis: Arc<SharedRedis>,
     interpreter: Box<dyn Interpreter>,
     pending: PendingEffects,
     /// Stands still, except in a real node.
@@ -82,8 +41,8 @@ pub struct ScriptWork {
 }
 
 impl ScriptWork {
-    pub fn new(shared: Arc<SharedState>, interpreter: Box<dyn Interpreter>) -> ScriptWork {
-        ScriptWork { shared, interpreter, pending: PendingEffects::default(), clock: || Moment::ZERO }
+    pub fn new(shared: Arc<SharedState>, redis: Arc<SharedRedis>, interpreter: Box<dyn Interpreter>) -> ScriptWork {
+        ScriptWork { shared, redis, interpreter, pending: PendingEffects::default(), clock: || Moment::ZERO }
     }
 
     pub fn with_clock(self, clock: fn() -> Moment) -> ScriptWork {
@@ -119,7 +78,7 @@ impl ScriptWork {
         now_ms: u64,
         unix_ms: u64,
     ) -> Option<Result<ScriptOutcome, Error>> {
-        let ScriptWork { shared, interpreter, pending, clock } = self;
+        let ScriptWork { shared, redis, interpreter, pending, clock } = self;
         let (caller, draft) = (script.caller, ScriptDraft::new(now_ms, script.caller));
         let mut store = DraftStore {
             shared,
@@ -131,7 +90,7 @@ impl ScriptWork {
             deadline: began + CALL_TIME_MAX,
         };
         let random = RefCell::new(Random::new(unix_ms ^ script.number.rotate_left(32)));
-        let host = ScriptHost { shared, unix_ms, random, cursors: RefCell::default() };
+        let host = ScriptHost { redis, unix_ms, random, cursors: RefCell::default() };
         let answer = answer_script_call(&script.call, &mut **interpreter, &mut store, &host);
         let DraftStore { draft, is_readable, .. } = store;
         let answer = match answer {
@@ -204,7 +163,7 @@ impl ScriptStore for DraftStore<'_> {
 
 /// The node, as one run of a script sees it. The time of day stands still.
 struct ScriptHost<'a> {
-    shared: &'a SharedState,
+    redis: &'a SharedRedis,
     unix_ms: u64,
     random: RefCell<Random>,
     /// Only the script knows the keys that it has made, so no search would find them.
@@ -238,10 +197,10 @@ impl PlanHost for ScriptHost<'_> {
     }
 
     fn receivers(&self, channel: &[u8]) -> usize {
-        self.shared.redis.receivers(channel, self.unix_ms())
+        self.redis.receivers(channel, self.unix_ms())
     }
 
     fn warn_of_flush(&self) {
-        self.shared.redis.warn_of_flush(self.unix_ms());
+        self.redis.warn_of_flush(self.unix_ms());
     }
 }

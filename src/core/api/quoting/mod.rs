@@ -1,4 +1,5 @@
-//! Keys and values on a line. Every byte string fits on one line, and reads back unchanged.
+//! Keys and values as text, in the line protocol, the command line and the messages of errors. Every byte string
+//! fits on one line, and reads back unchanged.
 //!
 //! A key or value that nobody can misread is written bare. All others are in double quotes:
 //!
@@ -9,10 +10,15 @@
 //! A user can type back the printed text. No stored value looks like an answer of another kind. Characters that a
 //! reader does not see (`visible.rs`) are written as `\xHH`.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use raftkv_api::{Error, ErrorCode};
+#[rustfmt::skip]
+mod unicode;
+mod visible;
 
-use super::visible::{Purpose, characters, is_seen_whole};
+use bytes::{BufMut, Bytes, BytesMut};
+use visible::is_seen_whole;
+pub use visible::{Purpose, characters};
+
+use crate::{Error, ErrorCode};
 
 /// Writes a key. A key of several words gets quotes, and so does `END`, because `END` closes a listing.
 pub fn write_key(key: &[u8], out: &mut BytesMut) {
@@ -69,7 +75,7 @@ fn is_bare(text: &[u8], purpose: Purpose) -> bool {
 }
 
 /// Writes invisible characters, and bytes that are not UTF-8, as `\xHH`.
-pub(super) fn write_quoted(bytes: &[u8], purpose: Purpose, out: &mut BytesMut) {
+pub fn write_quoted(bytes: &[u8], purpose: Purpose, out: &mut BytesMut) {
     out.reserve(bytes.len() + 2);
     out.put_u8(b'"');
     for chunk in bytes.utf8_chunks() {
@@ -106,6 +112,13 @@ fn write_hex(bytes: &[u8], out: &mut BytesMut) {
 pub struct Word {
     pub bytes: Bytes,
     pub quoted: bool,
+}
+
+impl Word {
+    /// Whether the word is this keyword, in any case.
+    pub fn is(&self, keyword: &str) -> bool {
+        !self.quoted && self.bytes.eq_ignore_ascii_case(keyword.as_bytes())
+    }
 }
 
 /// Takes the next word and the spaces before it off `rest`. The space after the word stays. `None`: there is no further
