@@ -91,7 +91,7 @@ impl Error {
         matches!(self, Error::Refused(refusal) if is_login_refusal(refusal.code))
     }
 
-    /// Whether the client lacks a login, a right or a certificate. The node itself is reachable and sound.
+    /// Whether the client lacks a login, a right or a certificate. The node itself is reachable and intact.
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         self.is_login_refusal() || self.is(api::ErrorCode::PermissionDenied) || self.is(api::ErrorCode::TlsRequired)

@@ -162,7 +162,7 @@ fn drop_logs(cluster: &Processes) {
 }
 
 #[test]
-fn a_cluster_without_a_sound_snapshot_names_the_cause_and_the_way_out() {
+fn a_cluster_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
     let mut cluster = Processes::start(3);
     drop_logs(&cluster);
     for node in 1..=3 {

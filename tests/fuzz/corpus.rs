@@ -230,7 +230,7 @@ pub fn suspect_mark(random: &mut Random) -> Vec<u8> {
     text.into()
 }
 
-/// Two sound slots. Both have the same content, or one of them is older by one write.
+/// Two intact slots. Both have the same content, or one of them is older by one write.
 pub fn term_slots(random: &mut Random) -> Vec<u8> {
     let (counter, term) = (4 + random.below(9), 4 + random.below(9));
     let says = |counter: u64, term: u64, vote: u32| {

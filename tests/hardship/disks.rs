@@ -212,11 +212,11 @@ fn await_health(cluster: &Processes) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let census = cluster.client().census();
-        let sound = census.nodes.iter().filter(|seen| {
+        let intact = census.nodes.iter().filter(|seen| {
             let status = seen.status.as_ref();
             status.is_ok_and(|status| status.problems.is_empty() && status.leader.is_some())
         });
-        if sound.count() == cluster.len() {
+        if intact.count() == cluster.len() {
             return;
         }
         assert!(Instant::now() < deadline, "not all nodes become healthy: {census:#?}");

@@ -40,12 +40,12 @@ impl Held {
 impl World {
     /// Changes a value in the memory of one node. The digest of its state either matches the wrong value, or does not.
     pub fn spoil_memory(&mut self, at: usize) {
-        let is_sound = |node: &mut Node| {
+        let is_intact = |node: &mut Node| {
             let is_known = node.running().is_none_or(|running| running.replica().is_intact());
             is_known && !node.is_wrong && !node.spoils_snapshot
         };
         let voters = self.checks.roster.members().map_or(self.plan.founders(), |members| members.voters.len());
-        if voters < 3 || !self.nodes.iter_mut().all(is_sound) {
+        if voters < 3 || !self.nodes.iter_mut().all(is_intact) {
             return; // a majority must be right
         }
         if self.nodes.iter().any(|node| node.level < SNAPSHOTS_LEVEL) {

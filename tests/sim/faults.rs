@@ -82,7 +82,7 @@ faults! {
     SnapshotDamaged "snapshot damaged, before a restart",
     HistoryDamaged "history file damaged, before a restart",
     HistoryLost "untrimmed history lost by a node",
-    StateLost "start without any sound snapshot",
+    StateLost "start without any intact snapshot",
     OlderSnapshotUsed "older snapshot used, because the newest is damaged",
     LogDropped "log dropped up to a snapshot",
     SnapshotPart "part of a snapshot received",

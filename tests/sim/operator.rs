@@ -171,7 +171,7 @@ impl World {
         let node = &mut self.nodes[at];
         (node.is_damaged, node.is_wiped, node.is_wrong, node.spoils_snapshot) = (false, false, false, false);
         node.lost.clear();
-        node.disk.set_rates(DiskRates::default()); // the new node has a sound disk, until it fails
+        node.disk.set_rates(DiskRates::default()); // the new node has an intact disk, until it fails
         (node.joins, node.level) = (true, self.plan.level());
         self.leave_absent(at, 50 * MILLI, 5 * SECOND);
     }
@@ -241,7 +241,7 @@ impl World {
             Parcel::Closed => return self.ask_after(who, pause),
             Parcel::Bytes(bytes) => {
                 asker.input.extend_from_slice(bytes);
-                raftkv_wire::take_reply(&mut asker.input, &mut None).expect("a node sends sound answers")
+                raftkv_wire::take_reply(&mut asker.input, &mut None).expect("a node sends intact answers")
             }
         };
         let Some((_, reply)) = reply else { return };

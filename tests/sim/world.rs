@@ -445,7 +445,7 @@ impl World {
 
     // ---- the phase without faults ----------------------------------------------------------------------------
 
-    /// The faults end for a majority of sound nodes. All other nodes stay down.
+    /// The faults end for a majority of intact nodes. All other nodes stay down.
     fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
         self.course = Course::default();
@@ -459,22 +459,22 @@ impl World {
             let is_wiped = node.is_wiped && self.plan.changes.is_none();
             is_wiped || !has_place || is_given_up(*at) || matches!(node.life, Life::Refused)
         };
-        let sound: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
+        let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
-        if !self.are_enough(&sound) {
-            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority is sound"));
+        if !self.are_enough(&intact) {
+            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority is intact"));
             self.phase = Phase::Over;
             return Ok(());
         }
-        let right: Vec<usize> = sound.iter().copied().filter(|at| !self.nodes[*at].is_wrong).collect();
+        let right: Vec<usize> = intact.iter().copied().filter(|at| !self.nodes[*at].is_wrong).collect();
         let is_any_wrong = self.nodes.iter().any(|node| node.is_wrong);
         if is_any_wrong && !self.are_enough(&right) {
             self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority has the right state"));
             self.phase = Phase::Over;
             return Ok(());
         }
-        // What one disk has lost may exist on only one other disk, so all sound nodes take part.
-        let mut majority = sound;
+        // What one disk has lost may exist on only one other disk, so all intact nodes take part.
+        let mut majority = intact;
         while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
             let gone = self.random.index(majority.len());
             // Nodes that have moved find each other only through the node that stays.
@@ -590,10 +590,10 @@ impl World {
         digests.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    /// Whether a node reports that no node is sound, or names a lost entry of which no disk has a copy.
+    /// Whether a node reports that no node is intact, or names a lost entry of which no disk has a copy.
     fn names_a_lost_entry(&mut self) -> bool {
         let health = |node: &mut Node| Some(node.running()?.replica().health());
-        if self.nodes.iter_mut().filter_map(health).any(|health| health.nobody_is_sound) {
+        if self.nodes.iter_mut().filter_map(health).any(|health| health.nobody_is_intact) {
             return true;
         }
         let lost = |node: &mut Node| health(node)?.lost;

@@ -65,7 +65,7 @@ fn the_leader_is_asked_last() {
     assert_eq!((leader.asked(), follower.asked()), (0, 1));
 }
 
-/// Its memory may be damaged, so that it begins each image, and never gives a sound one.
+/// Its memory may be damaged, so that it begins each image, and never gives an intact one.
 #[test]
 fn a_node_whose_last_image_was_of_no_use_is_asked_even_after_the_leader() {
     let leader = Server::start(1, |_, request| give(request));

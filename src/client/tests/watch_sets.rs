@@ -22,7 +22,7 @@ fn a_set_moves_to_the_leader_before_it_sends_its_watches() {
 #[test]
 fn a_set_leaves_a_node_that_has_stopped_applying_the_log() {
     let compacted = || api::Error::new(ErrorCode::RevisionCompacted, "as the script says");
-    let sound = Server::start(2, move |_, request| match request {
+    let intact = Server::start(2, move |_, request| match request {
         Request::WatchSet(call) if call.number == 0 => page(9, Vec::new()),
         Request::WatchSet(call) if call.is_poll() => page(9, vec![(1, compacted())]),
         _ => refused(ErrorCode::SessionExpired),
@@ -31,11 +31,11 @@ fn a_set_leaves_a_node_that_has_stopped_applying_the_log() {
         Request::WatchSet(call) if call.number == 0 || call.is_poll() => page(4, Vec::new()),
         _ => Act::Silence,
     })
-    .knows(&sound);
+    .knows(&intact);
     let mut set = client(&[&stalled.address], 2000).watch_set();
     let watch = set.add(Watch::key("k")).unwrap();
     assert_eq!(set.next_within(Duration::from_secs(20)), Ok(Some(WatchEvent::Ended { watch, error: compacted() })));
-    let asked = &sound.state.lock().unwrap().asked;
+    let asked = &intact.state.lock().unwrap().asked;
     let rebuilt = [(1, Watch::key("k").from_revision(Revision(5)))];
     assert!(asked.iter().any(|request| matches!(request, Request::WatchSet(call) if call.add == rebuilt)), "{asked:?}");
 }

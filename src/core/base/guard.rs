@@ -139,7 +139,7 @@ guards! {
     /// A leader relies on the promise that it was given, not on the promise that it asked for.
     GivenPromiseBelieved,
     /// A leader gives up its lease if its disk has lost something or its state differs.
-    LeaseOnlyIfSound,
+    LeaseOnlyIfIntact,
     /// After an attempt to hand over, a leader has no lease for the rest of its term.
     LeaseEndsWithTransfer,
     /// A leader hands over only to a node that has the log, and this node waits for the last entries.
@@ -188,7 +188,7 @@ guards! {
     SectorChecked,
     /// A slot of the term file with a wrong checksum is refused.
     SlotChecked,
-    /// A term file without a sound slot keeps the node from starting.
+    /// A term file without an intact slot keeps the node from starting.
     BadSlotsStop,
     /// The log is synced.
     LogSynced,
@@ -216,7 +216,7 @@ guards! {
     IncarnationRaised,
     /// A damaged node asks its peers for its lost entries.
     MissingAskedFor,
-    /// When fewer than a majority of the nodes are sound, they elect a leader if all nodes vote.
+    /// When fewer than a majority of the nodes are intact, they elect a leader if all nodes vote.
     EveryVoteElects,
     /// Recovery writes again what it has read, which may exist only in the page cache.
     RecoveryRewrites,
@@ -311,7 +311,7 @@ guards! {
     /// An entry that may have been committed is not cut, even if no node has it.
     LostEntryKept,
     /// A cluster whose nodes have all lost the end of their logs does not continue as if nothing was lost.
-    SoundNodeElects,
+    IntactNodeElects,
 
     // ---- network and limits ------------------------------------------------------------------------------------
     /// The net thread accepts no connections while no file descriptor is free.

@@ -102,16 +102,16 @@ mod tests {
 
     #[test]
     fn a_profile_beyond_a_limit_is_refused() {
-        let sound = MemberProfile::unstarted(urls("http://a:1"));
-        assert_eq!(sound.check(), Ok(()));
-        let many = vec![sound.peer_urls[0].clone(); URLS_MAX + 1];
+        let intact = MemberProfile::unstarted(urls("http://a:1"));
+        assert_eq!(intact.check(), Ok(()));
+        let many = vec![intact.peer_urls[0].clone(); URLS_MAX + 1];
         for faulty in [
             MemberProfile::default(),
             MemberProfile::unstarted(urls("unix://a:1")),
             MemberProfile::unstarted(many.clone()),
-            MemberProfile { client_urls: many, ..sound.clone() },
-            MemberProfile { name: "a\nb".into(), ..sound.clone() },
-            MemberProfile { name: "a".repeat(NAME_BYTES_MAX + 1), ..sound },
+            MemberProfile { client_urls: many, ..intact.clone() },
+            MemberProfile { name: "a\nb".into(), ..intact.clone() },
+            MemberProfile { name: "a".repeat(NAME_BYTES_MAX + 1), ..intact },
         ] {
             assert!(faulty.check().is_err(), "{faulty:?}");
         }

@@ -145,8 +145,8 @@ impl Raft {
         let is_ours = |(index, entry): &(u64, &Entry)| {
             entry.index == LogIndex(*index) && self.log.matches(entry.index, entry.term)
         };
-        let sound = (lo.0..).zip(&entries).take_while(is_ours).count();
-        entries.truncate(sound);
+        let intact = (lo.0..).zip(&entries).take_while(is_ours).count();
+        entries.truncate(intact);
         self.send_refilled(lo, &entries, out);
         if entries.is_empty() {
             self.delivery.failed.insert(lo);

@@ -40,7 +40,7 @@ impl Compaction {
         self.newest
     }
 
-    /// The newest sound snapshot is another one than before.
+    /// The newest intact snapshot is another one than before.
     pub fn on_damaged(&mut self, newest: Option<EntryId>) {
         self.newest = newest;
     }

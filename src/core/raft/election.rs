@@ -61,7 +61,7 @@ impl Ballot {
 /// The kind of majority that elected a leader.
 pub(super) enum ElectionQuorum {
     /// A majority of nodes that are sure of their logs. A new cluster needs all nodes.
-    SoundMajority,
+    IntactMajority,
     /// All voters, although no majority is sure of its log. Acknowledged entries may be gone without a trace if only
     /// the suspect nodes held them.
     AllVoters { suspect: Vec<NodeId> },
@@ -281,7 +281,7 @@ impl Raft {
             }
             // No voter is sure of the end of its log.
             RoleState::PreCandidate { pre_votes: ballot, .. } if self.has_every_vote(ballot) => {
-                self.repair.note_nobody_is_sound()
+                self.repair.note_nobody_is_intact()
             }
             RoleState::Candidate(ballot) => {
                 let Some(won) = self.won(ballot) else { return };
@@ -302,21 +302,21 @@ impl Raft {
         let members = self.membership.current();
         if self.log.is_empty() && holds(Guard::FormationByAll) {
             let all = |id| ballot.granted.get(&id).is_some_and(|grant| grant.log_is_empty && !grant.suspect);
-            return members.voters.iter().all(|member| all(member.id)).then_some(ElectionQuorum::SoundMajority);
+            return members.voters.iter().all(|member| all(member.id)).then_some(ElectionQuorum::IntactMajority);
         }
         let granted = |member: &Member| {
             let counts = |grant: &&Grant| member.instance == Some(grant.instance) || !holds(Guard::FormationByAll);
             ballot.granted.get(&member.id).filter(counts)
         };
-        let is_sound = |grant: &&Grant| !grant.suspect || !holds(Guard::SuspectVoteApart);
-        let sound = |member: &Member| granted(member).filter(is_sound).map(|_| ());
-        if quorum::reached(members, sound).is_some() {
-            return Some(ElectionQuorum::SoundMajority);
+        let is_intact = |grant: &&Grant| !grant.suspect || !holds(Guard::SuspectVoteApart);
+        let intact = |member: &Member| granted(member).filter(is_intact).map(|_| ());
+        if quorum::reached(members, intact).is_some() {
+            return Some(ElectionQuorum::IntactMajority);
         }
-        let suspect = members.voters.iter().filter(|member| sound(member).is_none()).map(|member| member.id);
+        let suspect = members.voters.iter().filter(|member| intact(member).is_none()).map(|member| member.id);
         let suspect: Vec<NodeId> = suspect.collect();
-        let one_is_sound = suspect.len() < members.voters.len() || !holds(Guard::SoundNodeElects);
-        let by_every_vote = self.has_every_vote(ballot) && one_is_sound && holds(Guard::EveryVoteElects);
+        let one_is_intact = suspect.len() < members.voters.len() || !holds(Guard::IntactNodeElects);
+        let by_every_vote = self.has_every_vote(ballot) && one_is_intact && holds(Guard::EveryVoteElects);
         by_every_vote.then_some(ElectionQuorum::AllVoters { suspect })
     }
 

@@ -24,7 +24,7 @@ pub(super) struct Append {
 impl Append {
     /// Whether a leader in `term` could have sent this append. It comes from the network, and the code below relies on
     /// this check.
-    fn is_sound(&self, term: Term) -> bool {
+    fn is_intact(&self, term: Term) -> bool {
         if !holds(Guard::AppendChecked) {
             return true;
         }
@@ -96,7 +96,7 @@ impl Raft {
     }
 
     pub(super) fn on_append(&mut self, now: Moment, from: NodeId, append: Append, out: &mut Outputs) {
-        if !append.is_sound(self.hard_state.term) || !self.follow_leader(now, from, out) {
+        if !append.is_intact(self.hard_state.term) || !self.follow_leader(now, from, out) {
             return;
         }
         let Append { prev_index, prev_term, entries, commit, round } = append.after(self.log.start());

@@ -5,7 +5,7 @@
 //! - The leader has dropped the node's next entry, and says so (`LogDropped`).
 //! - A peer has dropped an entry that this node's disk has lost (see `repair`).
 //! - The node's state is wrong: it differs from the majority's.
-//! - The node has started without a state, because its own snapshots are damaged. Its log is sound, so it votes: the others
+//! - The node has started without a state, because its own snapshots are damaged. Its log is intact, so it votes: the others
 //!   may need its vote to elect the leader that sends the snapshot. It acknowledges entries only if it has waited for a state
 //!   in vain, because it lacks everything before its log.
 //!
@@ -132,7 +132,7 @@ impl Raft {
         !self.has_right_state() && self.install.needed.as_ref().is_some_and(is_unanswered)
     }
 
-    /// Whether this node may lend its log now. If no node has a sound state, that does not help, so the pause doubles each time.
+    /// Whether this node may lend its log now. If no node has an intact state, that does not help, so the pause doubles each time.
     pub(super) fn may_lend_log(&self) -> bool {
         let least = UNANSWERED_MAX << self.install.lent.min(LENT_MAX);
         self.is_snapshot_overdue() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)
@@ -160,8 +160,8 @@ impl Raft {
         let has_help = !self.is_snapshot_overdue() && !self.lends_log();
         let lacks_beginning = self.lacks_state() && self.install.needed.is_some() && has_help;
         let beginning = lacks_beginning.then_some(self.log.start().index);
-        let lost = self.install.replaces_loss.filter(|_| holds(Guard::InstallDurable)).map(|(_, sound)| sound);
-        let missing = self.repair.sound_until().filter(|_| holds(Guard::AckBeforeMissing));
+        let lost = self.install.replaces_loss.filter(|_| holds(Guard::InstallDurable)).map(|(_, intact)| intact);
+        let missing = self.repair.intact_until().filter(|_| holds(Guard::AckBeforeMissing));
         [beginning, lost, missing].into_iter().flatten().min()
     }
 
@@ -352,7 +352,7 @@ impl Raft {
     /// the snapshot that is being loaded. A leader has all committed entries.
     fn is_useful(&self, last: LogIndex) -> bool {
         let lacks_state = self.lacks_state() || self.agreement.diverged().is_some();
-        let lacks_entry = self.repair.sound_until().is_some_and(|sound| sound < last);
+        let lacks_entry = self.repair.intact_until().is_some_and(|intact| intact < last);
         let is_needed = last > self.commit || lacks_state || lacks_entry;
         let least = self.delivery.delivered.max(self.log.start().index);
         is_needed && last >= least && !matches!(self.state, RoleState::Leader(_))

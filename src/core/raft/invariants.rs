@@ -95,8 +95,8 @@ fn check_log(raft: &Raft) {
     let ascending = log.term_runs().windows(2).all(|runs| runs[0].0 < runs[1].0 && runs[0].1 < runs[1].1);
     assert!(ascending, "the terms of the log are out of order");
     for index in [log.first_held(), last] {
-        let sound = log.get(index).is_none_or(|entry| entry.index == index && log.matches(index, entry.term));
-        assert!(sound, "entry {index} in memory has another index or term than the log");
+        let intact = log.get(index).is_none_or(|entry| entry.index == index && log.matches(index, entry.term));
+        assert!(intact, "entry {index} in memory has another index or term than the log");
     }
     let unrequested = raft.repair.waited_for().find(|index| !raft.delivery.is_asked(*index));
     assert_eq!(unrequested, None, "a peer waits for an entry, but no read is in progress");

@@ -209,7 +209,7 @@ pub enum DiskEvent {
     Repaired { done: Vec<LogIndex>, refused: Vec<LogIndex> },
     /// A snapshot is durable. `last` is the last entry that it includes, and `before` that of the snapshot before it.
     SnapshotTaken { last: EntryId, before: Option<EntryId> },
-    /// A snapshot on this node's disk is damaged, or gone. `newest` is the last entry of the newest sound one.
+    /// A snapshot on this node's disk is damaged, or gone. `newest` is the last entry of the newest intact one.
     SnapshotDamaged { newest: Option<EntryId> },
     /// The state after the entry at `index` is damaged in this node's memory.
     StateDamaged { index: LogIndex },

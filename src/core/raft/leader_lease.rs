@@ -157,8 +157,8 @@ impl Raft {
         }
         let knows_earlier = known >= leading.first_index || !holds(Guard::LeaseAfterNoop);
         let is_current = knows_earlier && (known >= self.commit || !holds(Guard::LeaseAfterCommitted));
-        let is_sound = !self.repair.is_suspect() && self.agreement.diverged().is_none();
-        if !is_current || (!is_sound && holds(Guard::LeaseOnlyIfSound)) {
+        let is_intact = !self.repair.is_suspect() && self.agreement.diverged().is_none();
+        if !is_current || (!is_intact && holds(Guard::LeaseOnlyIfIntact)) {
             return None;
         }
         quorum::reached(self.membership.current(), |member: &Member| {

@@ -7,7 +7,7 @@
 //!
 //! | node | acknowledges | votes and campaigns |
 //! |---|---|---|
-//! | sound | all durable entries | yes |
+//! | intact | all durable entries | yes |
 //! | suspect, entries missing | durable entries before the first missing one | no |
 //! | suspect, only the end uncertain | all durable entries | yes, but its vote counts only in a unanimous election |
 //!
@@ -15,7 +15,7 @@
 //! supply a missing entry, whatever its role and term. The node asks its peers in turn, and writes the entry back to
 //! its old place. Appends from the leader also supply missing entries.
 //!
-//! **Entries that were never committed.** A peer *denies* an entry if its log is sound and has no such entry at that
+//! **Entries that were never committed.** A peer *denies* an entry if its log is intact and has no such entry at that
 //! index. Then the peer never acknowledged the entry, or has replaced it since. Committed entries are never replaced.
 //! So if the voters that have not denied the entry are no majority, it was not committed when they answered. The node
 //! then cuts its log before this entry.
@@ -30,14 +30,14 @@
 //!
 //! **Elections.** The log of a suspect node may have been longer. So its vote does not prove that the candidate has all
 //! committed entries. If *all* voters vote for a candidate, its log is at least as up-to-date as every other log. So it
-//! has every committed entry that any node still holds. This lets a cluster elect a leader although its sound nodes are
+//! has every committed entry that any node still holds. This lets a cluster elect a leader although its intact nodes are
 //! no majority.
 //!
-//! At least one voter must be sound, even then. If all voters have lost the end of their logs, the last acknowledged
+//! At least one voter must be intact, even then. If all voters have lost the end of their logs, the last acknowledged
 //! entries may be gone without a trace. The nodes report this and elect no leader. A cluster of one node has this
 //! problem after any damage to the end of its log.
 //!
-//! **The end of the repair.** The node is sound again when no entry is missing and the end of its log is certain. An
+//! **The end of the repair.** The node is intact again when no entry is missing and the end of its log is certain. An
 //! uncertain end becomes certain in three steps:
 //! 1. The node asks the leader where the leader's log ends now. This index is the *barrier*.
 //! 2. The node's log becomes equal to the leader's up to the barrier, and durable.
@@ -65,7 +65,7 @@ const REPLACE_PATIENCE: Duration = Duration::from_secs(5);
 /// Why a peer can't send an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absence {
-    /// The peer does not hold the entry: its log is sound, and has no such entry.
+    /// The peer does not hold the entry: its log is intact, and has no such entry.
     Never = 1,
     /// Another entry is committed at this index.
     Replaced,
@@ -81,7 +81,7 @@ pub(super) struct Repair {
     suspect: bool,
     end_uncertain: bool,
     missing: BTreeMap<LogIndex, Missing>,
-    /// The log has replaced missing entries from here on. The disk is sound only after the replacements are durable.
+    /// The log has replaced missing entries from here on. The disk is intact only after the replacements are durable.
     replaced_from: Option<LogIndex>,
     ask_at: Moment,
     /// When a snapshot is to replace the first missing entry.
@@ -90,7 +90,7 @@ pub(super) struct Repair {
     /// Changes with each new damage, so that late answers to earlier questions don't count.
     nonce: u64,
     /// All voters would vote for this node, but none of them is sure of the end of its own log.
-    nobody_is_sound: bool,
+    nobody_is_intact: bool,
     /// The end of the log of this term's leader, at some time after the damage.
     barrier: Option<(Term, LogIndex)>,
     /// Peers that wait for an entry which this node is reading from its segments.
@@ -131,8 +131,8 @@ impl Repair {
         self.waiting.keys().map(|id| id.index)
     }
 
-    pub fn note_nobody_is_sound(&mut self) {
-        self.nobody_is_sound = true;
+    pub fn note_nobody_is_intact(&mut self) {
+        self.nobody_is_intact = true;
     }
 
     /// The first missing entry, if a peer has dropped it. Then no other peer is asked to keep it any longer.
@@ -143,7 +143,7 @@ impl Repair {
     }
 
     /// The last entry before the first missing one. `None` if nothing is missing.
-    pub fn sound_until(&self) -> Option<LogIndex> {
+    pub fn intact_until(&self) -> Option<LogIndex> {
         self.missing.first_key_value().map(|(first, _)| first.prev())
     }
 
@@ -206,7 +206,7 @@ pub struct Health {
     /// A missing entry that no voter has, because every copy is damaged.
     pub lost: Option<EntryId>,
     /// Every voter has lost the end of its log, so nobody knows the last acknowledged entries.
-    pub nobody_is_sound: bool,
+    pub nobody_is_intact: bool,
 }
 
 impl Raft {
@@ -222,7 +222,7 @@ impl Raft {
             end_uncertain: repair.end_uncertain,
             missing: repair.missing.len(),
             first_missing: repair.missing.first_key_value().map(named),
-            nobody_is_sound: repair.nobody_is_sound,
+            nobody_is_intact: repair.nobody_is_intact,
             lost: repair.missing.iter().find(|(index, missing)| self.is_lost(**index, missing)).map(named),
         }
     }
@@ -239,14 +239,14 @@ impl Raft {
     }
 
     /// Whether this node may campaign. A suspect node with an empty log is not new, and must not form a cluster. A node
-    /// without a sound state leads only if nothing else helps (see `install`). A node with a full disk can't lead: a leader's
+    /// without an intact state leads only if nothing else helps (see `install`). A node with a full disk can't lead: a leader's
     /// first act is to write an entry.
     pub(super) fn is_electable(&self) -> bool {
-        let sound = self.may_vote() && !(self.repair.suspect && self.log.is_empty());
+        let intact = self.may_vote() && !(self.repair.suspect && self.log.is_empty());
         let has_state = self.has_right_state() || self.may_lend_log();
         // If all snapshots are ruined, the node may not know the members, and would count the votes of non-members.
         let lacks_members = self.lacks_state() && self.membership.history().is_empty() && holds(Guard::MembersKnown);
-        sound && has_state && !lacks_members && self.space < Space::Exhausted
+        intact && has_state && !lacks_members && self.space < Space::Exhausted
     }
 
     /// The scrub of this running node has found damage on the disk.
@@ -518,12 +518,12 @@ impl Raft {
         self.repair.replaced_from = None;
         self.repair.suspect = false;
         self.repair.end_uncertain = false;
-        self.repair.nobody_is_sound = false;
+        self.repair.nobody_is_intact = false;
         out.cleared = true;
     }
 
     /// Whether this log equals the current leader's up to the barrier, and has a committed entry of the leader's term.
-    /// A leader's own log needs no barrier: a majority of sound nodes elected it, or all voters.
+    /// A leader's own log needs no barrier: a majority of intact nodes elected it, or all voters.
     fn is_end_settled(&self) -> bool {
         let settled = self.settled();
         let term = self.hard_state.term;

@@ -26,9 +26,9 @@ pub(super) struct LeaderState {
     pub answers_due: Moment,
     /// The first entry of this term. Once it is committed, all earlier entries are known to be committed, too.
     pub first_index: LogIndex,
-    /// The leader has no sound state. It leads only until the others have its log (see `install`).
+    /// The leader has no intact state. It leads only until the others have its log (see `install`).
     pub lends_log: bool,
-    /// The suspect voters, if no majority of sound voters elected this leader.
+    /// The suspect voters, if no majority of intact voters elected this leader.
     pub elected_past: Vec<NodeId>,
     pub peers: BTreeMap<NodeId, Progress>,
     pub heartbeat_due: Moment,
@@ -118,13 +118,13 @@ impl Raft {
         silence > self.config.election_timeout_max
     }
 
-    /// The suspect voters, if all voters had to elect this leader because no majority was sound. Acknowledged entries
+    /// The suspect voters, if all voters had to elect this leader because no majority was intact. Acknowledged entries
     /// that only these nodes held may be lost.
     pub fn elected_past(&self) -> &[NodeId] {
         if let RoleState::Leader(leading) = &self.state { &leading.elected_past } else { &[] }
     }
 
-    /// Whether this node leads without a sound state, and must serve no client.
+    /// Whether this node leads without an intact state, and must serve no client.
     pub(super) fn lends_log(&self) -> bool {
         matches!(&self.state, RoleState::Leader(leading) if leading.lends_log)
     }

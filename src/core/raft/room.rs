@@ -65,7 +65,7 @@ impl Raft {
         Some(format!("its disk is {how}, and a majority has more room"))
     }
 
-    /// The time that this node waits in addition before it campaigns, so that a node with more space, or a sound state, wins.
+    /// The time that this node waits in addition before it campaigns, so that a node with more space, or an intact state, wins.
     pub(super) fn deference(&self) -> Duration {
         let is_able = self.space == Space::Plenty && self.has_right_state();
         if is_able { Duration::ZERO } else { self.config.election_timeout_max }

@@ -56,7 +56,7 @@ pub trait CallHost {
     /// state refuse `needs`.
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
     /// The revision of the state in [`CallHost::read`].
-    fn sound_revision(&self) -> Option<Revision>;
+    fn intact_revision(&self) -> Option<Revision>;
     /// A revision with all writes that were acknowledged before the call's input arrived. `None`: the node holds no lease.
     fn confirm_by_lease(&mut self) -> Option<Revision>;
     /// A read of the node's own state has visited this many keys or versions. They count against the share of `caller`.

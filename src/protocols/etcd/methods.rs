@@ -251,7 +251,7 @@ pub(crate) fn prepare_store(
     if !needs_store || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
-    let own = cx.node.sound_revision();
+    let own = cx.node.intact_revision();
     if let Some(revision) = own.filter(|revision| *revision > Revision::ZERO) {
         cx.node.note_revision(revision);
         return handler(cx);

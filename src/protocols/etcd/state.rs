@@ -41,7 +41,7 @@ pub(crate) fn confirm(then: impl Continuation<Revision>) -> StepResult {
 /// majority. The leader's commit notice comes before the result of a forwarded write, so a follower rarely has to ask.
 pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let is_applied = move |node: &dyn CallHost| {
-        node.known_revision() >= revision || node.sound_revision().is_some_and(|own| own >= revision)
+        node.known_revision() >= revision || node.intact_revision().is_some_and(|own| own >= revision)
     };
     let resume = move |cx: &mut Context<'_>| {
         cx.node.note_revision(revision);

@@ -130,7 +130,7 @@ impl Context<'_> {
 
     /// The node's own revision, which may lag. While the state is unreadable, it is the last one that the port has noted.
     pub fn local_revision(&self) -> Revision {
-        self.node.sound_revision().unwrap_or_default().max(self.node.known_revision())
+        self.node.intact_revision().unwrap_or_default().max(self.node.known_revision())
     }
 
     pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, CallError> {

@@ -161,11 +161,11 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
-        self.context.shared().served.read_sound(caller, needs, read).unwrap_or(Ok(()))
+        self.context.shared().served.read_intact(caller, needs, read).unwrap_or(Ok(()))
     }
 
-    fn sound_revision(&self) -> Option<Revision> {
-        self.context.shared().served.sound_revision()
+    fn intact_revision(&self) -> Option<Revision> {
+        self.context.shared().served.intact_revision()
     }
 
     fn confirm_by_lease(&mut self) -> Option<Revision> {

@@ -74,7 +74,7 @@ impl FolderQuery {
         identity.home.enter_range(&mut range);
         let needs = Instruction::RequireRead(range.clone());
         let search = |view: View<'_>| (view.revision() >= confirmed).then(|| self.search(view, range, &identity.home));
-        let page = site.shared.served.read_sound(identity.caller, &needs, search).transpose()?.flatten();
+        let page = site.shared.served.read_intact(identity.caller, &needs, search).transpose()?.flatten();
         page.ok_or_else(|| Error::new(ErrorCode::Busy, "this node is catching up; try again, or ask another node"))
     }
 

@@ -141,19 +141,19 @@ fn translate_items<S: SnapshotSource>(
     access: &mut Access,
 ) -> io::Result<bool> {
     let mut bytes = 0;
-    let mut is_sound = true;
+    let mut is_intact = true;
     input.source.items(cursor, |item| {
         if bytes >= SNAPSHOT_CHUNK_BYTES {
             return false;
         }
         bytes += item.len();
-        is_sound = match BackupItem::unpack(item) {
+        is_intact = match BackupItem::unpack(item) {
             Some(BackupItem::Lease(lease)) => input.leases.add(lease).is_some(),
             Some(BackupItem::Expiring(..)) => true,
             Some(BackupItem::Access) => access.restore(item).is_some(),
             None => false,
         };
-        is_sound
+        is_intact
     })?;
-    if is_sound { Ok(bytes > 0) } else { Err(io::Error::new(io::ErrorKind::InvalidData, BadRecord::Auxiliary)) }
+    if is_intact { Ok(bytes > 0) } else { Err(io::Error::new(io::ErrorKind::InvalidData, BadRecord::Auxiliary)) }
 }

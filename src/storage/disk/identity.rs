@@ -147,7 +147,7 @@ impl Identity {
             other => other?,
         };
         let text = str::from_utf8(&bytes).map_err(|_| damaged("it is not text"))?;
-        // The checksum comes first, because the version counts only if it is sound.
+        // The checksum comes first, because the version counts only if it is intact.
         let body = text.rfind("checksum: ").map(|at| &text[..at]).ok_or_else(|| damaged("it has no checksum"))?;
         if text != sealed(body) {
             return Err(damaged("it fails its checksum").into());

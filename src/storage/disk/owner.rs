@@ -42,7 +42,7 @@ impl DirectoryOwner {
         }
         // The identity records its cluster later than the log does. Damage may hide entries.
         let content = inspect(&disk, Scope::Log, &mut |_, _| {})?;
-        let is_empty = content.is_sound() && content.log.is_none_or(|log| log.last.index == LogIndex::ZERO);
+        let is_empty = content.is_intact() && content.log.is_none_or(|log| log.last.index == LogIndex::ZERO);
         Ok(if is_empty { DirectoryOwner::Provisional(identity) } else { DirectoryOwner::Member(identity) })
     }
 

@@ -1,7 +1,7 @@
 //! Reads entries that memory no longer holds, on a background thread, while the wal continues to write.
 //!
 //! A reader looks only at data that was durable when the read began, and verifies every checksum on the way. From a
-//! batch that is known to be damaged, it takes the sound records. It stops before a lost entry. If entries are replaced
+//! batch that is known to be damaged, it takes the intact records. It stops before a lost entry. If entries are replaced
 //! during the read, the result has the old ones. So callers must compare terms.
 
 use std::io;
@@ -107,11 +107,11 @@ fn read_segment(segment: Segment, mut batch: u64, plan: &ReadPlan, taken: &mut T
             let run = &damaged.written.run;
             let payload = read_payload(&mut window, offset, run, stamp)?;
             let salvaged = payload.map_or(Vec::new(), |(payload, _)| payload.salvage(run));
-            let sound = salvaged.into_iter().filter_map(|salvaged| match salvaged {
-                Salvaged::Sound(record) => record.entry(run),
+            let intact = salvaged.into_iter().filter_map(|salvaged| match salvaged {
+                Salvaged::Intact(record) => record.entry(run),
                 Salvaged::Lost(_) => None,
             });
-            taken.take(sound, plan);
+            taken.take(intact, plan);
             offset += damaged.place.extent;
         } else if let Some(found) = read_batch(&mut window, offset, batch)? {
             let run = &found.header.run;

@@ -19,7 +19,7 @@
 //!   | kind u8 | zero u24 | length u32 | index u64 | term u64 | payload crc | header crc | data ...
 //! ```
 //!
-//! Each batch also describes the batch before it. So if a damaged batch has a sound successor, recovery knows which
+//! Each batch also describes the batch before it. So if a damaged batch has an intact successor, recovery knows which
 //! entries it held, where it ends, and which start of the process wrote it.
 //!
 //! A record's header has its own checksum. So a record with damaged data keeps its index, its term and the checksum of
@@ -228,7 +228,7 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// `None` if the header is not sound, or can't belong to a batch that holds `run`.
+    /// `None` if the header is not intact, or can't belong to a batch that holds `run`.
     pub fn decode(bytes: &[u8], run: &Run) -> Option<RecordHeader> {
         if be_u32(bytes, 28) != crc32fast::hash(&bytes[..28]) || bytes[1..4] != [0; 3] {
             return None;

@@ -7,7 +7,7 @@
 //! except that dead records become placeholders.
 //!
 //! Only blocks that differ are written. An interrupted repair leaves damage of the same kind: the records' checksums
-//! protect the mixture of old and new blocks, and a sound live record never moves.
+//! protect the mixture of old and new blocks, and an intact live record never moves.
 //!
 //! A batch that must stay damaged for a while is *labelled*. If its first sector is lost, the node makes a new one,
 //! which describes the batch. Sectors that read as never written or half written get a pattern that no write leaves. So
@@ -355,17 +355,17 @@ pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     let head = read_head(&mut window, batch.place.offset)?;
     let payload = read_payload(&mut window, batch.place.offset, &batch.written.run, stamp_of(batch))?;
     let is_known = |salvaged: &Salvaged| match salvaged {
-        Salvaged::Sound(_) => true,
+        Salvaged::Intact(_) => true,
         Salvaged::Lost(lost) => batch.lost.iter().any(|known| known.index == lost.index),
     };
     if !payload.is_some_and(|(payload, _)| payload.salvage(&batch.written.run).iter().all(is_known)) {
         return Err(invalid(batch, "more of it is lost than at the first read"));
     }
-    let is_sound = |head: &Head| head.stamp == stamp_of(batch) && head.header == header_of(batch);
+    let is_intact = |head: &Head| head.stamp == stamp_of(batch) && head.header == header_of(batch);
     let place =
         |i: usize| SectorPlace { segment: batch.place.segment, offset: batch.place.offset + (i * SECTOR_BYTES) as u64 };
     for (i, sector) in blocks.chunks_exact_mut(SECTOR_BYTES).take(sectors_of(batch.written.run.length)).enumerate() {
-        if i == 0 && !head.as_ref().is_some_and(is_sound) {
+        if i == 0 && !head.as_ref().is_some_and(is_intact) {
             let mut header = Vec::with_capacity(BATCH_HEADER_BYTES);
             header_of(batch).put(&mut header);
             sector.fill(0);
@@ -427,7 +427,7 @@ fn complete(
     let mut filler = None;
     for salvaged in salvaged {
         records.push(match salvaged {
-            Salvaged::Sound(record) => record,
+            Salvaged::Intact(record) => record,
             Salvaged::Lost(lost) => match found.get(&lost.index) {
                 Some(entry) => record(lost.index, RecordKind::Entry(entry.kind), entry.data.clone()),
                 None if batch.is_live(lost.index) => return Err(invalid(batch, "an entry is still missing")),

@@ -79,7 +79,7 @@ impl Replay {
         let mut lost = Vec::new();
         for record in records {
             match record {
-                Salvaged::Sound(record) => match (record.index, record.entry(run)) {
+                Salvaged::Intact(record) => match (record.index, record.entry(run)) {
                     (_, Some(entry)) => self.push(entry)?,
                     (index, None) => lost.push(self.gap(Lost::placeholder(index))),
                 },

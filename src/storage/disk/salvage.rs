@@ -1,7 +1,7 @@
 //! Decodes the records of a batch, even if some of its bytes are lost. Pure.
 //!
-//! A record is valid if its header and its data lie in sound sectors and pass their checksums. After a lost header, the
-//! start of the next record is unknown. The next sound sector in which a record begins gives its offset. Bytes inside a
+//! A record is valid if its header and its data lie in intact sectors and pass their checksums. After a lost header, the
+//! start of the next record is unknown. The next intact sector in which a record begins gives its offset. Bytes inside a
 //! record's data that look like a record are never taken for one.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use raftkv_base::{Entry, LogIndex};
 use super::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, RecordHeader, RecordKind, RecordRef, Run};
 use super::sector::{SECTOR_BYTES, SECTOR_PAYLOAD_BYTES};
 
-/// A batch's payload, and which of its sectors are sound.
+/// A batch's payload, and which of its sectors are intact.
 pub(super) struct Payload {
     bytes: Bytes,
     sectors: Vec<SectorState>,
@@ -19,14 +19,14 @@ pub(super) struct Payload {
 /// The state of one sector of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SectorState {
-    Sound { first_record: Option<u16> },
+    Intact { first_record: Option<u16> },
     Lost,
 }
 
 /// The result for one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Salvaged {
-    Sound(LogRecord),
+    Intact(LogRecord),
     Lost(Lost),
 }
 
@@ -34,7 +34,7 @@ impl Salvaged {
     pub fn lost(self) -> Option<Lost> {
         match self {
             Salvaged::Lost(lost) => Some(lost),
-            Salvaged::Sound(_) => None,
+            Salvaged::Intact(_) => None,
         }
     }
 }
@@ -52,7 +52,7 @@ pub(super) struct LogRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lost {
     pub index: LogIndex,
-    /// The header of the lost entry, if it is sound. The content must match it.
+    /// The header of the lost entry, if it is intact. The content must match it.
     pub header: Option<RecordHeader>,
     /// A placeholder stands here, because the content was lost earlier, when nobody needed it any more.
     pub is_placeholder: bool,
@@ -94,8 +94,8 @@ impl Payload {
         Payload { bytes: bytes.into(), sectors: states }
     }
 
-    /// Whether these bytes exist and lie in sound sectors.
-    fn is_sound(&self, start: usize, length: usize) -> bool {
+    /// Whether these bytes exist and lie in intact sectors.
+    fn is_intact(&self, start: usize, length: usize) -> bool {
         let Some(end) = start.checked_add(length).filter(|end| *end <= self.bytes.len()) else { return false };
         let sectors = start / SECTOR_PAYLOAD_BYTES..end.div_ceil(SECTOR_PAYLOAD_BYTES);
         self.sectors[sectors].iter().all(|state| *state != SectorState::Lost)
@@ -127,15 +127,15 @@ impl Payload {
         let index = header.index;
         match self.record_at(at, header) {
             _ if header.kind == RecordKind::Placeholder => Salvaged::Lost(Lost::placeholder(index)),
-            Some(record) => Salvaged::Sound(record),
+            Some(record) => Salvaged::Intact(record),
             None => Salvaged::Lost(Lost { header: Some(*header), ..Lost::unknown(index) }),
         }
     }
 
-    /// Returns the first record after `at` whose index is `next` or higher. Only sound sectors say where records begin.
+    /// Returns the first record after `at` whose index is `next` or higher. Only intact sectors say where records begin.
     fn find_behind(&self, at: usize, next: LogIndex, run: &Run) -> Option<(usize, RecordHeader)> {
         let starts = self.sectors.iter().enumerate().filter_map(|(i, state)| match state {
-            SectorState::Sound { first_record: Some(first) } => Some(i * SECTOR_PAYLOAD_BYTES + usize::from(*first)),
+            SectorState::Intact { first_record: Some(first) } => Some(i * SECTOR_PAYLOAD_BYTES + usize::from(*first)),
             _ => None,
         });
         let mut behind = starts.filter(|start| *start > at);
@@ -143,19 +143,19 @@ impl Payload {
     }
 
     fn header_at(&self, at: usize, run: &Run) -> Option<RecordHeader> {
-        if !self.is_sound(at, RECORD_HEADER_BYTES) {
+        if !self.is_intact(at, RECORD_HEADER_BYTES) {
             return None;
         }
         RecordHeader::decode(&self.bytes[at..at + RECORD_HEADER_BYTES], run)
     }
 
     fn record_at(&self, at: usize, header: &RecordHeader) -> Option<LogRecord> {
-        let is_sound = self.is_sound(at + RECORD_HEADER_BYTES, header.length);
-        if is_sound { record_at(&self.bytes, at, header) } else { None }
+        let is_intact = self.is_intact(at + RECORD_HEADER_BYTES, header.length);
+        if is_intact { record_at(&self.bytes, at, header) } else { None }
     }
 }
 
-/// Returns all records of a payload whose sectors are all sound. `None`: a record is damaged, or the records do not
+/// Returns all records of a payload whose sectors are all intact. `None`: a record is damaged, or the records do not
 /// fill the payload exactly. Their data share the payload's memory.
 pub(super) fn whole(payload: &Bytes, run: &Run) -> Option<Vec<LogRecord>> {
     let mut at = BATCH_HEADER_BYTES;
@@ -173,8 +173,8 @@ pub(super) fn whole(payload: &Bytes, run: &Run) -> Option<Vec<LogRecord>> {
 fn record_at(payload: &Bytes, at: usize, header: &RecordHeader) -> Option<LogRecord> {
     let start = at + RECORD_HEADER_BYTES;
     let data = payload.get(start..start.checked_add(header.length)?)?;
-    let sound = crc32fast::hash(data) == header.checksum;
-    sound.then(|| LogRecord { at, index: header.index, kind: header.kind, data: payload.slice_ref(data) })
+    let intact = crc32fast::hash(data) == header.checksum;
+    intact.then(|| LogRecord { at, index: header.index, kind: header.kind, data: payload.slice_ref(data) })
 }
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
         let states = sectors.chunks_exact(SECTOR_BYTES).enumerate().map(|(i, sector)| {
             let place = SectorPlace { offset: PLACE.offset + (i * SECTOR_BYTES) as u64, ..PLACE };
             match inspect(sector, place) {
-                Sector::Valid(_, part) => SectorState::Sound { first_record: part.first_record },
+                Sector::Valid(_, part) => SectorState::Intact { first_record: part.first_record },
                 _ => SectorState::Lost,
             }
         });
@@ -214,11 +214,11 @@ mod tests {
     }
 
     /// Whether `salvaged` is entry `i`, at its place among `entries`.
-    fn is_sound(salvaged: &Salvaged, entries: &[Entry], i: usize) -> bool {
+    fn is_intact(salvaged: &Salvaged, entries: &[Entry], i: usize) -> bool {
         let before: usize = entries[..i].iter().map(|entry| RECORD_HEADER_BYTES + entry.data.len()).sum();
         let Entry { index, kind, data, .. } = entries[i].clone();
         *salvaged
-            == Salvaged::Sound(LogRecord {
+            == Salvaged::Intact(LogRecord {
                 at: BATCH_HEADER_BYTES + before,
                 index,
                 kind: RecordKind::Entry(kind),
@@ -234,7 +234,7 @@ mod tests {
         let decoded: Vec<_> = records.into_iter().map(|record| record.entry(&run).unwrap()).collect();
         assert_eq!(decoded, entries);
         let salvaged = payload(&run, &sectors).salvage(&run);
-        assert!((0..3).all(|i| is_sound(&salvaged[i], &entries, i)));
+        assert!((0..3).all(|i| is_intact(&salvaged[i], &entries, i)));
     }
 
     #[test]
@@ -260,8 +260,8 @@ mod tests {
             for (i, salvaged) in payload(&run, &sectors).salvage(&run).into_iter().enumerate() {
                 let (start, data, end) = places[i];
                 match salvaged {
-                    Salvaged::Sound(_) => {
-                        assert!(is_sound(&salvaged, &entries, i), "lost {lost:b}, record {i}");
+                    Salvaged::Intact(_) => {
+                        assert!(is_intact(&salvaged, &entries, i), "lost {lost:b}, record {i}");
                         assert!(!touches(start, end), "lost {lost:b}, record {i}");
                     }
                     Salvaged::Lost(lost_record) => {
@@ -289,22 +289,22 @@ mod tests {
         sectors[60] ^= 1;
         let salvaged = payload(&run, &sectors).salvage(&run);
         assert!(matches!(salvaged[0], Salvaged::Lost(_)), "a forged record was believed");
-        assert!(is_sound(&salvaged[1], &entries, 1));
+        assert!(is_intact(&salvaged[1], &entries, 1));
     }
 
     #[test]
-    fn every_flipped_bit_of_a_record_in_sound_sectors_is_found_and_keeps_its_neighbours() {
+    fn every_flipped_bit_of_a_record_in_intact_sectors_is_found_and_keeps_its_neighbours() {
         let entries = [entry(1, 20), entry(2, 9), entry(3, 5)];
         let (run, sectors) = encode(&entries);
         for bit in BATCH_HEADER_BYTES * 8..run.length * 8 {
             let mut flipped = sectors.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let all = vec![SectorState::Sound { first_record: Some(BATCH_HEADER_BYTES as u16) }];
+            let all = vec![SectorState::Intact { first_record: Some(BATCH_HEADER_BYTES as u16) }];
             let payload = Payload::gather(&flipped, all, run.length);
             assert_eq!(whole(&payload.bytes, &run), None, "bit {bit}");
             let salvaged = payload.salvage(&run);
             for (i, salvaged) in salvaged.iter().enumerate() {
-                assert!(is_sound(salvaged, &entries, i) || matches!(salvaged, Salvaged::Lost(_)), "bit {bit}");
+                assert!(is_intact(salvaged, &entries, i) || matches!(salvaged, Salvaged::Lost(_)), "bit {bit}");
             }
             assert!(salvaged.iter().any(|salvaged| matches!(salvaged, Salvaged::Lost(_))), "bit {bit}");
         }

@@ -7,7 +7,7 @@
 //!
 //! | the sectors of *b*'s extent | after them, to the end of the log | result |
 //! |---|---|---|
-//! | all valid, of *b*, and their records sound | anything | whole |
+//! | all valid, of *b*, and their records intact | anything | whole |
 //! | all zero | all zero | the end |
 //! | some valid, of *b* and one incarnation, some zero, in any order | all zero | torn |
 //! | the same, and the last that is not zero was half written | all zero | torn |
@@ -32,14 +32,14 @@ use super::sector::{
 };
 use super::window::Window;
 
-/// A batch in which everything is sound.
-pub(super) struct SoundBatch {
+/// A batch in which everything is intact.
+pub(super) struct IntactBatch {
     pub stamp: Stamp,
     pub header: BatchHeader,
     pub records: Vec<LogRecord>,
 }
 
-/// The first sector of a batch, if it is sound.
+/// The first sector of a batch, if it is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub place: SectorPlace,
@@ -47,9 +47,9 @@ pub(super) struct Head {
     pub header: BatchHeader,
 }
 
-/// Reads batch `expected` at `offset`, if all of it is there and sound. It examines each sector only once, because a
+/// Reads batch `expected` at `offset`, if all of it is there and intact. It examines each sector only once, because a
 /// start reads the whole log in this way.
-pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io::Result<Option<SoundBatch>> {
+pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io::Result<Option<IntactBatch>> {
     let head = read_head(window, offset)?;
     let Some(Head { place, stamp, header }) = head.filter(|head| head.stamp.batch == expected) else { return Ok(None) };
     let used = sectors_of(header.run.length) * SECTOR_BYTES;
@@ -70,10 +70,10 @@ pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io:
         payload.extend_from_slice(&sector[..SECTOR_PAYLOAD_BYTES]);
     }
     payload.truncate(header.run.length);
-    Ok(whole(&payload.into(), &header.run).map(|records| SoundBatch { stamp, header, records }))
+    Ok(whole(&payload.into(), &header.run).map(|records| IntactBatch { stamp, header, records }))
 }
 
-/// Returns the position of a sector in its batch, if the sector is sound. It must have this `number` in the batch that
+/// Returns the position of a sector in its batch, if the sector is intact. It must have this `number` in the batch that
 /// `stamp` names.
 fn part_of(sector: &[u8], place: SectorPlace, stamp: Stamp, number: usize) -> Option<Part> {
     match inspect(sector, place) {
@@ -82,7 +82,7 @@ fn part_of(sector: &[u8], place: SectorPlace, stamp: Stamp, number: usize) -> Op
     }
 }
 
-/// Returns the first sector of the batch at `offset`, if it is sound and the segment has room for the whole batch.
+/// Returns the first sector of the batch at `offset`, if it is intact and the segment has room for the whole batch.
 pub(super) fn read_head(window: &mut Window, offset: u64) -> io::Result<Option<Head>> {
     if offset + SECTOR_BYTES as u64 > window.end() {
         return Ok(None);
@@ -97,7 +97,7 @@ pub(super) fn read_head(window: &mut Window, offset: u64) -> io::Result<Option<H
     Ok(header.filter(|header| header.run.extent() <= room).map(|header| Head { place, stamp, header }))
 }
 
-/// Returns the sound parts of a batch's payload, and whether they are all of it. `None`: the batch would pass the
+/// Returns the intact parts of a batch's payload, and whether they are all of it. `None`: the batch would pass the
 /// segment's end.
 pub(super) fn read_payload(
     window: &mut Window,
@@ -116,7 +116,7 @@ pub(super) fn read_payload(
         .map(|(i, sector)| {
             let place = SectorPlace { segment, offset: offset + (i * SECTOR_BYTES) as u64 };
             part_of(sector, place, stamp, i)
-                .map_or(SectorState::Lost, |part| SectorState::Sound { first_record: part.first_record })
+                .map_or(SectorState::Lost, |part| SectorState::Intact { first_record: part.first_record })
         })
         .collect();
     let all = states.iter().all(|state| *state != SectorState::Lost);
@@ -155,14 +155,14 @@ pub(super) struct Corruption {
     pub what: String,
 }
 
-/// The result of the table above for the last batch, which no sound batch follows.
+/// The result of the table above for the last batch, which no intact batch follows.
 pub(super) enum TailState {
     Nothing,
     Torn(Torn),
     Damaged(Corruption),
 }
 
-/// Examines every sector from the place of a batch that is expected but not whole, up to the next sound batch.
+/// Examines every sector from the place of a batch that is expected but not whole, up to the next intact batch.
 pub(super) struct Survey {
     origin: SectorPlace,
     expected: u64,
@@ -175,7 +175,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// `own` is the head of the expected batch, if that is sound.
+    /// `own` is the head of the expected batch, if that is intact.
     pub fn new(origin: SectorPlace, expected: u64, incarnation_min: u32, own: Option<Head>) -> Survey {
         Survey { origin, expected, incarnation_min, own, torn: Torn::default(), half_written: false, corruption: None }
     }

@@ -109,7 +109,7 @@ impl Scrub {
             }
         }
         let is_finished = self.walk.is_none();
-        let slots_are_damaged = is_finished && !TermSlots::are_sound(&*self.disk)?;
+        let slots_are_damaged = is_finished && !TermSlots::are_intact(&*self.disk)?;
         let mut step = ScrubStep { is_finished, slots_are_damaged, beyond_repair, ..ScrubStep::default() };
         (step.bytes_done, step.bytes_total) = (self.bytes_done, self.bytes_total);
         if !found.is_empty() {

@@ -151,8 +151,8 @@ pub(super) fn inspect(sector: &[u8], place: SectorPlace) -> Sector {
     }
     let stamp = Stamp { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
     let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && stamp.incarnation != 0).then_some(stamp);
-    let is_sound = be_u32(sector, CHECKSUM) == checksum(sector, place) || !holds(Guard::SectorChecked);
-    if claims.is_none() || !is_sound {
+    let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, place) || !holds(Guard::SectorChecked);
+    if claims.is_none() || !is_intact {
         return Sector::Invalid { claims };
     }
     let first_record = be_u16(sector, FIRST_RECORD);

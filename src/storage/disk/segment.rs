@@ -85,7 +85,7 @@ impl Segment {
         Segment { file, sequence, bytes, header_damage: None, earlier: None }
     }
 
-    /// Opens a segment. If its header is damaged, the file's name and length replace it. A sound header that
+    /// Opens a segment. If its header is damaged, the file's name and length replace it. An intact header that
     /// contradicts them is an error.
     pub fn open(disk: &dyn Disk, sequence: u64) -> Result<Segment, OpenError> {
         let name = segment_name(sequence);
@@ -97,11 +97,11 @@ impl Segment {
         }
         let mut header = vec![0; SEGMENT_HEADER_BYTES as usize];
         read_around_damage(&*file, 0, &mut header)?;
-        let sound = &header[..8] == MAGIC && be_u32(&header, 28) == crc32fast::hash(&header[..28]);
+        let intact = &header[..8] == MAGIC && be_u32(&header, 28) == crc32fast::hash(&header[..28]);
         // A header that names another segment is checked as that segment's, and then refused.
-        let owner = if sound { be_u64(&header, 12) } else { sequence };
+        let owner = if intact { be_u64(&header, 12) } else { sequence };
         let earlier = EarlierLife::find(&header, owner);
-        let header_damage = if sound && header[32..] == encode_header(owner, length, earlier)[32..] {
+        let header_damage = if intact && header[32..] == encode_header(owner, length, earlier)[32..] {
             check_header(&header, &name, sequence, length)?;
             None
         } else {

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! A write puts the same content into slot A and syncs it, then into slot B and syncs it. Only then does the node act
-//! on the content. So one slot is sound at any moment, and later damage to one slot loses nothing. Recovery takes the
-//! sound slot with the higher counter. If neither slot is sound, the node refuses to start. If it began again with
+//! on the content. So one slot is intact at any moment, and later damage to one slot loses nothing. Recovery takes the
+//! intact slot with the higher counter. If neither slot is intact, the node refuses to start. If it began again with
 //! term 0, it could vote twice in one term.
 //!
 //! A write that the full disk refused can leave a part of itself in its slot. The next write then goes to the same
-//! slot, with the same content, because the other slot may be the only sound one.
+//! slot, with the same content, because the other slot may be the only intact one.
 
 use std::collections::VecDeque;
 use std::io;
@@ -88,10 +88,10 @@ impl TermSlots {
     }
 
     /// Call this after a slot was found damaged. [`TermSlots::write`] then writes both again. The damaged one comes
-    /// first, so that the only sound copy is never being overwritten.
+    /// first, so that the only intact copy is never being overwritten.
     pub fn renew(&mut self) -> io::Result<()> {
-        let is_sound = decode(&read_block(&*self.file, 0)?).is_ok_and(|slot| slot == Ok(self.content));
-        self.queue_both(usize::from(is_sound));
+        let is_intact = decode(&read_block(&*self.file, 0)?).is_ok_and(|slot| slot == Ok(self.content));
+        self.queue_both(usize::from(is_intact));
         Ok(())
     }
 
@@ -111,8 +111,8 @@ impl TermSlots {
         Ok(())
     }
 
-    /// Whether both slots are sound and equal. They can also look damaged because the wal is writing them.
-    pub fn are_sound(disk: &dyn Disk) -> Result<bool, OpenError> {
+    /// Whether both slots are intact and equal. They can also look damaged because the wal is writing them.
+    pub fn are_intact(disk: &dyn Disk) -> Result<bool, OpenError> {
         let file = disk.open(TERM_FILE)?;
         let [a, b] = [decode(&read_block(&*file, 0)?)?, decode(&read_block(&*file, 1)?)?];
         Ok(a.is_ok() && a == b)
@@ -132,9 +132,9 @@ impl SlotsFound {
         }
         let blocks = [read_block(&*file, 0)?, read_block(&*file, 1)?];
         let [a, b] = [decode(&blocks[0])?, decode(&blocks[1])?];
-        let sound = [a.is_ok(), b.is_ok()];
+        let intact = [a.is_ok(), b.is_ok()];
         let (content, first, warning) = choose(a, b)?;
-        let bad = blocks.into_iter().zip(sound).filter_map(|(block, sound)| (!sound).then_some(block)).collect();
+        let bad = blocks.into_iter().zip(intact).filter_map(|(block, intact)| (!intact).then_some(block)).collect();
         Ok(Some(SlotsFound { file, content, first, warning, bad }))
     }
 
@@ -154,7 +154,7 @@ impl SlotsFound {
     }
 
     /// Writes both slots again, because their content may exist only in the page cache. The slot that lacks the content
-    /// comes first, so that the only sound copy is never being overwritten.
+    /// comes first, so that the only intact copy is never being overwritten.
     pub fn make_durable(self) -> io::Result<TermSlots> {
         let mut slots = TermSlots { file: self.file, content: self.content, unwritten: VecDeque::new() };
         slots.queue_both(self.first);

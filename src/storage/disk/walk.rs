@@ -6,17 +6,17 @@
 //! it. The first sector of the batch says all of that. The first sector of the next batch repeats it. So a damaged
 //! batch is identified unless both sectors are lost.
 //!
-//! The walk then keeps the entries in sound sectors, and reports the others as lost, by index and term. If batch *b* is
-//! not whole, the walk looks for the next batch whose first sector is sound:
+//! The walk then keeps the entries in intact sectors, and reports the others as lost, by index and term. If batch *b* is
+//! not whole, the walk looks for the next batch whose first sector is intact:
 //!
-//! | next sound first sector | *b*'s first sector | result |
+//! | next intact first sector | *b*'s first sector | result |
 //! |---|---|---|
 //! | of *b* itself, in the next segment | - | the bytes before the next segment belong to no batch |
 //! | of *b* + 1 | any | *b* is what the header of *b* + 1 says |
-//! | of a later batch | sound | *b* is what its own header says |
+//! | of a later batch | intact | *b* is what its own header says |
 //! | of a later batch | lost | refused: the content of at least one batch is unknown |
 //! | none, and `scan` finds nothing or a torn write | any | the log ends before *b* |
-//! | none, and `scan` finds damage | sound | *b* is what its own header says |
+//! | none, and `scan` finds damage | intact | *b* is what its own header says |
 //! | none, and `scan` finds damage | lost | the log ends before *b*, but may have continued: its end is uncertain |
 
 use std::io;
@@ -28,7 +28,7 @@ use super::map::{BatchPlace, LogOrigin};
 use super::record::BatchSummary;
 use super::salvage::Salvaged;
 use super::scan::{
-    Corruption, Head, MisplacedBatches, SoundBatch, Survey, TailState, Torn, read_batch, read_head, read_payload,
+    Corruption, Head, IntactBatch, MisplacedBatches, Survey, TailState, Torn, read_batch, read_head, read_payload,
     rest_is_zero,
 };
 use super::sector::{SectorPlace, Stamp};
@@ -111,7 +111,7 @@ impl Walk {
         self.incarnation = origin.previous.map_or(0, |previous| previous.incarnation);
     }
 
-    /// Goes on after damage that ended the walk, with the next batch whose first sector is sound. The entries in between are
+    /// Goes on after damage that ended the walk, with the next batch whose first sector is intact. The entries in between are
     /// unknown. Returns false if no such batch comes before the next segment that does not open.
     pub fn skip_damage(&mut self) -> Result<bool, OpenError> {
         let mut survey = Survey::new(self.at, self.batch, 0, None);
@@ -190,7 +190,7 @@ impl Walk {
         }
     }
 
-    /// Returns the first sector of the expected batch at `place`, if it is sound and agrees with the batches before it.
+    /// Returns the first sector of the expected batch at `place`, if it is intact and agrees with the batches before it.
     fn own_head(&mut self, place: SectorPlace) -> Result<Option<Head>, OpenError> {
         let mut window = self.open(place.segment)?;
         let head = read_head(&mut window, place.offset)?;
@@ -230,7 +230,7 @@ impl Walk {
     }
 
     /// The header of the next batch describes the expected one, but not its place. The batch's own first sector gives
-    /// the place, if that sector is sound and agrees. Otherwise the batch was written to the first segment that had
+    /// the place, if that sector is intact and agrees. Otherwise the batch was written to the first segment that had
     /// room for it.
     fn identified_by(
         &mut self,
@@ -272,8 +272,8 @@ impl Walk {
 
     // ---- going on --------------------------------------------------------------------------------------------
 
-    fn whole(&mut self, batch: SoundBatch) -> Result<WalkStep, OpenError> {
-        let SoundBatch { stamp, header, records } = batch;
+    fn whole(&mut self, batch: IntactBatch) -> Result<WalkStep, OpenError> {
+        let IntactBatch { stamp, header, records } = batch;
         let refused = |what: String| Err(Damage::at(segment_name(self.at.segment), self.at.offset, what).into());
         if stamp.incarnation < self.incarnation {
             return refused(format!("incarnation {} follows incarnation {}", stamp.incarnation, self.incarnation));
@@ -282,7 +282,7 @@ impl Walk {
             return refused(format!("batch {} does not continue the batch before it", stamp.batch));
         }
         let written = BatchSummary { run: header.run, incarnation: stamp.incarnation };
-        let records = records.into_iter().map(Salvaged::Sound).collect();
+        let records = records.into_iter().map(Salvaged::Intact).collect();
         Ok(WalkStep::Batch(self.go_on(written, records, true)))
     }
 
@@ -349,7 +349,7 @@ impl Walk {
     }
 }
 
-/// The facts that the walk needs about the next batch with a sound first sector.
+/// The facts that the walk needs about the next batch with an intact first sector.
 struct NextBatch {
     place: SectorPlace,
     batch: u64,

@@ -1,5 +1,5 @@
 //! Reads a segment from front to back, past sectors that can't be read. It changes nothing on disk, and any thread may
-//! use it. Its users decide whether the bytes are sound.
+//! use it. Its users decide whether the bytes are intact.
 //!
 //! In a reused segment, a sector that is valid for the earlier life reads as zeros: both mean "never written".
 
@@ -24,7 +24,7 @@ pub(super) fn unreadable(error: io::Error) -> io::Result<String> {
     }
 }
 
-/// Fills `buffer`, sector by sector if one large read fails. Unreadable sectors get a pattern that is never sound.
+/// Fills `buffer`, sector by sector if one large read fails. Unreadable sectors get a pattern that is never intact.
 /// `buffer` holds whole sectors.
 pub(super) fn read_around_damage(file: &dyn DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
     let Err(error) = file.read_at(offset, buffer) else { return Ok(()) };
@@ -58,7 +58,7 @@ impl Window {
         self.end
     }
 
-    /// Returns `length` bytes at `offset`: whole sectors that lie before `end`. An unreadable sector is never sound.
+    /// Returns `length` bytes at `offset`: whole sectors that lie before `end`. An unreadable sector is never intact.
     pub fn get(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         assert!(offset + length as u64 <= self.end, "{length} bytes at {offset} pass the end at {}", self.end);
         if offset < self.start || offset + length as u64 > self.start + self.bytes.len() as u64 {

@@ -161,10 +161,10 @@ fn small_files_that_are_damaged_or_unfinished_are_named() {
 
 #[test]
 fn an_inspection_leaves_no_trace() {
-    let (sound, damaged) = (golden(FORMAT_3), golden(FORMAT_3));
+    let (intact, damaged) = (golden(FORMAT_3), golden(FORMAT_3));
     flip(damaged.path(), "wal/0000000000000006.seg", 2 * BLOCK + 60);
     flip(damaged.path(), "term", 20);
-    for directory in [&sound, &damaged] {
+    for directory in [&intact, &damaged] {
         // A node leaves this file behind.
         fs::write(directory.path().join("lock"), "17\n").unwrap();
         let before = picture(directory.path());

@@ -75,7 +75,7 @@ impl PurePort {
             let operations = [Operation::Put { key: key.into(), value: value.clone() }].into_iter().collect();
             shared.served.write().store.apply(&Command { operations, ..Command::default() });
         }
-        shared.served.publish_soundness(true);
+        shared.served.publish_integrity(true);
         PurePort {
             connections: Vec::new(),
             state: PortState::default(),

@@ -7,7 +7,7 @@ use raftkv::disk::{ChunkContent, DataDir, MemoryDisk, OpenedLog, Wanted, records
 use super::wal::{Truth, open, truth};
 use super::within_memory;
 
-/// The highest value of a term or counter. A slot with a higher counter is not sound.
+/// The highest value of a term or counter. A slot with a higher counter is not intact.
 pub const COUNTER_MAX: u64 = u64::MAX / 2;
 /// The content of a slot after its magic: version, counter, term and vote.
 const SLOT_BYTES: usize = 24;
@@ -142,16 +142,16 @@ struct Slot {
 }
 
 impl Slot {
-    /// Returns `None` if the slot is not sound.
+    /// Returns `None` if the slot is not intact.
     fn read(slot: &[u8]) -> Option<Slot> {
         let u32_at = |at: usize| u32::from_be_bytes(slot[at..at + 4].try_into().unwrap());
         let u64_at = |at: usize| u64::from_be_bytes(slot[at..at + 8].try_into().unwrap());
-        let is_sound = slot.starts_with(b"raftkvTV")
+        let is_intact = slot.starts_with(b"raftkvTV")
             && u32_at(8) == LOG_FORMAT_VERSION
             && slot[32..508].iter().all(|byte| *byte == 0)
             && u32_at(508) == crc32fast::hash(&slot[..508])
             && u64_at(12) <= COUNTER_MAX;
         let state = HardState { term: Term(u64_at(20)), vote: NodeId::new(u32_at(28)) };
-        is_sound.then(|| Slot { counter: u64_at(12), state })
+        is_intact.then(|| Slot { counter: u64_at(12), state })
     }
 }

@@ -20,13 +20,13 @@ fn await_answers(site: &Site, node: usize, cases: &[(&str, &str, &str)]) {
 #[test]
 fn only_the_probes_for_a_majority_fail_without_a_leader() {
     let mut site = Site::prepare(2).start(&[]);
-    let sound = [
+    let intact = [
         ("/readyz?verbose", "200", "[+]linearizable_read ok\n[+]non_learner ok\nok\n"),
         ("/health?serializable=false", "200", r#""health":"true""#),
         ("/livez/linearizable_read", "404", ""),
         ("/version", "200", r#""etcdserver":"3.6.0""#),
     ];
-    await_answers(&site, 1, &sound);
+    await_answers(&site, 1, &intact);
     site.cluster.kill(2);
     let alone = [
         ("/health", "200", "RAFT NO LEADER"),

@@ -69,7 +69,7 @@ fn await_healed(nodes: &Embedded, id: NodeId, before: &[u8]) {
     nodes.await_status(id, "soundness", |status| status.problems.is_empty());
     let written = 40 * BLOCK;
     assert!(log_of(nodes, id)[..written] == before[..written], "node {id} holds what it held");
-    // The node removes the mark on another thread, after it calls itself sound.
+    // The node removes the mark on another thread, after it calls itself intact.
     let is_marked = || nodes.disks[&id].files().contains(&"suspect".to_string());
     nodes.await_status(id, "no mark on its disk", |_| !is_marked());
 }
@@ -116,7 +116,7 @@ fn a_bit_flipped_under_a_running_node_is_found_and_refilled_without_a_restart() 
 }
 
 #[test]
-fn a_node_whose_log_lost_its_end_is_sound_again_once_it_has_what_the_leader_has() {
+fn a_node_whose_log_lost_its_end_is_intact_again_once_it_has_what_the_leader_has() {
     let mut nodes = start();
     let (leader, follower) = nodes.leader_and_follower();
     nodes.cluster.kill(follower);
@@ -129,8 +129,8 @@ fn a_node_whose_log_lost_its_end_is_sound_again_once_it_has_what_the_leader_has(
     nodes.cluster.restart(follower).expect("a damaged node starts");
     nodes.await_status(follower, "knowing its damage", |status| says(status, "lost the end of its log"));
     nodes.cluster.heal();
-    let is_sound = |status: &Status| status.problems.is_empty() && status.leader.is_some();
-    let healed = nodes.await_status(follower, "soundness", is_sound);
+    let is_intact = |status: &Status| status.problems.is_empty() && status.leader.is_some();
+    let healed = nodes.await_status(follower, "soundness", is_intact);
     assert!(healed.last >= nodes.status(leader).commit);
     assert_everything_is_there(&nodes);
 }
@@ -167,7 +167,7 @@ fn append(nodes: &Embedded, id: NodeId, (term, last): (Term, LogIndex), batches:
 }
 
 /// Another node has the first entry of the damaged batch, and nobody has the second. The first one comes back, and the
-/// second never will. Neither may keep the node from being sound.
+/// second never will. Neither may keep the node from being intact.
 #[test]
 fn a_batch_that_others_have_only_a_part_of_comes_back_as_far_as_it_counts() {
     for count in [2, 3] {
@@ -188,8 +188,8 @@ fn a_batch_that_others_have_only_a_part_of_comes_back_as_far_as_it_counts() {
             // Nodes that are unsure of their ends elect a leader only by the votes of all. The leader reports that as
             // long as it leads.
             let is_history = |problem: &String| problem.contains("by the votes of all");
-            let is_sound = |status: &Status| status.problems.iter().all(is_history) && status.leader.is_some();
-            nodes.await_status(*id, "soundness", is_sound);
+            let is_intact = |status: &Status| status.problems.iter().all(is_history) && status.leader.is_some();
+            nodes.await_status(*id, "soundness", is_intact);
         }
         assert_everything_is_there(&nodes);
     }

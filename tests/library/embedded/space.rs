@@ -113,7 +113,7 @@ impl Rig {
     }
 
     /// Waits until every node has applied all that the leader holds, and no node has a problem.
-    fn await_soundness(&self) {
+    fn await_integrity(&self) {
         self.nodes.assert_all_run();
         let last = self.nodes.status(self.nodes.leader()).last;
         for id in self.nodes.cluster.ids() {
@@ -161,7 +161,7 @@ fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_room(
     rig.make_room();
     rig.put_until_taken();
     rig.assert_everything_is_there(deleted);
-    rig.await_soundness();
+    rig.await_integrity();
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn one_full_follower_stops_nobody_and_catches_up_once_it_has_room() {
     rig.put().unwrap();
     rig.nodes.await_status(follower, "a full disk", |status| says(status, "its disk is full"));
     rig.make_room();
-    rig.await_soundness();
+    rig.await_integrity();
     rig.assert_everything_is_there(0);
 }
 
@@ -206,7 +206,7 @@ fn a_leader_whose_disk_is_full_names_it_and_another_one_goes_on_in_its_place() {
     rig.nodes.await_status(leader, "a leader", |status| status.leader.as_ref().is_some_and(|other| other.id != leader));
     rig.put().expect("the others have room");
     rig.make_room();
-    rig.await_soundness();
+    rig.await_integrity();
     rig.assert_everything_is_there(1);
 }
 
@@ -220,7 +220,7 @@ fn a_cluster_forms_on_full_disks_and_its_directories_learn_its_id_once_there_is_
     rig.nodes.assert_all_run();
     rig.make_room();
     rig.put_until_taken();
-    rig.await_soundness();
+    rig.await_integrity();
     let deadline = Instant::now() + PATIENCE;
     for (disk, fresh) in rig.nodes.disks.values().zip(&fresh) {
         while disk.contents("identity").as_ref() == Some(fresh) {

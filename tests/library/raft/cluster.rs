@@ -118,7 +118,7 @@ impl Disk {
     }
 
     /// The last entry before the first one that was lost before the node started.
-    fn sound_until(&self) -> u64 {
+    fn intact_until(&self) -> u64 {
         self.lost.difference(&self.lost_lately).next().map_or(self.log.len() as u64, |first| first.0 - 1)
     }
 }
@@ -520,9 +520,9 @@ impl Cluster {
         let state = self.nodes.get_mut(&node).unwrap();
         state.refills.extend(out.refilled);
         if out.cleared {
-            assert_eq!(state.disk.lost.first(), None, "node {node} is sound again, but its disk lacks an entry");
+            assert_eq!(state.disk.lost.first(), None, "node {node} is intact again, but its disk lacks an entry");
             (state.disk.suspect, state.disk.end_uncertain) = (false, false);
-            self.event(format!("{node} is sound again"));
+            self.event(format!("{node} is intact again"));
         }
         for message in out.send {
             self.send(node, message);
@@ -551,7 +551,7 @@ impl Cluster {
             Body::Vote { .. } => remembers(disk, message.term, node),
             Body::VoteReply { granted: true, .. } => remembers(disk, message.term, message.to),
             Body::AppendAccepted { matched, .. } => {
-                disk.hard_state.term >= message.term && disk.sound_until() >= matched.0
+                disk.hard_state.term >= message.term && disk.intact_until() >= matched.0
             }
             _ => true,
         };

@@ -84,15 +84,15 @@ pub fn describe(message: &Message) -> String {
 }
 
 pub fn describe_health(health: &Health) -> String {
-    let Health { suspect, end_uncertain, missing, first_missing, lost, nobody_is_sound } = health;
+    let Health { suspect, end_uncertain, missing, first_missing, lost, nobody_is_intact } = health;
     if !suspect {
-        return "sound".to_string();
+        return "intact".to_string();
     }
     let first =
         first_missing.as_ref().map_or(String::new(), |id| format!(", {missing} missing from {}", describe_id(id)));
     let lost = lost.as_ref().map_or(String::new(), |id| format!(", every copy of {} is bad", describe_id(id)));
     let end = if *end_uncertain { ", end uncertain" } else { "" };
-    let nobody = if *nobody_is_sound { ", nobody is sound" } else { "" };
+    let nobody = if *nobody_is_intact { ", nobody is intact" } else { "" };
     format!("suspect{end}{first}{lost}{nobody}")
 }
 

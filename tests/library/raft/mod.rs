@@ -483,7 +483,7 @@ scripts! {
     damage_end
     damage_lost
     damage_never_acknowledged
-    damage_nobody_sound
+    damage_nobody_intact
     damage_refill
     damage_refill_term
     damage_replaced

@@ -305,9 +305,9 @@ impl Run {
     /// is true.
     fn names_a_lost_entry(&self) -> bool {
         let nodes = &self.cluster.nodes;
-        let nobody = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.health().nobody_is_sound);
+        let nobody = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.health().nobody_is_intact);
         if nodes.keys().any(nobody) {
-            assert!(nodes.values().all(|node| node.disk.suspect), "a node is sound:\n{}", describe(&self.cluster));
+            assert!(nodes.values().all(|node| node.disk.suspect), "a node is intact:\n{}", describe(&self.cluster));
             return true;
         }
         let lost = |id: &NodeId| self.cluster.raft(*id)?.health().lost;
@@ -318,7 +318,7 @@ impl Run {
         };
         assert!(
             !nodes.values().any(|node| holds(&node.disk)),
-            "a sound copy of {lost:?} exists:\n{}",
+            "an intact copy of {lost:?} exists:\n{}",
             describe(&self.cluster)
         );
         let may_have = nodes.values().filter(|node| node.disk.end_uncertain || !node.disk.lost.is_empty()).count();

@@ -52,7 +52,7 @@ fn flip_every_bit(truth: &Truth, files: &[&str]) -> Tally {
 #[test]
 fn every_flipped_bit_is_repaired_or_leaves_the_end_uncertain() {
     let tally = flip_every_bit(&Truth::of_two_segments(), &[FIRST, SECOND]);
-    assert_eq!((tally.sound, tally.refused), (0, 0), "{tally:?}");
+    assert_eq!((tally.intact, tally.refused), (0, 0), "{tally:?}");
     assert!(tally.repaired > 5 * tally.uncertain, "{tally:?}");
 }
 
@@ -61,7 +61,7 @@ fn every_flipped_bit_is_repaired_or_leaves_the_end_uncertain() {
 #[ignore = "takes minutes"]
 fn every_flipped_bit_of_64_kib_is_repaired_or_leaves_the_end_uncertain() {
     let disk = disk_with(0, 0);
-    let mut wal = open_sound(&disk).wal;
+    let mut wal = open_intact(&disk).wal;
     for index in 1..=9 {
         // Each batch almost fills two blocks, with records of several sizes. Each segment holds one batch.
         let lengths = [100, 7000, 0, 500].map(|length| length + index as usize % 7);
@@ -74,7 +74,7 @@ fn every_flipped_bit_of_64_kib_is_repaired_or_leaves_the_end_uncertain() {
     let files: Vec<&str> = files.iter().map(String::as_str).filter(|name| name.starts_with("wal/")).take(9).collect();
     let tally = flip_every_bit(&truth, &files);
     assert!(tally.total() >= 8 * 64 * 1024, "{tally:?}");
-    assert_eq!((tally.sound, tally.refused), (0, 0), "{tally:?}");
+    assert_eq!((tally.intact, tally.refused), (0, 0), "{tally:?}");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn every_sector_that_is_garbage_or_can_not_be_read_is_put_back() {
         }
     }
     println!("garbage and unreadable sectors: {tally:?}");
-    assert_eq!((tally.sound, tally.refused), (0, 0), "{tally:?}");
+    assert_eq!((tally.intact, tally.refused), (0, 0), "{tally:?}");
 }
 
 /// Copies each block of a batch to every other place: over another batch, a header, free space or a term slot. Then
@@ -177,14 +177,14 @@ fn any_two_damaged_sectors_are_put_back_or_refused() {
 #[test]
 fn every_flipped_bit_of_the_term_slots_leaves_the_acknowledged_term_and_vote() {
     let disk = disk_with(1, 10);
-    open_sound(&disk).wal.persist(&[persist(Some(hard_state(9, 3)), vec![])]).unwrap();
+    open_intact(&disk).wal.persist(&[persist(Some(hard_state(9, 3)), vec![])]).unwrap();
     disk.kill();
     let bytes = disk.contents("term").unwrap();
     for at in (0..512).chain(4096..4608) {
         for bit in 0..8 {
             let disk = disk.fork();
             disk.alter("term", at, &[bytes[at] ^ 1 << bit]);
-            let opened = open_sound(&disk);
+            let opened = open_intact(&disk);
             assert_eq!(opened.recovered.hard_state, hard_state(9, 3), "byte {at}, bit {bit}");
             assert_eq!(opened.report.warnings.len(), 1, "byte {at}, bit {bit}");
             assert!(disk.contents("term").unwrap() == bytes, "byte {at}, bit {bit}: the slot was not rewritten");
@@ -197,10 +197,10 @@ fn a_slot_that_can_not_be_read_is_rewritten_from_the_other() {
     for sector in [0, 8] {
         let disk = disk_with(1, 10);
         disk.break_sector("term", sector);
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         assert_eq!(opened.recovered.hard_state, hard_state(1, 1));
         assert_eq!(opened.report.warnings.len(), 1);
-        assert_eq!(open_sound(&disk).report.warnings, [""; 0]);
+        assert_eq!(open_intact(&disk).report.warnings, [""; 0]);
     }
 }
 
@@ -210,7 +210,7 @@ fn a_slot_that_can_not_be_read_is_rewritten_from_the_other() {
 fn two_bad_slots_a_missing_term_file_and_a_term_below_the_logs_refuse_the_start() {
     let disk = disk_with(1, 10);
     let old = disk.contents("term").unwrap();
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(2, 2, 10)])]).unwrap();
     disk.kill();
 
@@ -235,32 +235,32 @@ fn two_bad_slots_a_missing_term_file_and_a_term_below_the_logs_refuse_the_start(
 #[test]
 fn slots_that_contradict_each_other_refuse_the_start() {
     let (one, other) = (disk_with(0, 0), disk_with(0, 0));
-    open_sound(&one).wal.persist(&[persist(Some(hard_state(5, 1)), vec![])]).unwrap();
-    open_sound(&other).wal.persist(&[persist(Some(hard_state(5, 2)), vec![])]).unwrap();
+    open_intact(&one).wal.persist(&[persist(Some(hard_state(5, 1)), vec![])]).unwrap();
+    open_intact(&other).wal.persist(&[persist(Some(hard_state(5, 2)), vec![])]).unwrap();
     one.alter("term", 0, &other.contents("term").unwrap()[..512]);
     assert!(damage_of(&one).what.contains("contradict"));
 }
 
 /// Mutant: recovery accepts a slot with any counter. The next write would overflow the counter.
 #[test]
-fn a_slot_that_says_it_is_a_write_that_nobody_can_have_reached_is_not_sound() {
+fn a_slot_that_says_it_is_a_write_that_nobody_can_have_reached_is_not_intact() {
     for place in [0, BLOCK] {
         let disk = disk_with(1, 10);
         let mut slot = disk.contents("term").unwrap()[..SECTOR - 4].to_vec();
         slot[12..20].copy_from_slice(&u64::MAX.to_be_bytes());
         slot.extend_from_slice(&crc32fast::hash(&slot).to_be_bytes());
         disk.alter("term", place, &slot);
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert_eq!(opened.recovered.hard_state, hard_state(1, 1));
         assert!(opened.report.warnings[0].contains("which no node can reach"), "{:?}", opened.report);
         opened.wal.persist(&[persist(Some(hard_state(2, 1)), vec![])]).unwrap();
         disk.crash();
-        assert_eq!(open_sound(&disk).recovered.hard_state, hard_state(2, 1));
+        assert_eq!(open_intact(&disk).recovered.hard_state, hard_state(2, 1));
     }
 }
 
 fn missing_of(disk: &MemoryDisk) -> (Vec<u64>, bool) {
-    let damage = open_sound(disk).recovered.damage;
+    let damage = open_intact(disk).recovered.damage;
     assert!(damage.suspect);
     (damage.missing.iter().map(|missing| missing.index.0).collect(), damage.end_uncertain)
 }
@@ -290,12 +290,12 @@ fn a_last_batch_that_lost_its_first_sector_leaves_the_end_uncertain_and_its_rest
     let truth = Truth::of(disk_with(3, 600));
     let disk = truth.disk.fork();
     disk.alter(FIRST, 3 * BLOCK + 9, &[0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert_eq!(opened.recovered.log.last_index, LogIndex(2));
     assert!(opened.recovered.damage.end_uncertain && opened.recovered.damage.missing.is_empty());
     opened.wal.persist(&[persist(None, vec![entry(3, 1, 10)])]).unwrap();
     disk.crash();
-    let opened = open_sound(&disk);
+    let opened = open_intact(&disk);
     assert!(opened.recovered.damage.end_uncertain, "the mark says so");
     assert_eq!(model_of(&opened).log.last(), Some(&entry(3, 1, 10)));
 }
@@ -306,14 +306,14 @@ fn a_damaged_batch_before_a_torn_one_is_still_known_after_the_cut() {
     for damaged in [vec![0], vec![1], vec![0, 1]] {
         let truth = Truth::of(disk_with(2, 600));
         let disk = truth.disk.fork();
-        open_sound(&disk).wal.persist(&[persist(None, vec![entry(3, 1, 600)])]).unwrap();
+        open_intact(&disk).wal.persist(&[persist(None, vec![entry(3, 1, 600)])]).unwrap();
         disk.kill();
         disk.alter(FIRST, 3 * BLOCK + SECTOR, &[0; SECTOR]);
         for sector in &damaged {
             disk.alter(FIRST, 2 * BLOCK + sector * SECTOR, &[0; SECTOR]);
         }
         for start in 0..3 {
-            let opened = open_sound(&disk);
+            let opened = open_intact(&disk);
             truth.check_log(&opened, &format!("sectors {damaged:?}, start {start}"));
             assert_eq!(opened.repairer.missing().len(), 1);
             assert_eq!(opened.report.cut.is_some(), start == 0);
@@ -325,7 +325,7 @@ fn a_damaged_batch_before_a_torn_one_is_still_known_after_the_cut() {
 #[test]
 fn damage_to_entries_that_were_replaced_is_mended_without_anybodys_help() {
     let disk = disk_with(1, 600);
-    let mut wal = open_sound(&disk).wal;
+    let mut wal = open_intact(&disk).wal;
     wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600), entry(4, 1, 20)])]).unwrap();
     wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     disk.kill();
@@ -334,11 +334,11 @@ fn damage_to_entries_that_were_replaced_is_mended_without_anybodys_help() {
     for (sector, missing) in [(0, vec![2]), (1, vec![2]), (2, vec![])] {
         let disk = truth.disk.fork();
         disk.alter(FIRST, 2 * BLOCK + sector * SECTOR + 9, &[0xff, 0, 0xff]);
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         truth.check_log(&opened, &format!("sector {sector}"));
         assert_eq!(opened.repairer.missing().iter().map(|missing| missing.index.0).collect::<Vec<_>>(), missing);
         truth.refill(opened, &disk, &format!("sector {sector}"));
-        assert_eq!(model_of(&open_sound(&disk)), truth.model);
+        assert_eq!(model_of(&open_intact(&disk)), truth.model);
     }
 }
 
@@ -346,23 +346,23 @@ fn damage_to_entries_that_were_replaced_is_mended_without_anybodys_help() {
 #[test]
 fn a_placeholder_whose_replacement_is_lost_is_missing_again() {
     let disk = disk_with(1, 600);
-    let mut wal = open_sound(&disk).wal;
+    let mut wal = open_intact(&disk).wal;
     wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
     let model = Model { hard_state: hard_state(2, 1), log: (1..=3).map(|index| entry(index, 1, 600)).collect() };
     wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     disk.kill();
     disk.alter(FIRST, 2 * BLOCK + 2 * SECTOR + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.repairer.clear_mark().unwrap();
     disk.crash();
     disk.alter(FIRST, 3 * BLOCK + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert!(opened.recovered.damage.end_uncertain);
     assert_eq!(opened.recovered.damage.missing.iter().map(|missing| missing.index.0).collect::<Vec<_>>(), [3]);
     opened.repairer.offer(&entry(3, 1, 600)).unwrap();
     opened.repairer.clear_mark().unwrap();
     disk.crash();
-    assert_eq!(model_of(&open_sound(&disk)), model);
+    assert_eq!(model_of(&open_intact(&disk)), model);
 }
 
 #[test]
@@ -371,14 +371,14 @@ fn what_the_wal_replaces_is_no_longer_missing() {
     let disk = truth.disk.fork();
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
     disk.alter(FIRST, 3 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert_eq!(opened.repairer.missing().len(), 2);
     opened.wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     assert_eq!(opened.repairer.missing().len(), 1);
     opened.repairer.offer(&entry(2, 1, 600)).unwrap();
     opened.repairer.clear_mark().unwrap();
     disk.crash();
-    let opened = open_sound(&disk);
+    let opened = open_intact(&disk);
     assert!(!opened.recovered.damage.suspect);
     assert_eq!(model_of(&opened).log, [entry(1, 1, 600), entry(2, 1, 600), entry(3, 2, 10)]);
 }
@@ -387,12 +387,12 @@ fn what_the_wal_replaces_is_no_longer_missing() {
 fn a_damaged_mark_says_that_the_end_is_uncertain() {
     let disk = disk_with(3, 600);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
-    assert!(!open_sound(&disk).recovered.damage.end_uncertain);
+    assert!(!open_intact(&disk).recovered.damage.end_uncertain);
     let bytes = disk.contents("suspect").unwrap();
     for (at, byte) in bytes.iter().enumerate() {
         let disk = disk.fork();
         disk.alter("suspect", at, &[byte ^ 1]);
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         assert!(opened.recovered.damage.suspect && opened.recovered.damage.end_uncertain, "byte {at}");
         assert_eq!(opened.repairer.missing().len(), 1, "byte {at}");
     }
@@ -411,11 +411,11 @@ fn a_sector_of_another_segment_or_of_an_earlier_start_is_damage() {
     // Two starts of the process write the same batch at the same place. A mixture of both is not a batch.
     let disk = disk_with(1, 600);
     let next = [persist(None, vec![entry(2, 1, 600)])];
-    open_sound(&disk).wal.persist(&next).unwrap();
+    open_intact(&disk).wal.persist(&next).unwrap();
     let old = disk.contents(FIRST).unwrap();
     disk.kill();
     disk.alter(FIRST, 2 * BLOCK, &[0; SECTOR]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert!(opened.report.cut.is_some());
     opened.wal.persist(&next).unwrap();
     assert_ne!(disk.contents(FIRST), Some(old.clone()), "the incarnations differ");
@@ -457,12 +457,12 @@ fn a_damaged_batch_is_where_its_own_first_sector_is_also_behind_a_segment_that_g
     disk.alter(FIRST, end, &[0; BLOCK]);
     disk.alter(FIRST, 0, &[0xff]);
     disk.alter(SECOND, BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert_eq!(opened.recovered.damage.missing.len(), 1);
     opened.wal.persist(&[persist(None, vec![entry(5, 1, 10)])]).unwrap();
     disk.crash();
     assert_eq!(missing_of(&disk), (vec![4], false));
-    assert_eq!(open_sound(&disk).recovered.log.last_index, LogIndex(5));
+    assert_eq!(open_intact(&disk).recovered.log.last_index, LogIndex(5));
 }
 
 #[test]
@@ -472,7 +472,7 @@ fn a_log_that_is_gone_refuses_the_start() {
     assert!(damage_of(&disk).what.contains("this node took part in term 1"));
 
     let empty = MemoryDisk::new();
-    drop(open_sound(&empty));
+    drop(open_intact(&empty));
     for disk in [empty, MemoryDisk::new()] {
         match Wal::open(disk.attach(), settings(), Some(CLUSTER)) {
             Err(OpenError::Damaged(damage)) => assert!(damage.what.contains("belongs to cluster"), "{damage}"),
@@ -485,7 +485,7 @@ fn a_log_that_is_gone_refuses_the_start() {
 fn a_log_of_another_cluster_refuses_the_start() {
     let disk = MemoryDisk::new();
     let (first, _) = members_entry(1, 1, "a:1");
-    open_sound(&disk).wal.persist(&[persist(Some(hard_state(1, 1)), vec![first])]).unwrap();
+    open_intact(&disk).wal.persist(&[persist(Some(hard_state(1, 1)), vec![first])]).unwrap();
     assert!(Wal::open(disk.attach(), settings(), Some(CLUSTER)).is_ok());
     let other = Wal::open(disk.attach(), settings(), Some(ClusterId(78))).map(|_| ()).unwrap_err();
     assert!(other.to_string().contains("the log is of cluster"), "{other}");
@@ -506,7 +506,7 @@ fn two_batches_in_a_row_without_first_sectors_are_refused_with_place_batches_ind
 fn a_suspect_node_tells_where_it_is_damaged_and_what_is_missing() {
     let disk = disk_with(3, 600);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
-    let report = open_sound(&disk).report;
+    let report = open_intact(&disk).report;
     let expected =
         format!("{FIRST}, byte 8192: batch 2, with entries 2 to 2 of term 1, is damaged; entry 2 is missing");
     assert_eq!(report.damaged, [expected]);

@@ -20,11 +20,11 @@ fn last_block(disk: &MemoryDisk) -> (String, usize) {
 /// includes all of that. The power fails at every single operation of the next start.
 #[test]
 fn a_damaged_part_of_the_log_that_a_later_snapshot_replaces_is_given_up() {
-    let sound = disk_with_snapshots();
-    let newest = snapshots_of(&sound).pop().unwrap();
-    let last = Machine::start(&sound.fork()).unwrap().last;
-    let second = sound.files().into_iter().filter(|name| name.starts_with("wal/")).nth(1).unwrap();
-    let (damaged, incomplete) = (sound.fork(), sound.fork());
+    let intact = disk_with_snapshots();
+    let newest = snapshots_of(&intact).pop().unwrap();
+    let last = Machine::start(&intact.fork()).unwrap().last;
+    let second = intact.files().into_iter().filter(|name| name.starts_with("wal/")).nth(1).unwrap();
+    let (damaged, incomplete) = (intact.fork(), intact.fork());
     [3, 4].into_iter().for_each(|block| flip(&damaged, &second, block * 4096));
     incomplete.lose(&second);
     for damaged in [damaged, incomplete] {

@@ -42,11 +42,11 @@ fn a_damaged_snapshot_is_named_and_the_older_one_is_used() {
 /// operation of the next start.
 #[test]
 fn a_lost_head_is_written_again() {
-    let sound = disk_with_snapshots();
-    let names = snapshots_of(&sound);
-    let last = Machine::start(&sound.fork()).unwrap().last;
+    let intact = disk_with_snapshots();
+    let names = snapshots_of(&intact);
+    let last = Machine::start(&intact.fork()).unwrap().last;
     for (case, beheaded) in [&names[..1], &names[1..], &names[..]].into_iter().enumerate() {
-        let damaged = sound.fork();
+        let damaged = intact.fork();
         beheaded.iter().for_each(|name| flip(&damaged, name, 17));
         Machine::start(&damaged.fork()).unwrap_or_else(|error| panic!("one copy is enough: {error}"));
         beheaded.iter().for_each(|name| flip(&damaged, name, 4096 + 17));
@@ -74,11 +74,11 @@ fn a_lost_head_is_written_again() {
 /// Nothing is left of one snapshot but its name. The power fails at every single operation of the next start.
 #[test]
 fn a_ruined_snapshot_is_replaced_by_the_other_one_and_the_log() {
-    let sound = disk_with_snapshots();
-    let names = snapshots_of(&sound);
-    let last = Machine::start(&sound.fork()).unwrap().last;
+    let intact = disk_with_snapshots();
+    let names = snapshots_of(&intact);
+    let last = Machine::start(&intact.fork()).unwrap().last;
     for (way, position) in (0..4).flat_map(|way| [(way, 0), (way, 1)]) {
-        let damaged = sound.fork();
+        let damaged = intact.fork();
         ruin(&damaged, std::slice::from_ref(&names[position]), way);
         for nth in 1.. {
             let disk = damaged.fork();
@@ -101,7 +101,7 @@ fn a_ruined_snapshot_is_replaced_by_the_other_one_and_the_log() {
 
 /// The older snapshot is damaged, and the log begins after it. Then the node learns that its state is wrong.
 #[test]
-fn the_last_sound_snapshot_stays_when_a_state_is_wrong() {
+fn the_last_intact_snapshot_stays_when_a_state_is_wrong() {
     let disk = MemoryDisk::new();
     let mut machine = Machine::start(&disk).unwrap();
     assert!(machine.work());
@@ -172,16 +172,16 @@ fn a_damaged_snapshot_that_had_replaced_the_log_still_does() {
     }
 }
 
-// ---- no sound snapshot -----------------------------------------------------------------------------------------
+// ---- no intact snapshot -----------------------------------------------------------------------------------------
 
 /// Nothing is left of the snapshots but their names. The node keeps its log, and another node must send the state.
 #[test]
 fn a_node_with_ruined_snapshots_keeps_its_log() {
-    let sound = disk_with_snapshots();
-    let names = snapshots_of(&sound);
-    let expected = Wal::open(sound.fork().attach(), settings(), None).unwrap().recovered;
+    let intact = disk_with_snapshots();
+    let names = snapshots_of(&intact);
+    let expected = Wal::open(intact.fork().attach(), settings(), None).unwrap().recovered;
     for way in 0..4 {
-        let disk = sound.fork();
+        let disk = intact.fork();
         ruin(&disk, &names, way);
         for start in 0..3 {
             let opened = Wal::open(disk.attach(), settings(), None).unwrap();
@@ -232,11 +232,11 @@ fn a_log_without_its_first_sector_needs_the_head_of_a_snapshot() {
 /// The log has dropped its first entries, but they are still in its first segment.
 #[test]
 fn a_log_with_its_first_segment_replaces_all_snapshots() {
-    let sound = MemoryDisk::new();
-    let mut machine = Machine::start(&sound).unwrap();
+    let intact = MemoryDisk::new();
+    let mut machine = Machine::start(&intact).unwrap();
     assert!(machine.write(1) && (0..3).all(|_| machine.write(1) && machine.snapshot_at_once()) && machine.write(1));
     drop(machine);
-    let names = snapshots_of(&sound);
+    let names = snapshots_of(&intact);
     let check = |disk: &MemoryDisk, case: usize| {
         let mut machine = Machine::start(disk).unwrap_or_else(|error| panic!("case {case}: {error}"));
         assert_eq!((machine.last, machine.opened.recovered.applied), (5, LogIndex::ZERO), "case {case}");
@@ -245,12 +245,12 @@ fn a_log_with_its_first_segment_replaces_all_snapshots() {
         assert!(machine.work());
     };
     for way in 0..4 {
-        let disk = sound.fork();
+        let disk = intact.fork();
         ruin(&disk, &names, way);
         check(&disk, way);
     }
-    names.iter().for_each(|name| flip(&sound, name, FIRST_CHUNK + 20));
-    check(&sound, 4);
+    names.iter().for_each(|name| flip(&intact, name, FIRST_CHUNK + 20));
+    check(&intact, 4);
 }
 
 /// Another node's snapshot has replaced the first entries. The first segment still has them, but they don't count.
@@ -280,9 +280,9 @@ fn a_log_that_began_anew_in_its_first_segment_does_not_replace_its_snapshots() {
     }
 }
 
-/// The heads are sound, but no state. A node that is alone does not start. Others keep their log, but have no state.
+/// The heads are intact, but no state. A node that is alone does not start. Others keep their log, but have no state.
 #[test]
-fn a_node_without_a_sound_snapshot_needs_another_node() {
+fn a_node_without_an_intact_snapshot_needs_another_node() {
     for others in [0, 2] {
         let disk = MemoryDisk::new();
         let mut machine = Machine::start(&disk).unwrap();

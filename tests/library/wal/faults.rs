@@ -1,5 +1,5 @@
 //! Every operation that can fail fails once, at every point. The wal then stays stopped, and the next
-//! start is sound.
+//! start is intact.
 
 use raftkv::base::Random;
 use raftkv::disk::{DiskOperation, MemoryDisk, WalError};
@@ -35,12 +35,12 @@ fn check(disk: &MemoryDisk, possible: &[Model], what: &str) {
     let found = model_of(&opened);
     assert!(possible.contains(&found), "{what}: acknowledged data is missing, or other data is there");
     disk.crash();
-    assert_eq!(model_of(&open_sound(disk)), found, "{what}: what the next start reported was not durable");
+    assert_eq!(model_of(&open_intact(disk)), found, "{what}: what the next start reported was not durable");
 }
 
 fn fail_everywhere(operation: DiskOperation, fail: impl Fn(&MemoryDisk, u64)) {
     let base = disk_with(2, 700);
-    let base_model = model_of(&open_sound(&base.fork()));
+    let base_model = model_of(&open_intact(&base.fork()));
     for nth in 1.. {
         assert!(nth < 500, "the test never ends");
         let (disk, mut model) = (base.fork(), base_model.clone());
@@ -57,7 +57,7 @@ fn fail_everywhere(operation: DiskOperation, fail: impl Fn(&MemoryDisk, u64)) {
 }
 
 #[test]
-fn every_operation_that_fails_stops_the_wal_and_the_next_start_is_sound() {
+fn every_operation_that_fails_stops_the_wal_and_the_next_start_is_intact() {
     for operation in DiskOperation::ALL.into_iter().filter(|operation| *operation != DiskOperation::Read) {
         fail_everywhere(operation, |disk, nth| disk.fail_nth(operation, nth));
     }
@@ -67,7 +67,7 @@ fn every_operation_that_fails_stops_the_wal_and_the_next_start_is_sound() {
 #[test]
 fn a_read_that_fails_once_refuses_the_start_or_changes_nothing() {
     let base = disk_with(4, 700);
-    let expected = model_of(&open_sound(&base.fork()));
+    let expected = model_of(&open_intact(&base.fork()));
     let mut started = 0;
     for nth in 1..60 {
         let disk = base.fork();
@@ -81,7 +81,7 @@ fn a_read_that_fails_once_refuses_the_start_or_changes_nothing() {
             Err(other) => panic!("read {nth}: {other}"),
         }
         disk.kill();
-        assert_eq!(model_of(&open_sound(&disk)), expected, "read {nth}");
+        assert_eq!(model_of(&open_intact(&disk)), expected, "read {nth}");
     }
     assert!(started > 10, "{started}");
 }
@@ -89,20 +89,20 @@ fn a_read_that_fails_once_refuses_the_start_or_changes_nothing() {
 /// A start must not overwrite a sector that it has read before, only because the sector can't be read a second time.
 #[test]
 fn a_sector_that_can_not_be_read_for_a_while_is_never_lost_in_silence() {
-    let sound = disk_with(4, 700);
-    let damaged = sound.fork();
+    let intact = disk_with(4, 700);
+    let damaged = intact.fork();
     damaged.alter("wal/0000000000000001.seg", 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
-    open_sound(&damaged);
+    open_intact(&damaged);
     damaged.kill();
-    for (base, what) in [(sound, "sound"), (damaged, "damaged")] {
-        let before = open_sound(&base.fork()).recovered.damage;
+    for (base, what) in [(intact, "sound"), (damaged, "damaged")] {
+        let before = open_intact(&base.fork()).recovered.damage;
         for nth in 1..80 {
             let disk = base.fork();
             disk.fail_nth(DiskOperation::Read, nth);
             disk.fail_nth(DiskOperation::Read, nth + 1);
             let said = open(&disk).map_or(before.clone(), |opened| opened.recovered.damage);
             disk.kill();
-            let found = open_sound(&disk).recovered.damage;
+            let found = open_intact(&disk).recovered.damage;
             let was_said = |lost: &MissingEntry| said.missing.iter().any(|missing| missing.index == lost.index);
             assert!(found.missing.iter().all(was_said), "{what}, read {nth}: {said:?}, and then {found:?}");
             assert!(said.end_uncertain || !found.end_uncertain, "{what}, read {nth}: {said:?}, and then {found:?}");
@@ -111,7 +111,7 @@ fn a_sector_that_can_not_be_read_for_a_while_is_never_lost_in_silence() {
 }
 
 #[test]
-fn every_write_that_is_short_stops_the_wal_and_the_next_start_is_sound() {
+fn every_write_that_is_short_stops_the_wal_and_the_next_start_is_intact() {
     for written in [1, 300, 512, 700, 1024, 4095] {
         fail_everywhere(DiskOperation::Write, |disk, nth| disk.shorten_nth_write(nth, written));
     }
@@ -133,9 +133,9 @@ fn a_first_start_that_fails_anywhere_leaves_a_directory_that_starts() {
 fn a_full_disk_does_not_keep_a_node_from_starting() {
     for entries in [0, 1, 3] {
         let disk = disk_with(entries, 700);
-        let expected = model_of(&open_sound(&disk.fork()));
+        let expected = model_of(&open_intact(&disk.fork()));
         (1..9).for_each(|nth| disk.fail_nth(DiskOperation::Create, nth));
-        assert_eq!(model_of(&open_sound(&disk)), expected);
+        assert_eq!(model_of(&open_intact(&disk)), expected);
     }
 }
 
@@ -143,16 +143,16 @@ fn a_full_disk_does_not_keep_a_node_from_starting() {
 fn a_full_disk_does_not_keep_a_node_from_starting_that_has_the_mark_already() {
     let disk = disk_with(2, 700);
     disk.alter("wal/0000000000000001.seg", 4096 + 512 + 9, &[0xff, 0, 0xff]);
-    let damage = open_sound(&disk).recovered.damage;
+    let damage = open_intact(&disk).recovered.damage;
     disk.kill();
     disk.set_capacity(disk.used_bytes());
-    assert_eq!(open_sound(&disk).recovered.damage, damage);
+    assert_eq!(open_intact(&disk).recovered.damage, damage);
 }
 
 #[test]
 fn with_nothing_to_write_there_is_no_system_call() {
     let disk = disk_with(1, 10);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let calls = || DiskOperation::ALL.into_iter().map(|operation| disk.performed(operation)).sum::<u64>();
     let before = calls();
     opened.wal.persist(&[]).unwrap();
@@ -163,7 +163,7 @@ fn with_nothing_to_write_there_is_no_system_call() {
 #[test]
 fn what_is_queued_costs_one_write_and_one_sync() {
     let disk = disk_with(0, 0);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let batch: Vec<_> = (1..=20).map(|index| persist(None, vec![entry(index, 1, 100)])).collect();
     let count = || (disk.performed(DiskOperation::Write), disk.performed(DiskOperation::Sync));
     let before = count();

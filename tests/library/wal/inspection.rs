@@ -42,7 +42,7 @@ fn start(disk: &MemoryDisk) -> Result<OpenedLog, OpenError> {
 }
 
 /// A node with snapshots, and entries after the last one.
-fn sound_disk() -> MemoryDisk {
+fn intact_disk() -> MemoryDisk {
     let disk = disk_with_snapshots();
     assert!(Machine::start(&disk).unwrap().write(5));
     disk.kill();
@@ -50,11 +50,11 @@ fn sound_disk() -> MemoryDisk {
 }
 
 #[test]
-fn a_sound_directory_is_described() {
-    let disk = sound_disk();
+fn an_intact_directory_is_described() {
+    let disk = intact_disk();
     let found = look(&disk);
     let machine = Machine::start(&disk).unwrap();
-    assert!(found.is_sound(), "{:?}", found.damage);
+    assert!(found.is_intact(), "{:?}", found.damage);
     let names: Vec<String> = found.snapshots.iter().map(|snapshot| snapshot.name.clone()).collect();
     assert_eq!(names, snapshots_of(&disk));
     let log = found.log.unwrap();
@@ -70,14 +70,14 @@ fn a_sound_directory_is_described() {
 /// The inspection names each damage, and predicts whether the node starts.
 #[test]
 fn whatever_is_damaged_is_named_and_a_start_agrees() {
-    let sound = sound_disk();
+    let intact = intact_disk();
     let mut refused = 0;
-    for name in sound.files() {
-        let content = sound.contents(&name).unwrap();
+    for name in intact.files() {
+        let content = intact.contents(&name).unwrap();
         let is_set = |offset: &usize| content[*offset] != 0;
         let step = if content.len() > 4096 { 211 } else { 11 };
         for offset in (0..content.len()).step_by(step).filter(is_set) {
-            let damaged = sound.fork();
+            let damaged = intact.fork();
             flip(&damaged, &name, offset);
             let found = look(&damaged);
             let place = format!("{name}, byte {offset}: {:?}", found.damage);
@@ -99,14 +99,14 @@ fn whatever_is_damaged_is_named_and_a_start_agrees() {
 
 #[test]
 fn missing_and_short_files_are_named_and_the_rest_is_still_read() {
-    let sound = sound_disk();
-    let last = look(&sound).log.unwrap().last;
-    let newest_segment = sound.files().into_iter().rfind(|name| name.starts_with("wal/")).unwrap();
+    let intact = intact_disk();
+    let last = look(&intact).log.unwrap().last;
+    let newest_segment = intact.files().into_iter().rfind(|name| name.starts_with("wal/")).unwrap();
     // Without its last segment, the log seems to end before it.
-    for name in sound.files().into_iter().filter(|name| *name != newest_segment) {
-        let (missing, short) = (sound.fork(), sound.fork());
+    for name in intact.files().into_iter().filter(|name| *name != newest_segment) {
+        let (missing, short) = (intact.fork(), intact.fork());
         missing.lose(&name);
-        replace(&short, &name, &sound.contents(&name).unwrap()[..100]);
+        replace(&short, &name, &intact.contents(&name).unwrap()[..100]);
         for damaged in [missing, short] {
             let found = look(&damaged);
             let started = start(&damaged.fork()).map(|_| ()).map_err(|error| error.to_string());
@@ -139,7 +139,7 @@ fn the_entries_after_damage_beyond_repair_are_still_read() {
 
 #[test]
 fn an_unfinished_write_is_no_damage() {
-    let disk = sound_disk();
+    let disk = intact_disk();
     let last = look(&disk).log.unwrap().last;
     let has_batch = |name: &String| disk.contents(name).unwrap()[4096..].iter().any(|byte| *byte != 0);
     let segment = disk.files().into_iter().rfind(|name| name.starts_with("wal/") && has_batch(name)).unwrap();
@@ -147,14 +147,14 @@ fn an_unfinished_write_is_no_damage() {
     // An entry of 1000 bytes takes three sectors. The last one was never written.
     disk.alter(&segment, end / 512 * 512, &[0; 512]);
     let found = look(&disk);
-    assert!(found.is_sound(), "{:?}", found.damage);
+    assert!(found.is_intact(), "{:?}", found.damage);
     assert_has(&found.notes.join("\n"), &[&segment, "unfinished write"]);
     assert_eq!(found.log.unwrap().last.index, last.index.prev());
 }
 
 /// The node has found the damage and marked itself, and could not get the entry back yet.
 #[test]
-fn a_marked_node_is_not_sound() {
+fn a_marked_node_is_not_intact() {
     let disk = MemoryDisk::new();
     assert!(Machine::start(&disk).unwrap().write(20));
     disk.kill();
@@ -167,7 +167,7 @@ fn a_marked_node_is_not_sound() {
     let found = look(&disk);
     let mark = found.mark.as_ref().expect("the start has marked the node");
     assert_eq!((mark.places[0].file.as_str(), mark.places[0].offset), (segment, 3 * 4096));
-    assert!(is_missing(&found) && found.refusal.is_none() && !found.is_sound());
+    assert!(is_missing(&found) && found.refusal.is_none() && !found.is_intact());
 }
 
 #[test]

@@ -226,7 +226,7 @@ pub fn replace(disk: &MemoryDisk, name: &str, content: &[u8]) {
     process.sync_dir("snapshot").unwrap();
 }
 
-/// Contents without a sound head and first chunk, for a file with this content.
+/// Contents without an intact head and first chunk, for a file with this content.
 fn ruins(content: &[u8]) -> [Vec<u8>; 4] {
     let mut overwritten = content.to_vec();
     overwritten[..FIRST_CHUNK + 4096].fill(0x55);

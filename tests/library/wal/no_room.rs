@@ -26,7 +26,7 @@ fn ended(disk: &MemoryDisk, power_lost: bool, random: &mut Random) -> MemoryDisk
     ended
 }
 
-/// Ends the process in several ways while `batch` waits for room. The next start must be sound, and find everything
+/// Ends the process in several ways while `batch` waits for room. The next start must be intact, and find everything
 /// that was acknowledged.
 fn check_every_end(disk: &MemoryDisk, model: &Model, batch: &[Persist], what: &str) {
     let possible = model.outcomes_of(batch);
@@ -72,7 +72,7 @@ fn open_patiently(disk: &MemoryDisk, what: &str) -> (OpenedLog, u64) {
 #[test]
 fn every_write_that_has_no_room_is_made_again_and_nothing_is_lost_whatever_ends_the_process_meanwhile() {
     let base = disk_with(2, 700);
-    let base_model = model_of(&open_sound(&base.fork()));
+    let base_model = model_of(&open_intact(&base.fork()));
     for (times, written) in WRITTEN.into_iter().flat_map(|written| [(1, written), (3, written)]) {
         for nth in 1.. {
             let what = format!("write {nth}, {times} times, after {written} bytes");
@@ -87,7 +87,7 @@ fn every_write_that_has_no_room_is_made_again_and_nothing_is_lost_whatever_ends_
                 refused += persist_patiently(&mut opened, &disk, &mut model, &batch, &what);
             }
             disk.crash();
-            let opened = open_sound(&disk);
+            let opened = open_intact(&disk);
             assert_eq!(model_of(&opened), model, "{what}");
             assert_eq!((opened.report.cut, opened.report.warnings), (None, vec![]), "{what}");
             if refused < times {
@@ -118,7 +118,7 @@ fn segments(disk: &MemoryDisk) -> usize {
 #[test]
 fn what_has_no_room_gets_that_of_the_segments_made_ahead_while_it_runs_and_at_its_start() {
     let disk = disk_with(0, 0);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let mut model = model_of(&opened);
     (0..2).for_each(|_| assert_eq!(prepare(&mut opened, &disk), 0));
     assert_eq!((segments(&disk), opened.wal.space()), (3, Space::Plenty));
@@ -144,7 +144,7 @@ fn what_has_no_room_gets_that_of_the_segments_made_ahead_while_it_runs_and_at_it
         assert_eq!(segments(&disk), left);
     }
     disk.crash();
-    assert_eq!(model_of(&open_sound(&disk)), model);
+    assert_eq!(model_of(&open_intact(&disk)), model);
 }
 
 /// The wal must not remove a segment that the background thread has prepared but not handed over. Otherwise the wal
@@ -152,7 +152,7 @@ fn what_has_no_room_gets_that_of_the_segments_made_ahead_while_it_runs_and_at_it
 #[test]
 fn a_segment_that_arrives_after_a_refused_write_is_still_there_when_the_log_reaches_it() {
     let disk = disk_with(0, 0);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let mut model = model_of(&opened);
     let mut job = opened.wal.wants_segment().expect("no segment is ready");
     let prepared = job.run(&*disk.attach()).unwrap();
@@ -169,15 +169,15 @@ fn a_segment_that_arrives_after_a_refused_write_is_still_there_when_the_log_reac
         model.apply(&batch);
     }
     disk.kill();
-    assert_eq!(model_of(&open_sound(&disk)), model);
+    assert_eq!(model_of(&open_intact(&disk)), model);
 }
 
-/// The node can start only if at least one of the two slots is sound.
+/// The node can start only if at least one of the two slots is intact.
 #[test]
 fn a_vote_that_had_no_room_is_written_to_the_same_slot_again_also_if_another_vote_follows() {
     for (nth, written) in [1, 2].into_iter().flat_map(|nth| [0, 20, 300].map(|written| (nth, written))) {
         let disk = disk_with(1, 10);
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         let mut model = model_of(&opened);
         disk.refuse_writes(nth, 2, written);
         for term in [7, 8] {
@@ -190,7 +190,7 @@ fn a_vote_that_had_no_room_is_written_to_the_same_slot_again_also_if_another_vot
         for damaged in [0, 4096] {
             let one = disk.fork();
             one.alter("term", damaged + 20, &[0xff]);
-            assert_eq!(open_sound(&one).recovered.hard_state, hard_state(8, 2), "the slot at {damaged} is bad");
+            assert_eq!(open_intact(&one).recovered.hard_state, hard_state(8, 2), "the slot at {damaged} is bad");
         }
     }
 }
@@ -204,7 +204,7 @@ fn an_fsync_that_has_no_room_ends_the_wal_and_the_start() {
     assert!(!may_write_again(&error), "{error}");
     disk.kill();
     for nth in [1, 2, 3] {
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         disk.fail_nth_with(DiskOperation::Sync, nth, ErrorKind::StorageFull);
         let batch = [persist(Some(hard_state(nth + 1, 1)), vec![entry(2, nth + 1, 10)])];
         assert!(matches!(opened.wal.persist(&batch), Err(WalError::Failed(_))), "sync {nth}");
@@ -222,7 +222,7 @@ fn a_repair_that_has_no_room_goes_on_later_with_what_it_was_given() {
     let mut interrupted = 0;
     for nth in 1..4 {
         let disk = damaged.fork();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert_eq!(opened.repairer.missing().len(), 1);
         disk.refuse_writes(nth, 2, 512);
         let mut offered = opened.repairer.offer(&lost).unwrap();
@@ -237,7 +237,7 @@ fn a_repair_that_has_no_room_goes_on_later_with_what_it_was_given() {
         assert!(!opened.repairer.has_no_room() && opened.repairer.missing().is_empty());
         opened.repairer.clear_mark().unwrap();
         disk.crash();
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         assert_eq!(opened.recovered.damage, raftkv::raft::LogDamage::default());
         assert_eq!(model_of(&opened).log.len(), 3);
     }
@@ -252,7 +252,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
     let mut interrupted = 0;
     for nth in 2..9 {
         let disk = base.fork();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         disk.alter("wal/0000000000000001.seg", 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
         disk.alter("wal/0000000000000001.seg", 3, b"X");
         disk.refuse_writes(nth, 1, 512);
@@ -272,7 +272,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
             opened.repairer.clear_mark().unwrap();
         }
         disk.crash();
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         assert_eq!((opened.recovered.damage.suspect, opened.report.damaged.len()), (false, 0), "write {nth}");
         assert_eq!(model_of(&opened).log.len(), 3);
     }
@@ -282,7 +282,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
 #[test]
 fn a_start_without_room_says_so_also_if_it_has_removed_the_segments_that_wait() {
     let disk = disk_with(1, 10);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert_eq!(prepare(&mut opened, &disk), 0);
     disk.kill();
     let larger = WalSettings { segment_bytes: 2 * SEGMENT_BYTES, ..settings() };
@@ -303,7 +303,7 @@ fn a_start_without_room_says_so_also_if_it_has_removed_the_segments_that_wait() 
 fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found() {
     let disk = disk_with(3, 700);
     disk.alter("wal/0000000000000001.seg", 3, b"X");
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert!(opened.repairer.progress().suspect);
     disk.fail_nth_with(DiskOperation::Remove, 1, ErrorKind::QuotaExceeded);
     opened.repairer.clear_mark().unwrap();
@@ -312,7 +312,7 @@ fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found(
     assert_eq!(opened.repairer.go_on().unwrap(), []);
     assert!(!opened.repairer.has_no_room() && !opened.repairer.progress().suspect);
     disk.crash();
-    assert!(!open_sound(&disk).recovered.damage.suspect);
+    assert!(!open_intact(&disk).recovered.damage.suspect);
     damaged.crash();
-    assert!(open_sound(&damaged).recovered.damage.suspect, "the mark was not removed");
+    assert!(open_intact(&damaged).recovered.damage.suspect, "the mark was not removed");
 }

@@ -105,10 +105,10 @@ fn what_was_acknowledged_is_there_after_many_lives() {
 fn either_slot_alone_holds_an_acknowledged_term() {
     for slot in [0, 4096] {
         let disk = disk_with(1, 10);
-        open_sound(&disk).wal.persist(&[persist(Some(hard_state(7, 2)), vec![])]).unwrap();
+        open_intact(&disk).wal.persist(&[persist(Some(hard_state(7, 2)), vec![])]).unwrap();
         disk.crash();
         disk.alter("term", slot + 20, &[0xff]);
-        assert_eq!(open_sound(&disk).recovered.hard_state, hard_state(7, 2), "the slot at {slot} is bad");
+        assert_eq!(open_intact(&disk).recovered.hard_state, hard_state(7, 2), "the slot at {slot} is bad");
     }
 }
 
@@ -117,25 +117,25 @@ fn either_slot_alone_holds_an_acknowledged_term() {
 fn what_a_failed_fsync_left_in_the_cache_is_made_durable_before_it_is_believed() {
     use raftkv::disk::DiskOperation::Sync;
     let disk = disk_with(1, 10);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     disk.fail_nth(Sync, 1);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 900)])]).unwrap_err();
     disk.kill();
-    let mut expected = model_of(&open_sound(&disk));
+    let mut expected = model_of(&open_intact(&disk));
     assert_eq!(expected.log.len(), 2, "the cache holds the batch");
     disk.crash();
-    assert_eq!(model_of(&open_sound(&disk)), expected);
+    assert_eq!(model_of(&open_intact(&disk)), expected);
 
     for nth in 1..=2 {
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         let state = hard_state(expected.hard_state.term.0 + 1, 3);
         disk.fail_nth(Sync, nth);
         opened.wal.persist(&[persist(Some(state), vec![])]).unwrap_err();
         disk.kill();
-        expected.hard_state = open_sound(&disk).recovered.hard_state;
+        expected.hard_state = open_intact(&disk).recovered.hard_state;
         disk.crash();
         disk.alter("term", if nth == 1 { 20 } else { 4116 }, &[0xff]);
-        assert_eq!(model_of(&open_sound(&disk)), expected, "the fsync of slot {nth} failed");
+        assert_eq!(model_of(&open_intact(&disk)), expected, "the fsync of slot {nth} failed");
         disk.kill();
     }
 }
@@ -145,14 +145,14 @@ fn what_a_failed_fsync_left_in_the_cache_is_made_durable_before_it_is_believed()
 fn a_name_that_a_killed_process_left_is_made_durable_before_it_is_used() {
     use raftkv::disk::DiskOperation::SyncDir;
     let disk = disk_with(3, 600);
-    let mut job = open_sound(&disk).wal.wants_segment().unwrap();
+    let mut job = open_intact(&disk).wal.wants_segment().unwrap();
     disk.fail_nth(SyncDir, 1);
     assert!(job.run(&*disk.attach()).is_err());
     drop(job);
     disk.kill();
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert!(disk.files().contains(&"wal/0000000000000002.seg".to_string()));
     opened.wal.persist(&[persist(None, vec![entry(4, 1, 600)])]).unwrap();
     disk.crash();
-    assert_eq!(model_of(&open_sound(&disk)).log.len(), 4);
+    assert_eq!(model_of(&open_intact(&disk)).log.len(), 4);
 }

@@ -84,18 +84,18 @@ fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
     for nth in 1..20 {
         let disk = truth.disk.fork();
         disk.alter(FIRST, 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         disk.fail_nth(DiskOperation::Sync, nth);
         let offered = opened.repairer.offer(truth.entry(opened.repairer.missing()[0].index));
         if offered.is_ok() {
             return;
         }
         disk.kill();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert_eq!(opened.repairer.missing(), [], "the cache holds the repair");
         opened.repairer.clear_mark().unwrap();
         disk.crash();
-        assert!(!open_sound(&disk).recovered.damage.suspect, "the start trusted data that was not durable");
+        assert!(!open_intact(&disk).recovered.damage.suspect, "the start trusted data that was not durable");
     }
     panic!("the test never ends");
 }
@@ -104,9 +104,9 @@ fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
 fn an_entry_that_is_not_the_one_that_is_missing_is_refused() {
     let truth = Truth::of_two_segments();
     let disk = truth.disk.fork();
-    // This damages the data of entry 2. Its header is sound, and has the checksum of the data.
+    // This damages the data of entry 2. Its header is intact, and has the checksum of the data.
     disk.alter(FIRST, 4096 + 512 + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let missing = opened.repairer.missing();
     assert!(missing[0].checksum.is_some(), "{missing:?}");
     let mut other = truth.entry(missing[0].index).clone();
@@ -124,15 +124,15 @@ fn a_log_that_was_cut_before_what_is_missing_ends_uncertain_unless_another_term_
     for (term, uncertain) in [(1, true), (2, false)] {
         let disk = disk_with(1, 600);
         let batch = (2..=4).map(|index| entry(index, 1, 600)).collect();
-        open_sound(&disk).wal.persist(&[persist(None, batch)]).unwrap();
+        open_intact(&disk).wal.persist(&[persist(None, batch)]).unwrap();
         disk.kill();
         disk.alter(FIRST, 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert_eq!(opened.repairer.missing()[0].index, LogIndex(2));
         opened.wal.persist(&[persist(Some(hard_state(term, 0)), vec![entry(2, term, 600)])]).unwrap();
         for start in ["the first start", "the second start"] {
             disk.crash();
-            let damage = open_sound(&disk).recovered.damage;
+            let damage = open_intact(&disk).recovered.damage;
             assert!(damage.suspect && damage.missing.is_empty(), "{start}, term {term}: {damage:?}");
             assert_eq!(damage.end_uncertain, uncertain, "{start}, term {term}");
         }
@@ -142,7 +142,7 @@ fn a_log_that_was_cut_before_what_is_missing_ends_uncertain_unless_another_term_
 /// Entries 1 to 4. Entries 2 and 3 are one batch, and are lost.
 fn disk_with_two_lost() -> MemoryDisk {
     let disk = disk_with(1, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 9), entry(3, 1, 9)])]).unwrap();
     opened.wal.persist(&[persist(None, vec![entry(4, 1, 9)])]).unwrap();
     disk.kill();
@@ -156,7 +156,7 @@ fn disk_with_two_lost() -> MemoryDisk {
 fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
     for is_cut in [true, false] {
         let disk = disk_with_two_lost();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert_eq!(opened.repairer.offer(&entry(2, 1, 9)).unwrap(), Offered::Kept);
         assert!(!opened.wal.take_given_up());
         let (cut_from, entries) = if is_cut { (Some(LogIndex(3)), vec![]) } else { (None, vec![entry(3, 2, 9)]) };
@@ -165,11 +165,11 @@ fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
         assert_eq!(opened.repairer.repair_given_up().unwrap(), [LogIndex(2)]);
         assert_eq!(opened.repairer.missing(), []);
         disk.crash();
-        let opened = open_sound(&disk);
+        let opened = open_intact(&disk);
         let missing: Vec<LogIndex> = opened.repairer.missing().iter().map(|missing| missing.index).collect();
         assert_eq!(missing, if is_cut { vec![LogIndex(3)] } else { vec![] }, "the disk does not record a cut");
-        let sound = opened.reader.read(LogIndex(1), LogIndex(2), usize::MAX).unwrap();
-        assert_eq!(sound, [entry(1, 1, 600), entry(2, 1, 9)]);
+        let intact = opened.reader.read(LogIndex(1), LogIndex(2), usize::MAX).unwrap();
+        assert_eq!(intact, [entry(1, 1, 600), entry(2, 1, 9)]);
     }
 }
 
@@ -177,7 +177,7 @@ fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
 #[test]
 fn what_was_written_anew_since_it_was_lost_is_said_to_be_there() {
     let disk = disk_with_two_lost();
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert_eq!(opened.repairer.offer(&entry(3, 1, 9)).unwrap(), Offered::Kept);
     opened.wal.persist(&[persist(None, vec![entry(3, 1, 9)])]).unwrap();
     assert_eq!(opened.repairer.offer(&entry(3, 1, 9)).unwrap(), Offered::NotMissing);
@@ -190,17 +190,17 @@ fn what_was_written_anew_since_it_was_lost_is_said_to_be_there() {
 fn a_cut_that_was_settled_makes_no_end_uncertain_any_more() {
     let disk = disk_with(3, 600);
     disk.alter(FIRST, 2 * 4096 + 9, &[0xff, 0, 0xff]);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
     disk.crash();
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     assert!(opened.recovered.damage.end_uncertain);
     opened.repairer.clear_mark().unwrap();
     disk.crash();
-    assert!(!open_sound(&disk).recovered.damage.suspect);
+    assert!(!open_intact(&disk).recovered.damage.suspect);
     disk.alter(FIRST, 4096 + 9, &[0xff, 0, 0xff]);
     for start in ["the first start", "the second start"] {
-        let damage = open_sound(&disk).recovered.damage;
+        let damage = open_intact(&disk).recovered.damage;
         assert!(damage.suspect && !damage.end_uncertain, "{start}: {damage:?}");
         disk.crash();
     }

@@ -39,11 +39,11 @@ fn refill(truth: &Truth, opened: &mut OpenedLog, step: &ScrubStep) {
     opened.repairer.clear_mark().unwrap();
 }
 
-fn assert_sound_after_a_crash(truth: &Truth, disk: &MemoryDisk, what: &str) {
+fn assert_intact_after_a_crash(truth: &Truth, disk: &MemoryDisk, what: &str) {
     disk.crash();
     let mut tally = Tally::default();
     truth.check(disk, what, &mut tally);
-    assert_eq!(tally.sound, 1, "{what}");
+    assert_eq!(tally.intact, 1, "{what}");
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn every_damaged_sector_under_a_running_node_is_found_and_put_back() {
             for how in ["flipped", "zeroed", "unreadable"] {
                 let what = format!("{file}, sector {sector}, {how}");
                 let disk = truth.disk.fork();
-                let mut opened = open_sound(&disk);
+                let mut opened = open_intact(&disk);
                 assert_eq!(scrub(&mut opened).damaged, [""; 0], "{what}");
                 match how {
                     "flipped" => disk.alter(file, sector * SECTOR + 99, &[truth.bytes(file)[sector * SECTOR + 99] ^ 4]),
@@ -72,13 +72,13 @@ fn every_damaged_sector_under_a_running_node_is_found_and_put_back() {
                 // If the power fails now, the next start must know the same.
                 let restarted = disk.fork();
                 restarted.crash();
-                let again = open_sound(&restarted);
+                let again = open_intact(&restarted);
                 truth.check_log(&again, &what);
                 assert!(again.recovered.damage.suspect && !again.recovered.damage.end_uncertain, "{what}");
                 assert_eq!(again.recovered.damage.missing, step.missing, "{what}");
                 refill(&truth, &mut opened, &step);
                 assert_eq!(scrub(&mut opened).damaged, [""; 0], "{what}");
-                assert_sound_after_a_crash(&truth, &disk, &what);
+                assert_intact_after_a_crash(&truth, &disk, &what);
                 found += 1;
             }
         }
@@ -90,7 +90,7 @@ fn every_damaged_sector_under_a_running_node_is_found_and_put_back() {
 #[test]
 fn a_pass_looks_at_what_was_durable_when_it_began_and_the_node_writes_on() {
     let disk = disk_with(3, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     let mut pass = opened.reader.scrub();
     let held = disk.hold_syncs();
     let mut wal = opened.wal;
@@ -107,14 +107,14 @@ fn a_damaged_slot_is_found_and_written_once_more() {
     for at in [9, 4096 + 9] {
         let disk = disk_with(1, 10);
         let slots = disk.contents("term").unwrap();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         assert!(!scrub(&mut opened).slots_are_damaged);
         disk.alter("term", at, &[0xff]);
         assert!(scrub(&mut opened).slots_are_damaged);
         opened.wal.rewrite_slots().unwrap();
         disk.crash();
         assert_eq!(disk.contents("term"), Some(slots));
-        assert_eq!(open_sound(&disk).report.warnings, [""; 0]);
+        assert_eq!(open_intact(&disk).report.warnings, [""; 0]);
     }
 }
 
@@ -122,19 +122,19 @@ fn a_damaged_slot_is_found_and_written_once_more() {
 fn a_damaged_header_and_stray_bytes_behind_the_last_batch_are_repaired_at_once() {
     let truth = Truth::of(disk_with(5, 600));
     let disk = truth.disk.fork();
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     disk.alter(FIRST, 9, &[0xff]);
     disk.alter(SECOND, 30, &[0xff]);
     let step = scrub(&mut opened);
     assert_eq!((step.damaged.len(), step.missing.len()), (2, 0), "{step:?}");
     opened.repairer.clear_mark().unwrap();
-    assert_sound_after_a_crash(&truth, &disk, "after the pass");
+    assert_intact_after_a_crash(&truth, &disk, "after the pass");
 }
 
 #[test]
 fn damage_to_what_was_replaced_needs_nobody_while_the_node_runs() {
     let disk = disk_with(1, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
     opened.wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     disk.alter(FIRST, 2 * BLOCK + 2 * SECTOR + 9, &[0xff, 0, 0xff]);
@@ -143,7 +143,7 @@ fn damage_to_what_was_replaced_needs_nobody_while_the_node_runs() {
     assert_eq!(scrub(&mut opened).damaged, [""; 0]);
     opened.repairer.clear_mark().unwrap();
     disk.crash();
-    let opened = open_sound(&disk);
+    let opened = open_intact(&disk);
     assert!(!opened.recovered.damage.suspect);
     assert_eq!(model_of(&opened).log, [entry(1, 1, 600), entry(2, 1, 600), entry(3, 2, 10)]);
 }
@@ -158,7 +158,7 @@ fn a_pass_over_an_empty_log_is_over_at_once() {
 #[test]
 fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
     let disk = disk_with(5, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     disk.alter(FIRST, 9, &[0xff]);
     let step = opened.reader.scrub().step(&mut opened.repairer, u64::MAX).unwrap();
     assert!(step.is_finished);
@@ -170,7 +170,7 @@ fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
 #[test]
 fn what_is_found_on_a_full_disk_is_found_again_once_there_is_room_for_the_mark() {
     let disk = disk_with(2, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
     disk.set_capacity(disk.used_bytes());
     for _ in 0..2 {
@@ -188,7 +188,7 @@ fn what_is_found_on_a_full_disk_is_found_again_once_there_is_room_for_the_mark()
 #[test]
 fn what_a_damaged_batch_loses_later_is_found_too() {
     let disk = disk_with(1, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
     for (sector, index) in [(0, 2), (2, 3)] {
         disk.alter(FIRST, 2 * BLOCK + sector * SECTOR + 200, &[0xff, 0, 0xff]);
@@ -202,21 +202,21 @@ fn what_a_damaged_batch_loses_later_is_found_too() {
     assert_eq!(opened.repairer.offer(&entry(3, 1, 600)).unwrap(), repaired);
     opened.repairer.clear_mark().unwrap();
     disk.crash();
-    assert_eq!(model_of(&open_sound(&disk)).log, [entry(1, 1, 600), entry(2, 1, 600), entry(3, 1, 600)]);
+    assert_eq!(model_of(&open_intact(&disk)).log, [entry(1, 1, 600), entry(2, 1, 600), entry(3, 1, 600)]);
 }
 
 /// The power fails while the first of the slots is written, and that slot is damaged.
 #[test]
-fn the_only_sound_slot_is_not_the_one_that_is_written_first() {
+fn the_only_intact_slot_is_not_the_one_that_is_written_first() {
     for at in [9, 4096 + 9] {
         let disk = disk_with(1, 10);
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         disk.alter("term", at, &[0xff]);
         assert!(scrub(&mut opened).slots_are_damaged);
         disk.power_off_at(2);
         opened.wal.rewrite_slots().unwrap_err();
         disk.crash_with(Crash { sector: &mut |_, _| Fate::Garbled, names: &mut |_| 0 });
-        assert_eq!(open_sound(&disk).recovered.hard_state, hard_state(1, 1), "byte {at}");
+        assert_eq!(open_intact(&disk).recovered.hard_state, hard_state(1, 1), "byte {at}");
     }
 }
 
@@ -275,7 +275,7 @@ fn what_is_replaced_while_the_mark_is_written_is_not_missing() {
 #[test]
 fn what_nobody_can_name_any_more_is_said_with_what_was_found_before_it_and_ends_nothing() {
     let disk = disk_with(6, 600);
-    let mut opened = open_sound(&disk);
+    let mut opened = open_intact(&disk);
     // This damages a record of batch 2, and the first sectors of batches 4 and 5.
     for (file, at) in [(FIRST, 2 * BLOCK + SECTOR + 9), (SECOND, BLOCK + 100), (SECOND, 2 * BLOCK + 100)] {
         disk.alter(file, at, &[0xff, 0, 0xff]);

@@ -191,7 +191,7 @@ fn an_entry_after_a_replaced_log_is_found_although_the_last_replaced_batch_is_lo
 
 /// The same, and the state in the snapshot is lost, too. The node waits for another state, and goes on with its log.
 #[test]
-fn an_entry_after_a_replaced_log_is_found_although_no_snapshot_is_sound() {
+fn an_entry_after_a_replaced_log_is_found_although_no_snapshot_is_intact() {
     let disk = MemoryDisk::new();
     let mut source = Machine::start(&disk).unwrap();
     source.members = members_of(2);
@@ -341,10 +341,10 @@ fn the_log_replaces_the_snapshots_of_a_wrong_state() {
     let mut machine = Machine::start(&disk).unwrap();
     assert_eq!(machine.opened.recovered.applied, LogIndex::ZERO, "the log is whole");
     assert!(machine.work());
-    for sound_until in [LogIndex(machine.last), LogIndex::ZERO] {
+    for intact_until in [LogIndex(machine.last), LogIndex::ZERO] {
         let names = snapshots_of(&disk);
-        machine.opened.snapshots.remove_after(sound_until).unwrap();
-        let kept = if sound_until == LogIndex::ZERO { &names[..1] } else { &names[..] };
+        machine.opened.snapshots.remove_after(intact_until).unwrap();
+        let kept = if intact_until == LogIndex::ZERO { &names[..1] } else { &names[..] };
         assert_eq!(snapshots_of(&disk), kept, "the log begins after the first one");
     }
     drop(machine);

@@ -20,7 +20,7 @@ pub fn open(disk: &MemoryDisk) -> Result<OpenedLog, OpenError> {
     Wal::open(disk.attach(), settings(), None)
 }
 
-pub fn open_sound(disk: &MemoryDisk) -> OpenedLog {
+pub fn open_intact(disk: &MemoryDisk) -> OpenedLog {
     open(disk).unwrap_or_else(|error| panic!("the start was refused: {error}"))
 }
 
@@ -47,7 +47,7 @@ pub fn persist(hard_state: Option<HardState>, entries: Vec<Entry>) -> Persist {
 /// A log with `count` entries of term 1, each in a batch of its own.
 pub fn disk_with(count: u64, bytes: usize) -> MemoryDisk {
     let disk = MemoryDisk::new();
-    let mut wal = open_sound(&disk).wal;
+    let mut wal = open_intact(&disk).wal;
     wal.persist(&[persist(Some(hard_state(1, 1)), vec![])]).unwrap();
     for index in 1..=count {
         wal.persist(&[persist(None, vec![entry(index, 1, bytes)])]).unwrap();

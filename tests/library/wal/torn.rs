@@ -20,7 +20,7 @@ struct Written {
 
 fn written(before: MemoryDisk, batch: &[Persist]) -> Written {
     let after = before.fork();
-    let mut opened = open_sound(&after);
+    let mut opened = open_intact(&after);
     let acknowledged = model_of(&opened);
     let settled = after.fork();
     opened.wal.persist(batch).unwrap();
@@ -95,7 +95,7 @@ fn every_subset_of_the_very_first_batch_is_cut_or_is_the_whole_batch() {
 #[test]
 fn every_subset_of_a_batch_at_the_start_of_a_prepared_segment_is_cut_or_is_the_whole_batch() {
     let before = disk_with(2, 100);
-    let mut opened = open_sound(&before);
+    let mut opened = open_intact(&before);
     let mut job = opened.wal.wants_segment().unwrap();
     opened.wal.add_segment(job.run(&*before.attach()).unwrap());
     before.kill();
@@ -134,7 +134,7 @@ fn a_half_written_sector_may_lose_any_of_those_before_it() {
 fn a_cut_is_reported_with_its_place_batch_and_size() {
     let written = written(disk_with(2, 100), &batch_of(3, 3));
     written.before.alter(&written.file, written.offset, &written.bytes[..SECTOR]);
-    let report = open_sound(&written.before).report;
+    let report = open_intact(&written.before).report;
     let cut = report.cut.expect("a part of the batch was there");
     assert_eq!((cut.file, cut.offset, cut.bytes, cut.batch), (written.file, written.offset as u64, 512, 3));
     assert!(report.warnings[0].contains("batch 3 at byte 12288 of wal/0000000000000001.seg"), "{:?}", report.warnings);
@@ -154,7 +154,7 @@ fn the_rest_of_a_cut_batch_never_comes_back_behind_a_newer_one() {
     // were not synced.
     for subset in 0..256_u32 {
         let disk = torn.fork();
-        let mut opened = open_sound(&disk);
+        let mut opened = open_intact(&disk);
         disk.power_off_at(2);
         opened.wal.persist(&next).unwrap_err();
         disk.crash_with(Crash {
@@ -176,7 +176,7 @@ fn a_cut_whose_fsync_failed_is_made_again() {
     for prepared in [false, true] {
         let before = disk_with(2, 100);
         if prepared {
-            let mut opened = open_sound(&before);
+            let mut opened = open_intact(&before);
             opened.wal.wants_segment().unwrap().run(&*before.attach()).unwrap();
             before.kill();
         }
@@ -198,7 +198,7 @@ fn a_cut_whose_fsync_failed_is_made_again() {
 #[test]
 fn a_torn_segment_that_was_removed_never_comes_back_behind_newer_batches() {
     let before = disk_with(2, 100);
-    open_sound(&before).wal.wants_segment().unwrap().run(&*before.attach()).unwrap();
+    open_intact(&before).wal.wants_segment().unwrap().run(&*before.attach()).unwrap();
     before.kill();
     let written = written(before, &batch_of(3, 16));
     let disk = written.before.fork();

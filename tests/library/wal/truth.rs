@@ -19,7 +19,7 @@ pub struct Truth {
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Everything is there, and the node is not suspect.
-    pub sound: usize,
+    pub intact: usize,
     /// Entries were missing, or bytes were wrong. The repair restored every bit.
     pub repaired: usize,
     /// The same, but the log may have continued after its end.
@@ -29,7 +29,7 @@ pub struct Tally {
 
 impl Tally {
     pub fn total(&self) -> usize {
-        self.sound + self.repaired + self.uncertain + self.refused
+        self.intact + self.repaired + self.uncertain + self.refused
     }
 }
 
@@ -40,7 +40,7 @@ fn files(disk: &MemoryDisk) -> BTreeMap<String, Vec<u8>> {
 impl Truth {
     /// Takes the content of `disk` as the truth.
     pub fn of(disk: MemoryDisk) -> Truth {
-        let model = model_of(&open_sound(&disk));
+        let model = model_of(&open_intact(&disk));
         disk.kill();
         Truth { model, files: files(&disk), disk }
     }
@@ -49,7 +49,7 @@ impl Truth {
     /// batches of one block each.
     pub fn of_two_segments() -> Truth {
         let disk = disk_with(0, 0);
-        let mut wal = open_sound(&disk).wal;
+        let mut wal = open_intact(&disk).wal;
         for (term, entries) in [
             (1, vec![(1, 40), (2, 700), (3, 30)]),
             (2, vec![(4, 600)]),
@@ -90,7 +90,7 @@ impl Truth {
         assert_eq!(disk.contents("suspect").is_some(), damage.suspect, "{what}: the mark");
         if !damage.suspect {
             assert!(files(disk) == self.files, "{what}: the node calls itself sound, but its files differ");
-            tally.sound += 1;
+            tally.intact += 1;
             return;
         }
         self.refill(opened, disk, what);
@@ -155,9 +155,9 @@ impl Truth {
         assert!(damage.suspect && damage.missing.is_empty(), "{what}: before the mark is cleared: {damage:?}");
         again.repairer.clear_mark().unwrap();
         disk.crash();
-        let sound = open(disk).unwrap_or_else(|error| panic!("{what}: refused after the mark was cleared: {error}"));
-        assert_eq!(sound.recovered.damage, raftkv::raft::LogDamage::default(), "{what}");
-        let found = model_of(&sound);
+        let intact = open(disk).unwrap_or_else(|error| panic!("{what}: refused after the mark was cleared: {error}"));
+        assert_eq!(intact.recovered.damage, raftkv::raft::LogDamage::default(), "{what}");
+        let found = model_of(&intact);
         assert!(self.model.log.starts_with(&found.log), "{what}");
     }
 }

@@ -158,7 +158,7 @@ impl Agent {
             _ if self.call.is_some() => self.retry_later(world),
             _ => self.hang_up(world),
         }
-        match raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers") {
+        match raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers") {
             Some((_, mut reply)) => {
                 if let Ok(Outcome::Routine(result)) = &mut reply.result {
                     // The model trims nothing.

@@ -54,7 +54,7 @@ impl Lease {
 
     /// A node whose disk has lost something still answers reads correctly, unless it loses more. So this checks the
     /// rule itself, and not its consequences.
-    pub fn check_sound(&self) -> Verdict {
+    pub fn check_intact(&self) -> Verdict {
         ensure("a suspect node has no lease", !self.is_suspect, || {
             format!("node {} holds a lease in term {}, and its disk has lost something", self.id, self.term)
         })

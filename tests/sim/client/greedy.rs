@@ -101,7 +101,7 @@ impl World {
         };
         connection.input.extend_from_slice(bytes);
         while let Some((number, reply)) =
-            raftkv_wire::take_reply(&mut connection.input, &mut None).expect("a node sends sound answers")
+            raftkv_wire::take_reply(&mut connection.input, &mut None).expect("a node sends intact answers")
         {
             connection.order.on_answer(connection.unanswered.front().map(|(wanted, _)| *wanted), number)?;
             self.on_greedy_answer(&mut connection, reply.result)?;

@@ -205,7 +205,7 @@ impl Client {
     fn take_answer(&mut self) -> Option<(Option<u64>, Answer)> {
         match self.speech {
             Speech::Frames => {
-                let answer = raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers");
+                let answer = raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers");
                 let (number, reply) = answer?;
                 Some((Some(number), reply.result.map_err(|error| error.code)))
             }

@@ -4,7 +4,7 @@
 //! Some bugs show only after four or five faults in a certain order, within a few milliseconds of each other. Chance
 //! produces that once in thousands of seeds. A drill brings the world to the critical moment: it decides which nodes
 //! reach each other, and which node dies when. Chance decides the rest. A drill uses only faults that also happen at
-//! random, so sound nodes survive every drill. The simulator counts each completed drill.
+//! random, so intact nodes survive every drill. The simulator counts each completed drill.
 //!
 //! The course of a round, and the bug that it finds:
 //!

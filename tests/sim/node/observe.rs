@@ -103,7 +103,7 @@ impl World {
         let Life::Up(running) = &node.life else { return Ok(()) };
         let until = running.actors.net.shared.served.until();
         let Some(lease) = Lease::of(running.replica(), until, node.clock.now(self.now)) else { return Ok(()) };
-        lease.check_sound()?;
+        lease.check_intact()?;
         lease.check_alone(self.checks.leaders.latest())?;
         lease.check_current(self.checks.linear.floor())
     }

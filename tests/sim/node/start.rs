@@ -195,7 +195,7 @@ impl World {
                 Ok(())
             }
             error => Err(Violation {
-                property: "a sound directory opens",
+                property: "an intact directory opens",
                 what: format!("node {} refuses to start, although nothing damaged it: {error}", node.id),
             }),
         }
@@ -209,7 +209,7 @@ impl World {
         node.epoch += 1;
         node.life = Life::Refused;
         self.tally.count(Fault::StartRefused);
-        ensure("a sound directory opens", node.is_damaged, || format!("node {} refuses to start: {why}", node.id))
+        ensure("an intact directory opens", node.is_damaged, || format!("node {} refuses to start: {why}", node.id))
     }
 
     /// The members according to the operator's options. A node that joins a cluster has no vote before that (`node::start`).

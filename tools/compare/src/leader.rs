@@ -71,13 +71,13 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     let (mut killed, mut handed_over, mut quiet) = (Vec::new(), Vec::new(), Vec::new());
     for time in 0..arguments.times {
-        await_sound(&cluster)?;
+        await_intact(&cluster)?;
         quiet.push(notice(&answers, Instant::now(), None));
         let mut client = client_of(&cluster);
         let begun = Instant::now();
         client.transfer(None).map_err(io::Error::other)?;
         handed_over.push(notice(&answers, begun, None));
-        await_sound(&cluster)?;
+        await_intact(&cluster)?;
         let leader = leader_of(&cluster)?;
         let begun = Instant::now();
         cluster.kill(leader);
@@ -146,7 +146,7 @@ pub fn leader_of(cluster: &Running) -> io::Result<usize> {
 }
 
 /// Asks until all members work and have nearly all entries, because no event reports that.
-pub fn await_sound(cluster: &Running) -> io::Result<()> {
+pub fn await_intact(cluster: &Running) -> io::Result<()> {
     let (mut client, begun) = (client_of(cluster), Instant::now());
     loop {
         let list = client.members().map_err(io::Error::other)?;

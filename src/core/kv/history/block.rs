@@ -31,7 +31,7 @@ use crate::tree::Tree;
 /// Only a block with a single version is larger. Four blocks fit one chunk of a snapshot.
 const BLOCK_BYTES: usize = 63 * 1024;
 
-/// The versions of a sound block.
+/// The versions of an intact block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistorySpan {
     /// The block holds no version that was replaced earlier. A large revision can span several blocks.

@@ -128,11 +128,11 @@ fn every_damaged_item_is_refused_or_changes_the_digest() {
         items.iter().try_for_each(|item| builder.push_item(item)).map(|()| builder.finish().view().digest())
     };
     let items = items(&store);
-    let sound = digest(&items).unwrap();
+    let intact = digest(&items).unwrap();
     for (at, bit) in items.iter().enumerate().flat_map(|(at, item)| (0..8 * item.len()).map(move |bit| (at, bit))) {
         let mut damaged = items.clone();
         damaged[at][bit / 8] ^= 1 << (bit % 8);
-        assert_ne!(digest(&damaged), Ok(sound), "item {at}, bit {bit}");
+        assert_ne!(digest(&damaged), Ok(intact), "item {at}, bit {bit}");
         damaged[at].truncate(bit / 8);
         assert!(digest(&damaged).is_err(), "item {at}, {} bytes", bit / 8);
     }

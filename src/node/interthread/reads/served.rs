@@ -6,7 +6,7 @@
 //! Consensus also publishes the end of the lease, as a time on the node's clock. Before this time, no other node can be
 //! elected. Consensus publishes the time after it has applied the entries of a turn, and before any message of this
 //! turn leaves the thread. It publishes a time only if the node holds a lease, has applied the first entry of its term,
-//! is sound, and is not stopping.
+//! is intact, and is not stopping.
 //!
 //! The net thread and the threads of embedded clients read by lease in these steps:
 //!
@@ -58,7 +58,7 @@ pub struct Served {
     /// The applied feature level.
     level: AtomicU32,
     /// The state is complete, and not known to be wrong. It may lag.
-    is_sound: AtomicBool,
+    is_intact: AtomicBool,
     /// See [`Access::changes`] and [`Access::mode`].
     access_changes: AtomicU64,
     access_mode: AtomicU32,
@@ -111,9 +111,9 @@ impl Served {
         self.access_changes.store(access.changes(), Ordering::Release);
     }
 
-    pub fn publish_soundness(&self, is_sound: bool) {
-        if self.is_sound.load(Ordering::Relaxed) != is_sound {
-            self.is_sound.store(is_sound, Ordering::Relaxed);
+    pub fn publish_integrity(&self, is_intact: bool) {
+        if self.is_intact.load(Ordering::Relaxed) != is_intact {
+            self.is_intact.store(is_intact, Ordering::Relaxed);
         }
     }
 
@@ -129,19 +129,19 @@ impl Served {
     }
 
     /// `None`: the state is incomplete, wrong or unsettled.
-    fn sound_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
-        Some(self.store()).filter(|store| store.is_settled() && self.is_sound.load(Ordering::Relaxed))
+    fn intact_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
+        Some(self.store()).filter(|store| store.is_settled() && self.is_intact.load(Ordering::Relaxed))
     }
 
     /// Calls `read` if `caller` meets `needs`. For a reader that knows which revision it needs, or needs none. `read` must look only
     /// at what `needs` names. `None`: the state is incomplete, wrong or unsettled.
-    pub fn read_sound<T>(
+    pub fn read_intact<T>(
         &self,
         caller: Caller,
         needs: &(impl Needs + ?Sized),
         read: impl FnOnce(View<'_>) -> T,
     ) -> Option<Result<T, Error>> {
-        let store = self.sound_store()?;
+        let store = self.intact_store()?;
         Some(Permit::new(store.view(), caller, needs).map(|permit| read(permit.view())))
     }
 
@@ -165,9 +165,9 @@ impl Served {
         self.access_changes() == 0 || self.may_bypass_consensus(caller, request)
     }
 
-    /// The revision of the state in [`Served::read_sound`].
-    pub fn sound_revision(&self) -> Option<Revision> {
-        self.sound_store().map(|store| store.view().revision())
+    /// The revision of the state in [`Served::read_intact`].
+    pub fn intact_revision(&self) -> Option<Revision> {
+        self.intact_store().map(|store| store.view().revision())
     }
 
     /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
@@ -242,7 +242,7 @@ impl Served {
         revision: Revision,
         read: impl FnOnce(&CallerView<'_>) -> Option<T>,
     ) -> Option<T> {
-        let store = self.sound_store().filter(|store| store.view().revision() >= revision)?;
+        let store = self.intact_store().filter(|store| store.view().revision() >= revision)?;
         read(&CallerView::new(store.view(), caller, None))
     }
 

@@ -154,7 +154,7 @@ impl RespHost for NetHost {
     fn count(&self, range: &KeyRange) -> (usize, usize) {
         let count = |view: View<'_>| (view.count(range), view.count_expiring(range));
         let needs = Need { operation: "count", right: Right::Login };
-        self.parts.shared.served.read_sound(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
+        self.parts.shared.served.read_intact(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
     }
 }
 

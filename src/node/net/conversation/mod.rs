@@ -196,7 +196,7 @@ impl Conversation {
         self.is_dismissed = true;
     }
 
-    /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for a sound node.
+    /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for an intact node.
     pub fn admit_only_operators(&mut self) {
         self.admits_redis = false;
     }

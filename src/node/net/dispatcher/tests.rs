@@ -203,7 +203,7 @@ fn at_the_stop_an_open_write_is_unknown_and_a_later_one_is_refused() {
 #[test]
 fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
     let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 2);
-    shared.served.publish_soundness(true);
+    shared.served.publish_integrity(true);
     dispatcher.join_group(BudgetShare::new(2, 1));
     let mut frame = BytesMut::new();
     raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);

@@ -118,7 +118,7 @@ impl Listeners {
                 }
                 Err(error) => match error.kind() {
                     io::ErrorKind::WouldBlock => return Accepted::Nothing,
-                    // The connection ended before it was accepted. The next one may be sound.
+                    // The connection ended before it was accepted. The next one may be intact.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset => {}
                     // EMFILE, ENFILE, ENOBUFS or ENOMEM. For an unknown error, a pause does no harm either.
                     _ => break self.on_lack(&error, now, retry),

@@ -21,7 +21,7 @@ impl Peers {
             members: (*index > LogIndex::ZERO).then(|| Arc::clone(members)),
             index: *index,
             reaches_majority: 2 * members.voters.iter().filter(is_connected).count() > members.voters.len(),
-            follows_restore: self.shared.served.sound_revision().is_some_and(Revision::follows_restore),
+            follows_restore: self.shared.served.intact_revision().is_some_and(Revision::follows_restore),
             level: self.shared.served.level(),
         };
         let mut output = BytesMut::new();

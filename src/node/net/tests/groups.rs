@@ -42,7 +42,7 @@ impl Group {
     fn put(&self, value: &'static str) {
         let operations = smallvec![Operation::Put { key: "k".into(), value: value.into() }];
         self.shared.served.write().store.apply(&Command { operations, ..Command::default() });
-        self.shared.served.publish_soundness(true);
+        self.shared.served.publish_integrity(true);
     }
 
     fn reply(&self, origin: Origin, result: Result<Outcome, Error>) {
@@ -147,8 +147,8 @@ fn a_loop_answers_the_reads_for_any_node_after_their_confirmation_and_from_the_s
 fn a_read_goes_to_consensus_if_the_state_has_lost_the_confirmed_revision_or_is_wrong() {
     let group = Group::alone(NetLimits::default());
     let mut client = group.connect();
-    for (revision, is_sound) in [(2, true), (1, false)] {
-        group.shared.served.publish_soundness(is_sound);
+    for (revision, is_intact) in [(2, true), (1, false)] {
+        group.shared.served.publish_integrity(is_intact);
         client.write("ANY GET k\n");
         group.confirm(group.confirmation(), revision);
         group.answer_get("k");

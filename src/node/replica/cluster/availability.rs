@@ -9,13 +9,13 @@ use crate::cluster::ClusterState;
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 
-pub const NOBODY_IS_SOUND: &str = "every voter has lost the end of its log, and the last acknowledged writes may be lost: \
+pub const NOBODY_IS_INTACT: &str = "every voter has lost the end of its log, and the last acknowledged writes may be lost: \
                                the cluster can't continue without a node whose disk is sound";
 
 /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
 pub fn is_stuck(cluster: &ClusterState) -> bool {
-    let Health { lost, nobody_is_sound, .. } = cluster.raft().health();
-    lost.is_some() || nobody_is_sound || cluster.wrong_cluster().is_some()
+    let Health { lost, nobody_is_intact, .. } = cluster.raft().health();
+    lost.is_some() || nobody_is_intact || cluster.wrong_cluster().is_some()
 }
 
 /// Whether a leader will soon be known, as far as this node can tell. Longer waits have other causes than an election,
@@ -106,12 +106,12 @@ pub fn why_no_leader(cluster: &ClusterState) -> String {
         return why.clone();
     }
     let view = cluster.raft().view();
-    let Health { lost, nobody_is_sound, missing, end_uncertain, suspect, .. } = cluster.raft().health();
+    let Health { lost, nobody_is_intact, missing, end_uncertain, suspect, .. } = cluster.raft().health();
     let needed = "an election needs a majority of the members";
     let id = cluster.id();
     match lost {
         Some(lost) => every_copy_is_bad(lost),
-        None if nobody_is_sound => NOBODY_IS_SOUND.to_string(),
+        None if nobody_is_intact => NOBODY_IS_INTACT.to_string(),
         _ if cluster.raft().removed_at().is_some() => format!("the cluster has removed node {id}"),
         _ if cluster.awaits_a_cluster() => {
             format!("node {id} belongs to no cluster yet, and waits until the nodes in its option --join take it in")
@@ -190,7 +190,7 @@ pub fn nodes(ids: &[NodeId]) -> Option<String> {
     Some(format!("nodes {} and {last}", others.join(", ")))
 }
 
-/// Describes a node that has no sound snapshot, and whose log does not go back to the first entry.
+/// Describes a node that has no intact snapshot, and whose log does not go back to the first entry.
 pub fn without_snapshot(disk: &str) -> String {
     format!(
         "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \

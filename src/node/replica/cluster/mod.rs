@@ -245,7 +245,7 @@ impl ClusterState {
         self.raft.members_index() == LogIndex::ZERO && self.raft.view().members.voters.is_empty()
     }
 
-    /// Whether this node has started without a sound snapshot, and gets no data from another node yet. It may lead for a
+    /// Whether this node has started without an intact snapshot, and gets no data from another node yet. It may lead for a
     /// moment, so that the others get its log.
     pub fn lacks_snapshot(&self) -> bool {
         self.raft.lacks_state() && self.raft.needs_snapshot() && self.raft.state_source().is_none()

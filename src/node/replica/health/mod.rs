@@ -107,7 +107,7 @@ impl NodeHealth {
 
     /// Whether this node knows no problem: not with its own disk and state, not with the free space and state of other
     /// nodes, and not with its election.
-    pub fn is_sound(&self, cluster: &ClusterState, budget: &DataBudget) -> bool {
+    pub fn is_healthy(&self, cluster: &ClusterState, budget: &DataBudget) -> bool {
         is_intact(cluster)
             && cluster.raft().short_of_room().next().is_none()
             && budget.has_memory()

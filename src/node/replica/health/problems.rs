@@ -4,7 +4,7 @@ use raftkv_base::{EntryId, NodeId, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{NOBODY_IS_SOUND, every_copy_is_bad, nodes};
+use crate::cluster::availability::{NOBODY_IS_INTACT, every_copy_is_bad, nodes};
 
 /// Whether this node's log is complete, and no node's state is known to be wrong.
 pub fn is_intact(cluster: &ClusterState) -> bool {
@@ -62,7 +62,7 @@ pub fn disk_space_problem(cluster: &ClusterState, node: NodeId, space: Space) ->
 }
 
 pub fn log_problems(cluster: &ClusterState) -> Vec<String> {
-    let Health { suspect, end_uncertain, missing, first_missing, lost, nobody_is_sound } = cluster.raft().health();
+    let Health { suspect, end_uncertain, missing, first_missing, lost, nobody_is_intact } = cluster.raft().health();
     let mut problems = Vec::new();
     if !suspect {
         return problems;
@@ -75,8 +75,8 @@ pub fn log_problems(cluster: &ClusterState) -> Vec<String> {
             None => "lost entries are fetched from the other nodes, and its vote does not count until then",
         };
         problems.push(format!("its disk has lost {entries}, the first is {index}: {what}"));
-    } else if nobody_is_sound {
-        problems.push(NOBODY_IS_SOUND.to_string());
+    } else if nobody_is_intact {
+        problems.push(NOBODY_IS_INTACT.to_string());
     } else if end_uncertain {
         problems.push(
             "its disk has lost the end of its log: until it has caught up with the leader, its vote counts only \

@@ -308,7 +308,7 @@ impl Replica {
 
     /// The last applied entry, and the revision up to which its state is trimmed. `None`: the state is incomplete or wrong.
     pub fn applied_trim(&self) -> Option<(EntryId, Revision)> {
-        let applied = crate::snapshots::freeze::last_of_sound_state(&self.cluster, &self.state)?;
+        let applied = crate::snapshots::freeze::last_of_intact_state(&self.cluster, &self.state)?;
         Some((applied, self.state.store().view().trimmed_revision()))
     }
 
@@ -389,8 +389,8 @@ impl Replica {
 
     /// Whether this node knows no problem: not with its own disk and state, not with the free space and state of other
     /// nodes, and not with its election.
-    pub fn is_sound(&self) -> bool {
-        self.health.is_sound(&self.cluster, &self.budget)
+    pub fn is_healthy(&self) -> bool {
+        self.health.is_healthy(&self.cluster, &self.budget)
     }
 
     /// Whether this node's log is complete, and no node's state is known to be wrong.

@@ -357,7 +357,7 @@ impl Replica {
         }
         if self.state.is_replaying() {
             self.state.maybe_end_replay(&self.cluster);
-            self.state.publish_soundness(&self.cluster);
+            self.state.publish_integrity(&self.cluster);
         }
         let mut committed = std::mem::take(&mut effects.raft.committed);
         let shared = Arc::clone(self.state.shared());

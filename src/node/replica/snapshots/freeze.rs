@@ -38,7 +38,7 @@ pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<Fr
 }
 
 /// The last applied entry. `None`: the state is incomplete or wrong.
-pub fn last_of_sound_state(cluster: &ClusterState, state: &StateMachine) -> Option<EntryId> {
+pub fn last_of_intact_state(cluster: &ClusterState, state: &StateMachine) -> Option<EntryId> {
     if cluster.raft().diverged().is_some() || cluster.raft().lacks_state() || !state.is_settled() {
         return None;
     }
@@ -47,7 +47,7 @@ pub fn last_of_sound_state(cluster: &ClusterState, state: &StateMachine) -> Opti
 }
 
 fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
-    let last = last_of_sound_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
+    let last = last_of_intact_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
     let records = freeze(&state.store());
     let members = cluster.raft().members_at(last.index)?;
     let about = SnapshotAbout::of(&records, last, cluster.level(), state.applied_time_ms(), members);

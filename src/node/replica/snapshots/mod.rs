@@ -152,7 +152,7 @@ impl SnapshotScheduler {
         log::info!(target: LOG_TARGET, "the data from {from} are complete up to entry {index}; the log after it follows");
     }
 
-    /// The wait for another node's snapshot, and its progress. The log has lines about the start without a sound snapshot,
+    /// The wait for another node's snapshot, and its progress. The log has lines about the start without an intact snapshot,
     /// and about the progress. So this is a problem only in the status.
     pub fn install_problem(&self, cluster: &ClusterState) -> Option<String> {
         if let Some((from, percent)) = self.install_progress(cluster) {

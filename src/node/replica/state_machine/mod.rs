@@ -217,15 +217,15 @@ impl StateMachine {
             self.shared.status.note_leader(term);
         }
         self.shared.served.publish_level(cluster.level());
-        self.publish_soundness(cluster);
+        self.publish_integrity(cluster);
         self.shared.status.publish_leaderless(cluster.leaderless_since().filter(|_| leader.is_none()));
         if until.is_some() || holds(Guard::LeaseGivenUp) {
             self.shared.served.publish(until);
         }
     }
 
-    pub fn publish_soundness(&self, cluster: &ClusterState) {
-        self.shared.served.publish_soundness(
+    pub fn publish_integrity(&self, cluster: &ClusterState) {
+        self.shared.served.publish_integrity(
             cluster.raft().diverged().is_none() && !cluster.raft().lacks_state() && !self.is_replaying(),
         );
     }

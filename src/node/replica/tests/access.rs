@@ -55,10 +55,10 @@ fn a_node_shows_no_key_while_it_replays_the_time_before_authentication() {
     let mut entries = history();
     let later = entries.split_off(1);
     assert_eq!(codes(&rig.append(2, 2, (1, 1), entries, 4)), []);
-    assert_eq!((rig.replica.applied(), rig.shared.served.sound_revision()), (LogIndex(2), None));
+    assert_eq!((rig.replica.applied(), rig.shared.served.intact_revision()), (LogIndex(2), None));
     assert!(!rig.replica.has_more_work());
     assert_eq!(codes(&rig.append(2, 2, (2, 2), later, 4)), [Some(ErrorCode::LoginRequired)]);
-    assert_eq!(rig.shared.served.sound_revision(), Some(Revision(1)));
+    assert_eq!(rig.shared.served.intact_revision(), Some(Revision(1)));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without(
         };
         let mut rig = Rig::recovered(recovered, 0);
         rig.ask(waiting_poll());
-        assert_eq!(rig.shared.served.sound_revision(), None);
+        assert_eq!(rig.shared.served.intact_revision(), None);
         rig.engine.end_wait(Origin::single(CLIENT, 0).address);
         rig.now = rig.engine.deadline().unwrap();
         let ended = codes(&rig.tick());

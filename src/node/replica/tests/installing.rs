@@ -42,7 +42,7 @@ fn a_new_node_that_gets_its_data_no_longer_says_that_it_waits_for_a_cluster() {
 
 /// If all nodes are in this state, there is no leader, and waiting does not help.
 #[test]
-fn a_node_without_a_sound_snapshot_names_the_cause_and_the_way_out() {
+fn a_node_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
     let mut rig = without_state();
     (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
     rig.tick();

@@ -38,14 +38,14 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
     assert_eq!(refusal(&rig.on_net(forward(put()))).as_deref(), Some(own));
     assert_eq!(refusal(&rig.ask(delete())), None);
     assert_eq!(refusal(&rig.on_net(forward(delete()))), None);
-    assert!(!rig.replica.is_sound() && rig.replica.problems(rig.now)[0].contains("nearly full"));
+    assert!(!rig.replica.is_healthy() && rig.replica.problems(rig.now)[0].contains("nearly full"));
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     let full =
         "the disk of node 1 is full, and no write is accepted; nothing was done; make room there and send it again";
     assert_eq!(refusal(&rig.ask(delete())).as_deref(), Some(full));
     rig.on_disk(DiskEvent::Space(Space::Plenty));
     assert_eq!(refusal(&rig.ask(put())), None);
-    assert!(rig.replica.is_sound() && rig.replica.problems(rig.now).is_empty());
+    assert!(rig.replica.is_healthy() && rig.replica.problems(rig.now).is_empty());
 
     // The answer contains the missing space, or another problem of the disk.
     let shortage = |is_full, what: &str| Some(SpaceShortage { is_full, what: what.to_string() });
@@ -193,7 +193,7 @@ fn reads_that_wait_for_room_for_the_first_entry_of_a_term_say_so() {
 fn a_follower_on_an_older_copy_of_its_directory_gets_its_entries_again_and_the_leader_says_so() {
     let mut rig = Rig::start(0);
     rig.lead();
-    assert!(rig.replica.is_sound());
+    assert!(rig.replica.is_healthy());
     rig.on_net(FromNet::LinkDown { peer: node(2), why: "it has stopped".to_string() });
     // The leader asks with an empty append after entry 2. The older directory ends before that.
     rig.on_net(link_up(2));
@@ -211,7 +211,7 @@ fn a_follower_on_an_older_copy_of_its_directory_gets_its_entries_again_and_the_l
             if *to == node(2) && entries.first().is_some_and(|entry| entry.index == LogIndex(2)))
     };
     assert!(answer.net.iter().any(is_resent), "{:?}", answer.net);
-    assert!(rig.replica.problems(rig.now)[0].starts_with("node 2 had lost log entries") && !rig.replica.is_sound());
+    assert!(rig.replica.problems(rig.now)[0].starts_with("node 2 had lost log entries") && !rig.replica.is_healthy());
 }
 
 #[test]
@@ -219,12 +219,15 @@ fn a_leader_that_was_elected_after_a_loss_reports_it_while_it_leads() {
     let mut rig = Rig::start(0);
     rig.win([(2, true), (3, true), (4, true), (5, false)]);
     let problem = rig.replica.problems(rig.now).remove(0);
-    assert!(problem.contains("may be lost if only nodes 2, 3 and 4 held them") && !rig.replica.is_sound(), "{problem}");
+    assert!(
+        problem.contains("may be lost if only nodes 2, 3 and 4 held them") && !rig.replica.is_healthy(),
+        "{problem}"
+    );
     rig.append(3, 3, (1, 1), vec![noop(2, 3)], 1);
-    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_sound());
+    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_healthy());
     rig = Rig::start(0);
     rig.win([(2, true), (3, false), (5, false)]);
-    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_sound());
+    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_healthy());
 }
 
 /// The node has the entry with the members, but has lost the next entry.

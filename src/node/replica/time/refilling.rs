@@ -11,7 +11,7 @@ use raftkv_kv::{BlockRefusal, HistoryRefill, RefillProgress};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
-use crate::snapshots::freeze::last_of_sound_state;
+use crate::snapshots::freeze::last_of_intact_state;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
@@ -131,6 +131,6 @@ pub fn history_block_note(
     now: Moment,
     cursor: HistoryCursor,
 ) -> PeerNote {
-    let block = last_of_sound_state(cluster, state).and_then(|_| state.store().view().history_block(cursor));
+    let block = last_of_intact_state(cluster, state).and_then(|_| state.store().view().history_block(cursor));
     PeerNote::HistoryBlock { sent: now, cursor, block: block.unwrap_or_default() }
 }

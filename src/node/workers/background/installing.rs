@@ -32,12 +32,12 @@ fn share((done, total): (u64, u64), percent: u64) -> u64 {
 pub struct SnapshotInstaller {
     /// With the number of the transfer.
     incoming: Option<(u64, Incoming)>,
-    /// Sound snapshots that the wal may install. Consensus decides about each.
+    /// Intact snapshots that the wal may install. Consensus decides about each.
     checked: Vec<(u64, Incoming)>,
     /// States that a snapshot has replaced.
     old: VecDeque<Frozen>,
     loading: Option<Loading>,
-    /// A snapshot was refused for its damaged history, so that consensus asks another node. The next one need not have a sound
+    /// A snapshot was refused for its damaged history, so that consensus asks another node. The next one need not have an intact
     /// history, because the node must get the current data.
     accepts_damaged_history: bool,
     due_at: Option<Moment>,

@@ -42,7 +42,7 @@ pub(super) const AWAITED_PAUSE_FACTOR: u32 = 2;
 const FREEING_PAUSE_FACTOR: u32 = 3;
 
 /// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
-/// has no entry after the last sound snapshot.
+/// has no entry after the last intact snapshot.
 const REPLACE_RETRY: Duration = Duration::from_secs(30);
 
 /// If a check takes longer than this, its result counts for the same time. A client's request may have expired during the
@@ -75,7 +75,7 @@ pub struct Snapshotter {
     due_at: Option<Moment>,
     /// A check of the snapshots for the clients that wait for one.
     check: Option<SnapshotCheck>,
-    /// The newest snapshot after the last check, if that was a long one, and the time until which it counts as sound.
+    /// The newest snapshot after the last check, if that was a long one, and the time until which it counts as intact.
     checked: Option<(EntryId, Moment)>,
     /// Clients wait for a snapshot that includes this entry.
     wanted: Option<LogIndex>,
@@ -150,8 +150,8 @@ impl Snapshotter {
         [job, check, self.free_at].into_iter().flatten().min()
     }
 
-    /// A snapshot may be damaged. If there is a sound one before it, it is removed at once, and a start uses the
-    /// sound one. A new snapshot follows.
+    /// A snapshot may be damaged. If there is an intact one before it, it is removed at once, and a start uses the
+    /// intact one. A new snapshot follows.
     pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
         if !self.snapshots.has_damaged() {
             return Ok(());
@@ -185,10 +185,10 @@ impl Snapshotter {
         outdated.give_up()
     }
 
-    /// The state is wrong, and so may be the snapshots that end after `sound_until`. Returns the state of the one that is
+    /// The state is wrong, and so may be the snapshots that end after `intact_until`. Returns the state of the one that is
     /// being written, for the caller to free.
-    pub fn on_wrong_state(&mut self, sound_until: LogIndex) -> Result<Option<Frozen>, End> {
-        let removed = self.snapshots.remove_after(sound_until);
+    pub fn on_wrong_state(&mut self, intact_until: LogIndex) -> Result<Option<Frozen>, End> {
+        let removed = self.snapshots.remove_after(intact_until);
         removed.map_err(|error| End::Io(format!("a snapshot of a wrong state can't be removed: {error}")))?;
         self.due_at = None;
         Ok(self.job.take().and_then(SnapshotJob::give_up))

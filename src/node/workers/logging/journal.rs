@@ -116,7 +116,7 @@ impl OperatorLog {
     fn maybe_report_problems(&mut self, now: Moment, replica: &Replica) {
         let (said, at) = &self.problems;
         let is_counted = replica.role() != Role::Uncounted && !replica.is_removed();
-        if replica.is_sound() && is_counted && said.is_empty() {
+        if replica.is_healthy() && is_counted && said.is_empty() {
             return;
         }
         let problems = replica.problems(now);

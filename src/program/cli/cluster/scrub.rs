@@ -127,8 +127,8 @@ fn line(status: &Status, damaged: u64) -> String {
 /// The problems in the status count, too. A check does not report known damage again, such as an entry without any
 /// intact copy. Refused clients say nothing about the data.
 fn verdict(status: &Status, damaged: u64) -> Exit {
-    let is_sound = status.problems.iter().all(|problem| problem.starts_with(CapacityLimit::PROBLEM));
-    if damaged == 0 && is_sound { Exit::Done } else { Exit::Refused }
+    let is_intact = status.problems.iter().all(|problem| problem.starts_with(CapacityLimit::PROBLEM));
+    if damaged == 0 && is_intact { Exit::Done } else { Exit::Refused }
 }
 
 fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {

@@ -308,7 +308,7 @@ impl CallHost for Follower {
         Ok(())
     }
 
-    fn sound_revision(&self) -> Option<Revision> {
+    fn intact_revision(&self) -> Option<Revision> {
         self.is_readable.then(|| self.own.view().revision())
     }
 

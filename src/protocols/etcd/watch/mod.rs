@@ -394,7 +394,7 @@ impl WatchStream {
         // A node that has stopped applying the log looks like an idle one. Only a read exposes it.
         let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
             Err(error)
-                if error.code == ErrorCode::Timeout && cx.node.sound_revision().is_some_and(|own| own < from) =>
+                if error.code == ErrorCode::Timeout && cx.node.intact_revision().is_some_and(|own| own < from) =>
             {
                 Err(error.into())
             }

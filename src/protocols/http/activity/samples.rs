@@ -74,7 +74,7 @@ impl RequestTotals {
             reads: site.total(|counters| counters.reads.load(Relaxed)),
             writes: site.total(|counters| counters.writes.load(Relaxed)),
             errors: site.total(|counters| failures().map(|code| counters.errors(code)).sum()),
-            revision: if served.has_caught_up() { served.sound_revision() } else { None },
+            revision: if served.has_caught_up() { served.intact_revision() } else { None },
         }
     }
 

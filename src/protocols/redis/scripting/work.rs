@@ -99,7 +99,7 @@ impl ScriptWork {
         };
         // A script without effects has no entry, so this is the last check of its right.
         let finish = |view: View<'_>| draft.finish(view, pending, script.number);
-        let effects = shared.served.read_sound(caller, &Instruction::BeginScript, finish)?;
+        let effects = shared.served.read_intact(caller, &Instruction::BeginScript, finish)?;
         Some(effects.and_then(|effects| effects.map_err(routine_error)).map(|effects| match effects {
             ScriptEffects::None => ScriptOutcome::Read(answer),
             ScriptEffects::Outdated => ScriptOutcome::Outdated,
@@ -150,7 +150,7 @@ impl ScriptStore for DraftStore<'_> {
 
     fn run(&mut self, instruction: &Instruction) -> Result<Result<InstructionResult, Error>, Error> {
         let run = |view: View<'_>| self.draft.run(view, self.pending, instruction);
-        match self.shared.served.read_sound(self.caller, &ScriptCommand(instruction), run) {
+        match self.shared.served.read_intact(self.caller, &ScriptCommand(instruction), run) {
             Some(Ok(result)) => result.map(Ok).map_err(routine_error),
             Some(Err(denial)) => Ok(Err(denial)),
             None => {

@@ -393,16 +393,19 @@ mod tests {
             let (bytes, ends) = written(key);
             assert_eq!(read(&bytes, key), (pages(), Ok(())));
             for at in 0..bytes.len() {
-                let sound = &pages()[..ends.iter().filter(|end| **end <= at).count()];
+                let intact = &pages()[..ends.iter().filter(|end| **end <= at).count()];
                 let (found, end) = read(&bytes[..at], key);
                 assert!(
-                    found == sound && matches!(end, Ok(()) | Err(ChangesError::Torn { .. })),
+                    found == intact && matches!(end, Ok(()) | Err(ChangesError::Torn { .. })),
                     "cut at {at}: {end:?}"
                 );
                 let mut flipped = bytes.clone();
                 flipped[at] ^= 1 << (at % 8);
                 let (found, end) = read(&flipped, key);
-                assert!(found == sound && matches!(end, Err(ChangesError::Damaged { .. })), "flipped at {at}: {end:?}");
+                assert!(
+                    found == intact && matches!(end, Err(ChangesError::Damaged { .. })),
+                    "flipped at {at}: {end:?}"
+                );
             }
         }
     }

@@ -6,7 +6,7 @@ use super::changes::{ChangesError, ChangesReader};
 use crate::encryption::Keyring;
 use crate::error::ReadError;
 
-/// Checks that the last base of `chain` is sound, and that the changes lead from it to the last file.
+/// Checks that the last base of `chain` is intact, and that the changes lead from it to the last file.
 pub fn check_since_last_base(chain: &[BackupPart], keyring: &mut Keyring) -> Result<(), ReadError> {
     let base = chain.iter().rfind(|part| part.is_base()).ok_or_else(|| without_base(chain))?;
     OpenBase::open(base, keyring)?.check()?;

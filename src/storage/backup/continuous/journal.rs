@@ -52,7 +52,7 @@ impl ChangesJournal {
         }
     }
 
-    /// Goes on after the last sound page of the newest chain. `None`: it has no readable file of changes. An error says why the
+    /// Goes on after the last intact page of the newest chain. `None`: it has no readable file of changes. An error says why the
     /// service can't use the directory.
     pub fn resume(
         directory: &Path,

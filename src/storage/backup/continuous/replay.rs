@@ -80,7 +80,7 @@ pub enum RecoveryTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayOutcome {
     Reached,
-    /// The sound changes end before the target. The state is right.
+    /// The intact changes end before the target. The state is right.
     Short,
     /// The state differs from that of the cluster. It was right at this point.
     Diverged(RestorePoint),

@@ -1,6 +1,6 @@
 //! Finds the base for a moment, and builds the state of that moment. Changes nothing on disk.
 //!
-//! The search takes the newest chain that has the moment. In it, the replay begins with the last sound base before the moment.
+//! The search takes the newest chain that has the moment. In it, the replay begins with the last intact base before the moment.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -148,7 +148,7 @@ struct PointSearch<'a> {
     before: Option<RestorePoint>,
     /// The bases after the target, the nearest last.
     later: Vec<BackupPart>,
-    /// The users at the last sound moment of each series.
+    /// The users at the last intact moment of each series.
     latest_access: BTreeMap<String, AccessSummary>,
     /// See [`ReplayPosition::highest_revision`].
     highest_revision: Revision,

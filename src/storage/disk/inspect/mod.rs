@@ -137,7 +137,7 @@ pub fn inspect(disk: &Arc<dyn Disk>, scope: Scope, on_read: &mut dyn FnMut(u64, 
 
 impl Inspection {
     /// Whether there is no damage, and none from earlier that a node still has to repair.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.damage.is_empty() && self.mark.is_none() && self.refusal.is_none()
     }
 

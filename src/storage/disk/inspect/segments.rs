@@ -142,7 +142,7 @@ impl Segments {
         row.entries = Some((first, id(run.last())));
         self.agreed.truncate(self.agreed.partition_point(|entry| entry.index < run.first));
         self.agreed.extend(records.iter().filter_map(|record| match record {
-            Salvaged::Sound(record)
+            Salvaged::Intact(record)
                 if matches!(record.kind, RecordKind::Entry(EntryKind::Members | EntryKind::Level)) =>
             {
                 record.clone().entry(run)
@@ -283,7 +283,7 @@ impl Segments {
             |id: EntryId| self.map.as_ref().is_some_and(|map| id.index > map.start().index && !map.holds(id));
         for record in batch.records {
             let (index, entry) = match record {
-                Salvaged::Sound(record) => (record.index, record.entry(&run)),
+                Salvaged::Intact(record) => (record.index, record.entry(&run)),
                 Salvaged::Lost(lost) => (lost.index, None),
             };
             let id = EntryId { index, term: run.term };

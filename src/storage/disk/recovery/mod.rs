@@ -55,7 +55,7 @@ pub struct RecoveryReport {
     pub last_term: Term,
     /// The state was loaded from a snapshot, which includes the log up to here.
     pub snapshot: Option<LogIndex>,
-    /// The damaged snapshots, if none is sound, and another node must send the state.
+    /// The damaged snapshots, if none is intact, and another node must send the state.
     pub lost_state: Vec<String>,
     pub cut: Option<Cut>,
     /// One sentence for each damaged place. If there are any, the suspect mark is on disk.
@@ -104,7 +104,7 @@ pub(super) struct Recovery {
     pub mark: Option<Mark>,
     pub recovered: Recovered,
     pub snapshots: FoundSnapshots,
-    /// `None`: there is no sound snapshot.
+    /// `None`: there is no intact snapshot.
     pub state: Option<LoadedState>,
     pub report: RecoveryReport,
 }
@@ -146,7 +146,7 @@ struct Found {
     /// `None`: there is no term file.
     slots: Option<SlotsFound>,
     mark: Option<Mark>,
-    /// The log, and the state of the newest sound snapshot. `None`: there is no log, or no term file.
+    /// The log, and the state of the newest intact snapshot. `None`: there is no log, or no term file.
     log: Option<(ScannedLog, Option<LoadedState>)>,
 }
 
@@ -207,8 +207,8 @@ pub(super) fn missing_term() -> Damage {
 /// next start can use its space.
 fn give_up_unused(disk: &dyn Disk, last: u64) -> Result<(), OpenError> {
     let segment = Segment::open(disk, last)?;
-    let is_sound = segment.header_damage.is_none();
-    if is_sound && rest_is_zero(&mut Window::new(segment, u64::MAX), SEGMENT_HEADER_BYTES)? {
+    let is_intact = segment.header_damage.is_none();
+    if is_intact && rest_is_zero(&mut Window::new(segment, u64::MAX), SEGMENT_HEADER_BYTES)? {
         remove_prepared(disk, last);
     }
     Ok(())

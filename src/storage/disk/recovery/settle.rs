@@ -236,7 +236,7 @@ impl ScannedLog {
         }
         let Segment { file, bytes, .. } = &self.active;
         if let Some((place, _)) = self.replay.map.tail() {
-            // This includes a damaged batch, because its sound records count as durable from now on.
+            // This includes a damaged batch, because its intact records count as durable from now on.
             rewrite(&**file, place.offset, place.offset + place.extent)?;
         }
         let end = if self.uncertain.is_some() { *bytes } else { (*bytes).min(offset + extent_max()) };

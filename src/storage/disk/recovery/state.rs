@@ -2,11 +2,11 @@
 //!
 //! | found | the node |
 //! |---|---|
-//! | no sound snapshot, but the whole log | applies the log from its first entry on |
-//! | a sound snapshot | loads the newest one, and applies the log after it |
-//! | a sound snapshot that ends after the log | loads it, and its log begins anew: the log has lost its end |
+//! | no intact snapshot, but the whole log | applies the log from its first entry on |
+//! | an intact snapshot | loads the newest one, and applies the log after it |
+//! | an intact snapshot that ends after the log | loads it, and its log begins anew: the log has lost its end |
 //! | a snapshot that has replaced the log, and fewer batches than it has replaced | its log begins anew after the snapshot |
-//! | no sound snapshot, and a log without its beginning | keeps its log, and gets a state from another node |
+//! | no intact snapshot, and a log without its beginning | keeps its log, and gets a state from another node |
 //! | the same, and there is no other node | does not start |
 //! | no snapshot, and a log without its beginning | does not start |
 
@@ -21,7 +21,7 @@ use crate::segment::WAL_DIR;
 use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR};
 
 impl ScannedLog {
-    /// Loads the state, and lets the log begin where the oldest snapshot ends. `None`: there is no snapshot, or no sound
+    /// Loads the state, and lets the log begin where the oldest snapshot ends. `None`: there is no snapshot, or no intact
     /// one. `load` gets the name of a snapshot and its last entry.
     pub fn load<T>(
         &mut self,
@@ -66,7 +66,7 @@ impl ScannedLog {
         Ok(state)
     }
 
-    /// No snapshot is sound. Checks that the log has a known beginning, and that another node may have the data.
+    /// No snapshot is intact. Checks that the log has a known beginning, and that another node may have the data.
     fn check_peer_can_restore(&self, has_beginning: bool, snapshots: &mut FoundSnapshots) -> Result<(), OpenError> {
         let lost = "no snapshot is sound, and the log does not go back to the first entry";
         let members = self.replay.members.last().or(snapshots.members.as_ref());

@@ -15,7 +15,7 @@ use crate::wal::WalSettings;
 
 /// The stored data of a stopped node.
 pub struct StoredLog {
-    /// The state of the newest sound snapshot. `None`: there is none, and the log goes back to the first entry.
+    /// The state of the newest intact snapshot. `None`: there is none, and the log goes back to the first entry.
     pub state: Option<LoadedState>,
     /// Reads the entries after the snapshot.
     pub reader: LogReader,

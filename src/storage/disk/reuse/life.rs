@@ -53,7 +53,7 @@ impl EarlierLife {
         }
     }
 
-    /// Reads the first sound copy in the header of segment `owner`.
+    /// Reads the first intact copy in the header of segment `owner`.
     pub fn find(header: &[u8], owner: u64) -> Option<EarlierLife> {
         let mut copies = COPY_OFFSETS.into_iter().map(|at| &header[at..at + RECORD_BYTES]);
         let record = copies.find(|record| be_u32(record, CHECKSUM) == checksum(record, owner))?;

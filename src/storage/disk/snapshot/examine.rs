@@ -21,7 +21,7 @@ pub struct ExaminedSnapshot {
     pub last: Option<EntryId>,
     /// `None`: the first chunk is damaged.
     pub about: Option<SnapshotAbout>,
-    /// The damaged copies of its head. One sound copy is enough.
+    /// The damaged copies of its head. One intact copy is enough.
     pub heads: Vec<Damage>,
     /// Why the state can't be loaded from the file.
     pub damage: Option<Damage>,

@@ -189,8 +189,8 @@ pub(in super::super) fn payload_bytes(header: &[u8]) -> Result<usize, Unreadable
 /// Checks a whole chunk, which has `length` bytes of payload, and returns its kind.
 fn check_chunk(chunk: &[u8], length: usize, number: u32) -> Result<ChunkKind, Unreadable> {
     let (written, rest) = chunk.split_at(CHUNK_HEADER_BYTES + length);
-    let is_sound = be_u32(written, 12) == chunk_checksum(written) && is_zero(rest);
-    if !is_sound && holds(Guard::ChunkChecked) {
+    let is_intact = be_u32(written, 12) == chunk_checksum(written) && is_zero(rest);
+    if !is_intact && holds(Guard::ChunkChecked) {
         return damaged(format!("chunk {number} fails its checksum"));
     }
     if be_u32(written, 4) != number {

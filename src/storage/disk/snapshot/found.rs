@@ -32,7 +32,7 @@ pub(in super::super) struct FoundSnapshots {
     headless: Vec<Damage>,
     /// Heads whose two copies differ, with the names of their files. The first copy may exist only in the cache.
     unsettled: Vec<(String, Head)>,
-    /// The last members that a snapshot names, and the index of their entry. The newest sound description counts.
+    /// The last members that a snapshot names, and the index of their entry. The newest intact description counts.
     pub members: Option<(LogIndex, Arc<Members>)>,
     /// The log still goes back to the first entry.
     log_is_whole: bool,
@@ -244,8 +244,8 @@ impl FoundSnapshots {
         true
     }
 
-    /// Loads the state from the newest snapshot that is sound, and gives up damaged ones after it. `None`: there is no
-    /// sound snapshot. `load` gets the name of a snapshot and its last entry.
+    /// Loads the state from the newest snapshot that is intact, and gives up damaged ones after it. `None`: there is no
+    /// intact snapshot. `load` gets the name of a snapshot and its last entry.
     pub fn load<T>(
         &mut self,
         mut load: impl FnMut(&str, EntryId) -> Result<T, OpenError>,
@@ -324,7 +324,7 @@ impl FoundSnapshots {
     }
 }
 
-/// Writes the two copies one after the other. So if one of them is sound before, one is sound at any moment.
+/// Writes the two copies one after the other. So if one of them is intact before, one is intact at any moment.
 fn write_head_again(disk: &dyn Disk, name: &str, head: &Head) -> io::Result<()> {
     let file = disk.open(name)?;
     HEAD_OFFSETS.iter().try_for_each(|offset| {

@@ -58,7 +58,7 @@ struct Chunks {
     reader: Mutex<(ChunkReader, u32)>,
 }
 
-/// A sound chunk.
+/// An intact chunk.
 struct DecodedChunk {
     /// Its place in the file.
     start: u64,
@@ -304,10 +304,10 @@ mod tests {
 
     #[test]
     fn threads_report_the_first_damage_of_a_file() {
-        let (_, sound) = state_and_file();
-        let mut flipped = sound.clone();
+        let (_, intact) = state_and_file();
+        let mut flipped = intact.clone();
         [1_000_000, 1_300_000, 5_000_000].into_iter().for_each(|at| flipped[at] ^= 1);
-        for (file, said) in [(&flipped[..], "chunk 4 fails its checksum"), (&sound[..3_000_000], "it ends early")] {
+        for (file, said) in [(&flipped[..], "chunk 4 fails its checksum"), (&intact[..3_000_000], "it ends early")] {
             let error = |threads| begin(file, threads).finish(&mut |_| ()).unwrap_err().to_string();
             assert!(error(0).contains(said), "{}", error(0));
             assert_eq!(error(5), error(0));

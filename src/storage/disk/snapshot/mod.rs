@@ -209,7 +209,7 @@ impl Snapshots {
 
     /// Passes the history files that nobody needs to [`Snapshots::obsolete`]. Returns whether there were any.
     pub fn drop_obsolete_history(&mut self) -> io::Result<bool> {
-        let files = self.history.lock().take_obsolete(|last| self.sound().any(|kept| kept.last() == last));
+        let files = self.history.lock().take_obsolete(|last| self.intact().any(|kept| kept.last() == last));
         if files.is_empty() {
             return Ok(false);
         }
@@ -217,9 +217,9 @@ impl Snapshots {
         sync_names(&*self.disk).map(|()| true)
     }
 
-    /// The last entry of the newest sound snapshot. `None`: there is none.
+    /// The last entry of the newest intact snapshot. `None`: there is none.
     pub fn newest(&self) -> Option<EntryId> {
-        self.sound().next_back().map(Snapshot::last)
+        self.intact().next_back().map(Snapshot::last)
     }
 
     /// Whether the start has given up a damaged snapshot, and no other one has replaced it yet.
@@ -228,20 +228,20 @@ impl Snapshots {
     }
 
     /// Ascending.
-    fn sound(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
+    fn intact(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
         self.kept.iter().filter(|kept| !self.damaged.contains(&kept.last()))
     }
 
     /// Reads what the newest snapshot contains. Also returns the size of its file and of the history files.
     pub fn describe_newest(&self) -> Result<(SnapshotAbout, u64), OpenError> {
-        let newest = self.sound().next_back().expect("the caller has seen one");
+        let newest = self.intact().next_back().expect("the caller has seen one");
         let mut reader = ChunkReader::open(&*self.disk, newest.name())?;
         Ok((read_about(&mut reader, newest.last())?, newest.bytes + self.history_bytes()))
     }
 
     /// The time at which the newest snapshot was written. `None`: there is none, or the disk does not note the time.
     pub fn newest_written_at(&self) -> Option<SystemTime> {
-        self.disk.written_at(&self.sound().next_back()?.name()).ok()?
+        self.disk.written_at(&self.intact().next_back()?.name()).ok()?
     }
 
     /// The size of everything that was ever written to the log. It grows while clients write.
@@ -255,7 +255,7 @@ impl Snapshots {
         SnapshotJob::new(self, about, state)
     }
 
-    /// Takes note of a snapshot that is durable. Returns the last entry of the sound snapshot before it. Once a majority
+    /// Takes note of a snapshot that is durable. Returns the last entry of the intact snapshot before it. Once a majority
     /// agrees with the state of the new one, the node needs neither snapshots before that entry, nor the log.
     pub fn add(&mut self, snapshot: Snapshot) -> io::Result<Option<EntryId>> {
         let before = self.newest();
@@ -273,8 +273,8 @@ impl Snapshots {
     /// The log goes back to the oldest snapshot. So those between it and the newest two are of use only to nodes that are
     /// getting one of them.
     fn thin_out(&mut self) -> io::Result<()> {
-        let oldest = self.kept.first().into_iter().chain(self.sound().next());
-        let needed = oldest.chain(self.sound().rev().take(2)).map(Snapshot::last);
+        let oldest = self.kept.first().into_iter().chain(self.intact().next());
+        let needed = oldest.chain(self.intact().rev().take(2)).map(Snapshot::last);
         let needed: BTreeSet<EntryId> = needed.chain(self.sent.values().copied()).collect();
         let has_removed = self.remove_if(|kept| !needed.contains(&kept.last()))?;
         if has_removed { sync_names(&*self.disk) } else { Ok(()) }
@@ -315,21 +315,21 @@ impl Snapshots {
         Ok(!removed.is_empty())
     }
 
-    /// Removes the snapshots that end after `sound_until`, because their state may be wrong. The log replaces them. If the log
-    /// does not go back to the first entry, the first sound snapshot stays, and the damaged ones before it: without a state,
+    /// Removes the snapshots that end after `intact_until`, because their state may be wrong. The log replaces them. If the log
+    /// does not go back to the first entry, the first intact snapshot stays, and the damaged ones before it: without a state,
     /// the log is of no use.
-    pub fn remove_after(&mut self, sound_until: LogIndex) -> io::Result<()> {
+    pub fn remove_after(&mut self, intact_until: LogIndex) -> io::Result<()> {
         self.history.lock().on_wrong_state();
         let follows_one = self.map.lock().start().index > LogIndex::ZERO;
-        let needed = self.sound().next().or(self.kept.first()).filter(|_| follows_one).map(Snapshot::last);
-        let has_removed = self.remove_if(|kept| kept.last().index > sound_until && Some(kept.last()) > needed)?;
+        let needed = self.intact().next().or(self.kept.first()).filter(|_| follows_one).map(Snapshot::last);
+        let has_removed = self.remove_if(|kept| kept.last().index > intact_until && Some(kept.last()) > needed)?;
         if has_removed { sync_names(&*self.disk) } else { Ok(()) }
     }
 
     /// Drops the snapshots before the one that ends with `last`, and then the segments that only they needed. If that one
-    /// was removed or damaged, the sound one before it stays. A start finishes an interrupted drop.
+    /// was removed or damaged, the intact one before it stays. A start finishes an interrupted drop.
     pub fn drop_before(&mut self, last: EntryId) -> io::Result<()> {
-        let Some(begins) = self.sound().rfind(|kept| kept.last() <= last).map(Snapshot::last) else { return Ok(()) };
+        let Some(begins) = self.intact().rfind(|kept| kept.last() <= last).map(Snapshot::last) else { return Ok(()) };
         let dropped: Vec<Snapshot> = self.kept.extract_if(.., |kept| kept.last() < begins).collect();
         if !dropped.is_empty() {
             self.obsolete.begin_drop()?;

@@ -20,7 +20,7 @@ use crate::error::{Damage, OpenError};
 use crate::sector::BLOCK_BYTES;
 use crate::window::unreadable;
 
-/// The damage of a file whose chunks are sound, but not its content.
+/// The damage of a file whose chunks are intact, but not its content.
 pub const WRONG_DIGEST: &str = "its records have another digest than the state had";
 
 pub(super) struct ChunkReader {
@@ -165,7 +165,7 @@ pub(super) struct Check {
     reader: ChunkReader,
     about: SnapshotAbout,
     digest: Digest,
-    /// The state is sound, and the reader is in the history of a received snapshot.
+    /// The state is intact, and the reader is in the history of a received snapshot.
     is_in_history: bool,
     history_damage: Option<Box<Damage>>,
 }
@@ -200,13 +200,13 @@ impl Check {
             }
             return Ok(Some(true));
         }
-        let is_sound = self.step_state()?;
-        if is_sound == Some(true) && self.about.level >= LEAN_STORAGE_LEVEL && self.reader.has_more() {
+        let is_intact = self.step_state()?;
+        if is_intact == Some(true) && self.about.level >= LEAN_STORAGE_LEVEL && self.reader.has_more() {
             self.reader = self.reader.beginning_at(self.reader.at);
             self.is_in_history = true;
             return Ok(None);
         }
-        Ok(is_sound)
+        Ok(is_intact)
     }
 
     fn step_state(&mut self) -> Result<Option<bool>, OpenError> {
@@ -215,13 +215,13 @@ impl Check {
             digest.add(record);
             Ok(())
         })?;
-        // The chunk is sound, so a malformed item was already wrong in memory.
+        // The chunk is intact, so a malformed item was already wrong in memory.
         if let ChunkContent::Auxiliary(items) = &read
             && items.try_for_each(|item| digest.add_item(item)).is_err()
         {
             return Ok(Some(false));
         }
-        let is_sound = || self.digest.at(self.about.revision) == self.about.digest;
-        Ok(matches!(read, ChunkContent::End { .. }).then(is_sound))
+        let is_intact = || self.digest.at(self.about.revision) == self.about.digest;
+        Ok(matches!(read, ChunkContent::End { .. }).then(is_intact))
     }
 }

@@ -40,7 +40,7 @@ pub struct Incoming {
 /// The result of a step after the last part.
 pub enum IncomingStep {
     More,
-    /// The snapshot is durable and sound. The wal can install it.
+    /// The snapshot is durable and intact. The wal can install it.
     Ready(SnapshotAbout),
     /// Its bytes are not those of a snapshot.
     Unusable(String),

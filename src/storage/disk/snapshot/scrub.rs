@@ -6,7 +6,7 @@
 //! | a chunk, or the end | the caller takes a new snapshot, and [`Snapshots::remove_damaged`] removes this one |
 //! | a history file | the caller takes a new snapshot, which writes this file's versions and all later ones from memory |
 //!
-//! A damaged snapshot stays until the node has a sound one before it, so that a start always finds the beginning of the
+//! A damaged snapshot stays until the node has an intact one before it, so that a start always finds the beginning of the
 //! log.
 
 use std::io;
@@ -85,7 +85,7 @@ impl SnapshotScrub {
         let file = reader.file;
         let mut files = snapshots.history.lock();
         // An obsolete file shrinks.
-        let has_more = if files.is_sound(file) { reader.step(&*snapshots.disk, &mut check_block) } else { Ok(false) };
+        let has_more = if files.is_intact(file) { reader.step(&*snapshots.disk, &mut check_block) } else { Ok(false) };
         if has_more != Ok(true) {
             self.history.pop();
             self.bytes_before += file.bytes;
@@ -100,11 +100,11 @@ impl SnapshotScrub {
     }
 
     fn check(&mut self, snapshot: Snapshot, mut check: Check) -> Result<(), OpenError> {
-        let is_sound = check.step()?;
+        let is_intact = check.step()?;
         if let Some(damage) = check.history_damage() {
             return Err(damage.clone().into());
         }
-        match is_sound {
+        match is_intact {
             None => self.current = Some((snapshot, check)),
             Some(true) => self.bytes_before += snapshot.bytes,
             Some(false) => return Err(Damage::new(snapshot.name(), WRONG_DIGEST).into()),
@@ -122,7 +122,7 @@ impl Snapshots {
         SnapshotScrub { waiting, current: None, history, bytes_before: 0, bytes_total }
     }
 
-    /// Writes the damaged copies of the head again, one after the other, so that a sound one stays sound. Returns a sentence
+    /// Writes the damaged copies of the head again, one after the other, so that an intact one stays intact. Returns a sentence
     /// about the damage.
     fn repair_head(&self, snapshot: Snapshot) -> io::Result<Option<String>> {
         let name = snapshot.name();
@@ -168,11 +168,11 @@ impl Snapshots {
         !self.damaged.is_empty() || self.history.lock().has_damaged()
     }
 
-    /// Removes each damaged snapshot after a sound one. A start then uses the sound one, and the log after it.
+    /// Removes each damaged snapshot after an intact one. A start then uses the intact one, and the log after it.
     pub fn remove_damaged(&mut self) -> io::Result<()> {
-        let Some(sound) = self.sound().next().map(Snapshot::last) else { return Ok(()) };
+        let Some(intact) = self.intact().next().map(Snapshot::last) else { return Ok(()) };
         let damaged = self.damaged.clone();
-        let has_removed = self.remove_if(|kept| kept.last() > sound && damaged.contains(&kept.last()))?;
+        let has_removed = self.remove_if(|kept| kept.last() > intact && damaged.contains(&kept.last()))?;
         if has_removed { sync_names(&*self.disk) } else { Ok(()) }
     }
 }

@@ -33,9 +33,9 @@ impl Snapshots {
     /// Like [`Snapshots::read`], for a part of at most `bytes_max` bytes. Whole blocks keep the receiver's writes aligned.
     pub fn read_at_most(&mut self, wanted: &SnapshotRead, bytes_max: u64) -> io::Result<Option<SnapshotPart>> {
         loop {
-            let begun = self.sound().find(|kept| kept.last() == wanted.last);
+            let begun = self.intact().find(|kept| kept.last() == wanted.last);
             let newest_until =
-                |end: LogIndex| self.sound().rfind(|kept| (wanted.at_least..=end).contains(&kept.last().index));
+                |end: LogIndex| self.intact().rfind(|kept| (wanted.at_least..=end).contains(&kept.last().index));
             let newest = newest_until(wanted.confirmed).or_else(|| newest_until(LogIndex(u64::MAX)));
             let (snapshot, offset) = match (begun, newest) {
                 (Some(begun), _) => (*begun, wanted.offset),

@@ -310,11 +310,11 @@ mod tests {
 
     #[test]
     fn the_alarm_corrupt_and_keys_of_the_v2_api_are_refused() {
-        let (sound, mut store) = (DatabaseFacts::default(), V2Store::default());
-        assert!(check_content(&sound, &store).is_ok());
+        let (intact, mut store) = (DatabaseFacts::default(), V2Store::default());
+        assert!(check_content(&intact, &store).is_ok());
         let corrupt = DatabaseFacts { has_corrupt_alarm: true, ..DatabaseFacts::default() };
         assert!(check_content(&corrupt, &store).unwrap_err().to_string().contains("CORRUPT"));
         store.keys.insert("/1/key".into());
-        assert!(check_content(&sound, &store).unwrap_err().to_string().contains("v2 API"));
+        assert!(check_content(&intact, &store).unwrap_err().to_string().contains("v2 API"));
     }
 }

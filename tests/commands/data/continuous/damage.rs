@@ -32,12 +32,12 @@ fn changes_after(site: &Site, base: &Path) -> PathBuf {
 
 /// Runs `check` while the file has changed bytes.
 fn with_changed(path: &Path, change: impl FnOnce(&mut Vec<u8>), check: impl FnOnce()) {
-    let sound = fs::read(path).unwrap();
-    let mut changed = sound.clone();
+    let intact = fs::read(path).unwrap();
+    let mut changed = intact.clone();
     change(&mut changed);
     fs::write(path, changed).unwrap();
     check();
-    fs::write(path, sound).unwrap();
+    fs::write(path, intact).unwrap();
 }
 
 #[track_caller]

@@ -32,7 +32,7 @@ fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
     let rehearsal = members[0].command_with_flags().args(stranger).output().unwrap();
     assert!(text(&rehearsal).contains("are not checked"), "{}", text(&rehearsal));
 
-    let sound = members[1].flags.clone();
+    let intact = members[1].flags.clone();
     let dialing = file_flags(["peer-client-cert-file", "peer-client-key-file", "peer-trusted-ca-file"], &first);
     let accepting = file_flags(["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"], &first);
     let without_authority = ["--peer-trusted-ca-file=", "--initial-cluster="].map(String::from).to_vec();
@@ -41,10 +41,10 @@ fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
         (accepting, "--peer-cert-file lacks the name 127.0.0.2, and peers dial"),
         (without_authority, "need --peer-trusted-ca-file"),
     ] {
-        members[1].flags = [sound.clone(), flags].concat();
+        members[1].flags = [intact.clone(), flags].concat();
         assert!(members[1].refusal().contains(expected), "{expected}");
     }
-    members[1].flags = sound;
+    members[1].flags = intact;
 
     // etcd tries each URL of a member, and a node dials only the first one.
     let urls = format!("http://{},{}", members[1].peer_address(), members[1].peer_url);

@@ -9,7 +9,7 @@ use clap::Args;
 
 use crate::Common;
 use crate::foreign::{benchmark_rate, rate};
-use crate::leader::{await_sound, leader_of};
+use crate::leader::{await_intact, leader_of};
 use crate::operation::Turns;
 use crate::page::markdown::table;
 use crate::systems::{Running, System};
@@ -121,7 +121,7 @@ fn failover_row(cluster: &mut Running, times: u32) -> io::Result<String> {
 }
 
 fn failover_ms(cluster: &mut Running) -> io::Result<f64> {
-    await_sound(cluster)?;
+    await_intact(cluster)?;
     write_by_any(&cluster.addresses)?;
     let leader = leader_of(cluster)?;
     let begun = Instant::now();

@@ -159,13 +159,13 @@ fn one_member_without_memory_stops_the_growth_whatever_the_budget_says() {
     let why = refusal(&mut rig, Request::Write(put("c", 128))).expect("node 5 has no memory");
     assert!(why.starts_with("the memory of node 5 is nearly full, and only writes that add no data"), "{why}");
     assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("b")));
-    assert!(!rig.replica.is_sound());
+    assert!(!rig.replica.is_healthy());
     commit(&mut rig);
     assert!(is_taken(&mut rig, put("c", 128)), "the delete made room");
     report(&mut rig, 5, Space::Exhausted);
     assert!(!is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("a")));
     report(&mut rig, 5, Space::Plenty);
-    assert!(is_taken(&mut rig, put("d", 128)) && rig.replica.is_sound());
+    assert!(is_taken(&mut rig, put("d", 128)) && rig.replica.is_healthy());
 }
 
 #[test]

@@ -12,16 +12,16 @@ use raftkv_api::access::{Caller, Home, Need, Permission, Privilege, Right};
 use raftkv_interthread::SharedState;
 
 pub(super) fn withhold(list: &mut SlowList, shared: &SharedState, caller: Caller) {
-    let is_sound = shared.served.sound_revision().is_some();
+    let is_intact = shared.served.intact_revision().is_some();
     let store = shared.served.store();
     let authorizer = store.view().authorizer(caller);
-    let has = |right: Right<'_>| is_sound && authorizer.enforce(&Need { operation: "see", right }).is_ok();
+    let has = |right: Right<'_>| is_intact && authorizer.enforce(&Need { operation: "see", right }).is_ok();
     let home = authorizer.rights().map_or_else(Home::default, |rights| rights.home.clone());
     let is_root = authorizer.decide(&Need { operation: "see", right: Right::Privilege(Privilege::Root) }).is_ok();
     let sees_all_users = is_root || (!authorizer.is_enforcing() && home.is_none());
     let may_see = |user: Option<&String>| {
         let is_own = authorizer.rights().is_some_and(|rights| user == Some(&rights.user));
-        is_sound && (sees_all_users || is_own)
+        is_intact && (sees_all_users || is_own)
     };
     for share in &mut list.shares {
         if !may_see(share.user.as_ref()) {

@@ -56,7 +56,7 @@ pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
     said.max(if is_safe { Exit::Done } else { Exit::Refused })
 }
 
-/// Whether a majority of the voters is sound without node `id`, and has the log up to `goal`.
+/// Whether a majority of the voters is intact without node `id`, and has the log up to `goal`.
 fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let Some(member) = list.members.iter().find(|member| member.id == id) else {
         let ids: Vec<String> = list.members.iter().map(|member| member.id.to_string()).collect();
@@ -78,8 +78,8 @@ fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
             counted(count as u64, "voter", "voters")
         ));
     }
-    let (sound, broken): (Vec<_>, Vec<_>) = others.partition(|member| member.problem.is_empty());
-    let (ready, late): (Vec<_>, Vec<_>) = sound.into_iter().partition(|member| member.matched >= goal);
+    let (intact, broken): (Vec<_>, Vec<_>) = others.partition(|member| member.problem.is_empty());
+    let (ready, late): (Vec<_>, Vec<_>) = intact.into_iter().partition(|member| member.matched >= goal);
     if ready.len() >= needed {
         let ids: Vec<String> = ready.iter().map(|member| member.id.to_string()).collect();
         return StopSafety::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_can_be_stopped_if_the_others_are_a_sound_majority() {
+    fn a_node_can_be_stopped_if_the_others_are_an_intact_majority() {
         let safe = "node 2 can be stopped: nodes 1 and 3 go on with all data";
         assert_eq!(judged(&list(&[9, 4, 9]), 2), StopSafety::Safe(safe.to_string()));
         let late = "keep node 2 running: node 3 still lacks 5 log entries";

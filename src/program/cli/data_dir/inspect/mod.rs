@@ -99,7 +99,7 @@ fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
         None if args.json => emit_json(&json(&found)),
         None => emit(text(&found).as_bytes()),
     };
-    Ok(printed.max(if found.is_sound() { Exit::Done } else { Exit::Refused }))
+    Ok(printed.max(if found.is_intact() { Exit::Done } else { Exit::Refused }))
 }
 
 // ---- the directory as a whole --------------------------------------------------------------------------------
@@ -142,7 +142,7 @@ fn remarks(found: &Inspection) -> Vec<String> {
             format!("a node does not start on this directory, because of {}: {}", damage.file, damage.way_out)
         }
         Some(why) => format!("a node does not start on this directory: {why}"),
-        None if found.is_sound() => "no damage".to_string(),
+        None if found.is_intact() => "no damage".to_string(),
         None => "a node starts on this directory, and repairs the damage as far as it can".to_string(),
     });
     remarks

@@ -257,7 +257,7 @@ fn impossible_numbers_of_a_sealed_meta_page_are_refused() {
 }
 
 #[test]
-fn any_flipped_bit_is_refused_or_gives_a_sound_image() {
+fn any_flipped_bit_is_refused_or_gives_an_intact_image() {
     let mut file = small_file();
     for at in (0..file.len()).filter(|at| at % PAGE_BYTES < 256) {
         file[at] ^= 1 << (at % 8);

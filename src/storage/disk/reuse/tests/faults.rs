@@ -34,11 +34,11 @@ fn overwrite(mark: SectorMark, sectors: usize) -> Overwrite {
 /// The log ends with `last`, and also survives another batch and a loss of power.
 fn check_start(disk: &MemoryDisk, last: LogIndex, what: &str) {
     let mut log = TestLog::open(disk.attach());
-    log.assert_sound(last, what);
+    log.assert_intact(last, what);
     log.append(1).unwrap();
     disk.crash();
     let mut log = TestLog::open(disk.attach());
-    log.assert_sound(last.next(), what);
+    log.assert_intact(last.next(), what);
     assert_eq!(log.opened.report.cut, None, "{what}");
 }
 
@@ -184,7 +184,7 @@ fn older_lives_in_the_unused_end_of_a_segment_are_no_damage() {
     let mut log = TestLog::after_rounds(disk.attach(), 4);
     for round in 0..12 {
         log.append(9).and_then(|()| log.prepare()).and_then(|()| log.snapshot()).unwrap();
-        assert!(inspect(&disk.attach(), Scope::All, &mut |_, _| {}).unwrap().is_sound(), "round {round}");
+        assert!(inspect(&disk.attach(), Scope::All, &mut |_, _| {}).unwrap().is_intact(), "round {round}");
         check_start(&disk.fork(), log.last(), &format!("round {round}"));
     }
     assert!(log.is_last_segment_reused());

@@ -131,7 +131,7 @@ impl TestLog {
     }
 
     /// Neither the start nor the scrub finds damage, and the reader reaches the log's end at `last`.
-    fn assert_sound(&mut self, last: LogIndex, what: &str) {
+    fn assert_intact(&mut self, last: LogIndex, what: &str) {
         assert!(!self.is_suspect(), "{what}: {:?}", self.opened.report);
         let entries = self.opened.reader.read(LogIndex(1), LogIndex(u64::MAX), usize::MAX).unwrap();
         assert_eq!(entries.last().map(|entry| entry.index), Some(last), "{what}");

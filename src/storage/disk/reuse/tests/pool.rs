@@ -125,5 +125,5 @@ fn a_check_that_hurries_leaves_no_damage() {
     assert!(job.is_hurried());
     while job.step(&*log.disk, Pace::WithRests).unwrap().is_none() {}
     assert!(log.is_last_segment_reused());
-    TestLog::open(log.disk.clone()).assert_sound(log.last(), "after the hurry");
+    TestLog::open(log.disk.clone()).assert_intact(log.last(), "after the hurry");
 }

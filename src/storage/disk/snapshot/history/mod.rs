@@ -102,7 +102,7 @@ pub(crate) struct HistoryFiles {
     /// The files that other nodes get after each snapshot. They stay as long as the snapshot, so that the bytes of a transfer
     /// don't change.
     sent: BTreeMap<EntryId, Vec<HistoryFile>>,
-    /// Damage or a full disk has left versions of the newest snapshot without a sound file.
+    /// Damage or a full disk has left versions of the newest snapshot without an intact file.
     is_incomplete: bool,
     /// The size of the files that the newest snapshot has added. `None`: that snapshot's own file holds the history.
     added_bytes: Option<u64>,
@@ -131,7 +131,7 @@ impl HistoryFiles {
     }
 
     /// Whether the file is live, and has no known damage.
-    pub fn is_sound(&self, file: HistoryFile) -> bool {
+    pub fn is_intact(&self, file: HistoryFile) -> bool {
         self.files.contains(&(file, FileState::Verified)) || self.files.contains(&(file, FileState::Unverified))
     }
 
@@ -163,7 +163,7 @@ impl HistoryFiles {
 
     /// Takes note of damage. Returns a sentence about it, unless it was known or the file is obsolete.
     pub fn on_damaged(&mut self, damaged: HistoryFile, damage: &Damage) -> Option<String> {
-        if !self.is_sound(damaged) {
+        if !self.is_intact(damaged) {
             return None;
         }
         self.set_state(FileState::Damaged, |file, _| file == damaged);
@@ -225,7 +225,7 @@ impl HistoryFiles {
         self.is_incomplete = self.has_damaged();
     }
 
-    /// The full disk has refused the new files. The sound files stay, so that a repair can build on them.
+    /// The full disk has refused the new files. The intact files stay, so that a repair can build on them.
     fn on_given_up(&mut self) {
         self.set_state(FileState::Obsolete, |_, state| state == FileState::Damaged);
         self.is_incomplete = true;

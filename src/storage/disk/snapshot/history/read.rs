@@ -21,7 +21,7 @@ pub(in crate::snapshot) fn check_block(block: &[u8]) -> Result<(), BadRecord> {
 /// Passes the blocks of the next chunk to `on_block`. Returns whether another chunk follows.
 pub(in crate::snapshot) fn read_blocks(chunks: &mut ChunkReader, on_block: OnBlock<'_>) -> Result<bool, Damage> {
     let start = chunks.at();
-    let is_sound = match chunks.next(|_| Ok(())) {
+    let is_intact = match chunks.next(|_| Ok(())) {
         // Any other item would change the state's digest.
         Ok(ChunkContent::Auxiliary(items)) => items
             .try_for_each(
@@ -36,7 +36,7 @@ pub(in crate::snapshot) fn read_blocks(chunks: &mut ChunkReader, on_block: OnBlo
         Err(OpenError::Damaged(damage)) => return Err(damage),
         Err(error) => return Err(Damage::at(chunks.name(), start, error.to_string())),
     };
-    if is_sound { Ok(true) } else { Err(Damage::at(chunks.name(), start, NO_BLOCKS)) }
+    if is_intact { Ok(true) } else { Err(Damage::at(chunks.name(), start, NO_BLOCKS)) }
 }
 
 /// Reads one history file in steps. The first step opens the file.

@@ -219,8 +219,8 @@ fn frequent_snapshots_make_a_bounded_number_of_small_files() {
 fn each_flipped_bit_is_found() {
     let node = Node::with_files(1);
     let (file, disk) = (node.files()[0], node.disk.attach());
-    let sound = node.disk.contents(&file.name()).unwrap();
-    for (offset, byte) in sound.iter().enumerate() {
+    let intact = node.disk.contents(&file.name()).unwrap();
+    for (offset, byte) in intact.iter().enumerate() {
         // One bit of each byte is enough for the zeros after a chunk.
         let bits = if offset % 4096 < 512 { 0..8 } else { offset % 8..offset % 8 + 1 };
         for bit in bits {
@@ -256,10 +256,10 @@ fn damage_at_a_start_costs_only_the_history_up_to_the_damaged_file() {
             let warnings = started.log.report.warnings.join("\n");
             assert_eq!(
                 warnings.contains(&format!("begins at revision {}", file.until)),
-                !found.is_sound(),
+                !found.is_intact(),
                 "{warnings}"
             );
-            assert_eq!(warnings.contains(&file.name()), !found.is_sound(), "{warnings}");
+            assert_eq!(warnings.contains(&file.name()), !found.is_intact(), "{warnings}");
             started.put(10, 16).snapshot().unwrap();
             assert_eq!((started.scrub(), started.restarted().history()), (vec![], (file.until.0, 40)));
         }

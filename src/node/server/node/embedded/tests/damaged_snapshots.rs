@@ -65,7 +65,7 @@ impl Rig {
         (done.scrub.damaged - before.scrub.damaged, done)
     }
 
-    /// Checks that both snapshots are sound, and that a start finds all data.
+    /// Checks that both snapshots are intact, and that a start finds all data.
     fn check(&mut self, case: &str) {
         self.wait_for("a replacement", |status| status.problems.is_empty() && self.snapshots().len() == 2);
         assert_eq!(self.scrub(), 0, "{case}");
@@ -106,7 +106,7 @@ fn a_damaged_newest_snapshot_is_replaced_at_once() {
 }
 
 #[test]
-fn a_client_that_asks_for_a_snapshot_gets_a_sound_one_though_nothing_has_changed() {
+fn a_client_that_asks_for_a_snapshot_gets_an_intact_one_though_nothing_has_changed() {
     let mut rig = Rig::start();
     let newest = rig.snapshots()[1].clone();
     for (place, offset) in chunks(rig.disk.contents(&newest).unwrap().len()) {
@@ -142,9 +142,9 @@ fn a_damaged_head_is_written_again() {
     let mut rig = Rig::start();
     for name in rig.snapshots() {
         for copies in [&[0][..], &[BLOCK], &[0, BLOCK]] {
-            let sound = rig.disk.contents(&name);
+            let intact = rig.disk.contents(&name);
             copies.iter().for_each(|copy| damage(&rig.disk, &name, copy + 33));
-            assert_eq!((rig.scrub(), rig.disk.contents(&name) == sound), (1, true), "{name} {copies:?}");
+            assert_eq!((rig.scrub(), rig.disk.contents(&name) == intact), (1, true), "{name} {copies:?}");
         }
     }
     rig.check("the head");
