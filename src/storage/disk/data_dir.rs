@@ -27,7 +27,7 @@ use super::error::OpenError;
 use super::etcd_directory::{checked_node_folder, has_flat_fence, node_folder};
 pub use super::identity::Wanted;
 use super::identity::{IDENTITY_FILE, Identity, IdentityFile};
-use super::lock::{LOCK_FILE, LockState, lock};
+use super::lock::{DirectoryLock, LOCK_FILE, LockState, lock};
 use super::real::{RealDisk, sync_directory};
 use super::recovery::ReadSoFar;
 use super::segment::{WAL_DIR, sequence_of};
@@ -49,7 +49,7 @@ pub struct DataDir {
     warnings: Vec<String>,
     /// Its path, if it is in a file system.
     path: Option<PathBuf>,
-    _lock: Option<File>,
+    _lock: Option<DirectoryLock>,
 }
 
 impl DataDir {

@@ -11,8 +11,20 @@ use super::error::OpenError;
 
 pub(super) const LOCK_FILE: &str = "lock";
 
+/// Holds the lock of a data directory until it is dropped.
+#[derive(Debug)]
+pub(super) struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    /// Closing the file is not enough. A child process that another thread is starting shares the file until it calls `exec`,
+    /// and would hold the lock for that time.
+    fn drop(&mut self) {
+        let _ = rustix::fs::flock(&self.0, rustix::fs::FlockOperation::Unlock);
+    }
+}
+
 /// Allows one node for each directory. The kernel releases the lock when the process ends, however it ends.
-pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
+pub(super) fn lock(path: &Path) -> Result<DirectoryLock, OpenError> {
     let path = path.join(LOCK_FILE);
     let failed = |doing, error| file_error(doing, path.display().to_string(), error);
     let mut options = OpenOptions::new();
@@ -28,7 +40,7 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
         Err(error) if is_full(&error) => drop(file.set_len(0)),
         noted => noted.map_err(|error| failed("write", error))?,
     }
-    Ok(file)
+    Ok(DirectoryLock(file))
 }
 
 /// Overwrites the old process id before it shortens the file. On a full disk, an emptied file may not get its block
@@ -74,4 +86,19 @@ fn locked_by(file: &mut File, path: &Path) -> OpenError {
         path.parent().unwrap_or(path).display(),
         holder(file)
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_copy_of_its_descriptor_is_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let held = lock(directory.path()).unwrap();
+        let _inherited = held.0.try_clone().unwrap();
+        assert!(lock(directory.path()).is_err());
+        drop(held);
+        lock(directory.path()).unwrap();
+    }
 }

@@ -12,7 +12,6 @@
 //! The files are not made beside the directory, because the directory can be a volume of its own, and the user may have no
 //! right to write beside it.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +19,7 @@ use crate::data_dir::{UNFINISHED_RESTORE, create_directory, is_harmless};
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::identity::IDENTITY_FILE;
-use crate::lock::{LOCK_FILE, lock};
+use crate::lock::{DirectoryLock, LOCK_FILE, lock};
 use crate::real::{RealDisk, sync_directory};
 use crate::segment::WAL_DIR;
 use crate::slots::TERM_FILE;
@@ -35,7 +34,7 @@ pub struct NewDirectory {
     /// The directories that were made for it, the deepest first.
     created: Vec<PathBuf>,
     /// Held while the directory belongs to this value.
-    lock: Option<File>,
+    lock: Option<DirectoryLock>,
     is_complete: bool,
 }
 

@@ -12,7 +12,6 @@
 //!
 //! So an identity beside the folder `recovered` is the old one as long as that folder has an identity, too.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -28,7 +27,7 @@ use crate::etcd_directory::checked_node_folder;
 use crate::identity::{IDENTITY_FILE, Identity};
 use crate::inspect::StoppedDir;
 use crate::last_backup::BACKUP_FILE;
-use crate::lock::{LOCK_FILE, lock};
+use crate::lock::{DirectoryLock, LOCK_FILE, lock};
 use crate::mark::SUSPECT_FILE;
 use crate::read_only::ReadOnlyDisk;
 use crate::real::sync_directory;
@@ -44,7 +43,7 @@ pub(super) const OLD_FILES: &str = "before-recovery-";
 /// The data directory of a stopped node. No node can start on it before this value is dropped.
 pub struct ReplacedDirectory {
     path: PathBuf,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl ReplacedDirectory {
