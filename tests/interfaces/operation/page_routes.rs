@@ -159,6 +159,12 @@ fn a_follower_reports_elections_outages_restarts_and_changes_of_members() {
     site.cluster.make_leader(2);
     await_event(&site, "started", 1);
     await_event(&site, "leader_elected", 2);
+    // A follower notices that another follower hangs when its fitness reports stop. The first report shows as a round trip.
+    eventually("a report of node 3", || {
+        let metrics = site.succeed(&format!("curl '{}/metrics'", site.http(1)));
+        let count = "etcd_network_peer_round_trip_time_seconds_count{To=\"3\"} ";
+        metrics.lines().filter_map(|line| line.strip_prefix(count)).any(|round_trips| round_trips != "0")
+    });
     site.cluster.signal(3, Signal::STOP);
     await_down(&site, json!([3]));
     site.cluster.kill(3);
