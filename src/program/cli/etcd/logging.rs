@@ -15,8 +15,8 @@ use serde_json::json;
 use super::flags::Flags;
 use super::node_options::translate;
 use crate::node::filtered_logger;
+use crate::node::log_file::check_writable;
 use crate::output::complain;
-use crate::output::destination::check_writable;
 
 #[derive(Clone, Copy)]
 enum LogFormat {

@@ -13,8 +13,8 @@ use raftkv_workers::scripts::NewInterpreter;
 
 use super::args::on_or_off;
 use super::audit_log::AuditLog;
+use super::log_file::check_writable;
 use crate::input::secrets;
-use crate::output::destination::check_writable;
 
 const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
 

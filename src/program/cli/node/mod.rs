@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `args`, `access_args`, `http_args`, `memory_args` | the options of a node |
 //! | `audit_log` | writes the file of `--audit-log` |
+//! | `log_file` | checks the path of a log, before the node opens it |
 //! | `config` | the options from variables and a file; `raftkv config` |
 //! | `service_manager` | the notices for systemd |
 //! | `signals` | how a node reacts to signals |
@@ -17,6 +18,7 @@ pub mod config;
 pub(crate) mod http_args;
 #[cfg(target_os = "linux")]
 mod huge_pages;
+pub(crate) mod log_file;
 pub(crate) mod memory_args;
 mod service_manager;
 pub(crate) mod signals;

@@ -147,12 +147,3 @@ fn names_descriptor(path: &Path) -> bool {
     let mut folders = chain.filter_map(|path| folder_of(&path).canonicalize().ok());
     folders.any(|folder| folder == Path::new("/dev/fd") || (folder.starts_with("/proc") && folder.ends_with("fd")))
 }
-
-/// Checks that this process could append to the file, or create it. Opens nothing, because the reader of a pipe would see its end.
-pub fn check_writable(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Err(rustix::io::Errno::ISDIR.into());
-    }
-    let folder = path.parent().unwrap_or(path).join(".");
-    Ok(rustix::fs::access(if path.exists() { path } else { &folder }, rustix::fs::Access::WRITE_OK)?)
-}
