@@ -2,8 +2,10 @@
 
 use std::fmt::{self, Display};
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 
@@ -12,16 +14,45 @@ use super::listed_serials::ListedSerials;
 use super::pem::{Block, BlockKind, pem_blocks, pem_text};
 use crate::limits::TLS_FILE_BYTES_MAX;
 
-/// Why certificates can't be used. The sentence names the file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct CertificateError(String);
+/// Why certificates can't be used. The sentence names the file. If the file can't be read, the source is the system's error.
+#[derive(Clone, Debug)]
+pub struct CertificateError {
+    sentence: String,
+    /// The wrappers keep this released type `Clone` and unwind safe, which `io::Error` is not.
+    source: Option<Arc<AssertUnwindSafe<io::Error>>>,
+}
 
 impl CertificateError {
-    pub(super) fn new(place: impl Display, why: impl Display) -> CertificateError {
-        CertificateError(format!("{place}: {why}"))
+    pub(super) fn new(location: impl Display, why: impl Display) -> CertificateError {
+        CertificateError { sentence: format!("{location}: {why}"), source: None }
+    }
+
+    fn unreadable(path: &Path, source: io::Error) -> CertificateError {
+        let error = CertificateError::new(path.display(), &source);
+        CertificateError { source: Some(Arc::new(AssertUnwindSafe(source))), ..error }
     }
 }
+
+impl Display for CertificateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.sentence)
+    }
+}
+
+impl std::error::Error for CertificateError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.source.as_ref()?.0)
+    }
+}
+
+/// The sentence contains the text of the source.
+impl PartialEq for CertificateError {
+    fn eq(&self, other: &CertificateError) -> bool {
+        self.sentence == other.sentence
+    }
+}
+
+impl Eq for CertificateError {}
 
 /// The PEM files of a client or a node.
 #[derive(Clone, Debug)]
@@ -152,10 +183,11 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     let is_body = |text: &str| {
         text.len() >= 64 && ["MI", "MH", "MC4C"].iter().any(|start| text.starts_with(start)) && is_base64(text)
     };
-    match (is_content || name.split('=').any(is_body)) && holds(Guard::SecretHidden) {
-        true => Err(CertificateError("the content of a PEM file stands in place of its name; name the file".into())),
-        false => Ok(()),
+    if (is_content || name.split('=').any(is_body)) && holds(Guard::SecretHidden) {
+        let sentence = "the content of a PEM file stands in place of its name; name the file".to_string();
+        return Err(CertificateError { sentence, source: None });
     }
+    Ok(())
 }
 
 #[derive(Clone, PartialEq)]
@@ -209,7 +241,7 @@ impl PemFile {
         let mut file = PemFile { path: path.to_path_buf(), content: Vec::new() };
         let read =
             File::open(path).and_then(|opened| opened.take(TLS_FILE_BYTES_MAX + 1).read_to_end(&mut file.content));
-        if read.map_err(|error| file.error(error))? as u64 > TLS_FILE_BYTES_MAX {
+        if read.map_err(|source| CertificateError::unreadable(path, source))? as u64 > TLS_FILE_BYTES_MAX {
             return Err(file.error(format_args!("it has more than {} MiB", TLS_FILE_BYTES_MAX >> 20)));
         }
         Ok(file)
@@ -232,5 +264,26 @@ impl PemFile {
 
     pub fn error(&self, why: impl Display) -> CertificateError {
         CertificateError::new(self.path.display(), why)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    use super::*;
+
+    fn kind_of_source(
+        error: &(impl Error + Clone + Eq + Send + Sync + UnwindSafe + RefUnwindSafe),
+    ) -> Option<io::ErrorKind> {
+        error.source()?.downcast_ref::<io::Error>().map(io::Error::kind)
+    }
+
+    #[test]
+    fn the_error_for_a_missing_file_keeps_its_source() {
+        let error = PemFile::read(Path::new("absent/ca.pem")).unwrap_err();
+        assert!(error.to_string().starts_with("absent/ca.pem: No such file"), "{error}");
+        assert_eq!(kind_of_source(&error), Some(io::ErrorKind::NotFound));
     }
 }
