@@ -172,9 +172,9 @@ impl Raft {
     /// Reports whether this node still counts, because new entries may have changed the members.
     fn announce_membership(&mut self, out: &mut Outputs) {
         let why = match self.role() {
-            Role::Uncounted => {
-                self.why_uncounted().unwrap_or_else(|| "it has not caught up with the log yet".to_string())
-            }
+            Role::Uncounted => self
+                .why_uncounted(self.option_names)
+                .unwrap_or_else(|| "it has not caught up with the log yet".to_string()),
             _ => "the cluster counts it again".to_string(),
         };
         self.announce(why, out);

@@ -126,7 +126,7 @@ use membership::Membership;
 pub use message::{Body, Message};
 pub use raftkv_base::EntryId;
 use raftkv_base::guard::asserting;
-use raftkv_base::{HardState, InstanceId, LogIndex, Members, Moment, NodeId, Random, Role, Space, Term};
+use raftkv_base::{HardState, InstanceId, LogIndex, Members, Moment, NodeId, OptionNames, Random, Role, Space, Term};
 use read_index::ReadIndexRequests;
 use repair::Repair;
 pub use repair::{Absence, Barrier, Health};
@@ -186,6 +186,8 @@ pub struct Raft {
     /// The time at which this node last gave up the lead because other nodes had more space.
     handed_over_at: Option<Moment>,
     announced: (Role, Term, Option<NodeId>),
+    /// See [`Raft::naming_options`].
+    option_names: OptionNames,
 }
 
 /// The role of this node, with the state that only this role needs.
@@ -271,6 +273,7 @@ impl Raft {
             space: Space::Plenty,
             memory: Space::Plenty,
             handed_over_at: None,
+            option_names: OptionNames::OF_NODE,
         };
         #[cfg(feature = "mutants")]
         raft.mutant_commit_recovered_log();
@@ -280,6 +283,11 @@ impl Raft {
         }
         invariants::check(&raft);
         raft
+    }
+
+    /// The reason of each [`RoleChange`] calls options by these names.
+    pub fn naming_options(self, option_names: OptionNames) -> Raft {
+        Raft { option_names, ..self }
     }
 
     /// Handles one input at `now`, and appends the resulting requests to `out`.
@@ -352,11 +360,11 @@ impl Raft {
     }
 
     /// Why this node counts in no quorum. `None` if it counts, or if the entries that it still lacks may make it count.
-    pub fn why_uncounted(&self) -> Option<String> {
+    pub fn why_uncounted(&self, names: OptionNames) -> Option<String> {
         match self.removed_at() {
-            Some(at) => Some(self.membership.why_removed(at)),
+            Some(at) => Some(self.membership.why_removed(at, names)),
             None if self.log.last_index() < self.leader_commit => None,
-            None => self.membership.why_foreign_instance(),
+            None => self.membership.why_foreign_instance(names),
         }
     }
 

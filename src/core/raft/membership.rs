@@ -9,7 +9,7 @@ use std::iter;
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId, NodeOption, OptionNames};
 
 use super::Config;
 
@@ -210,24 +210,26 @@ impl Membership {
         members
     }
 
-    pub fn why_removed(&self, at: LogIndex) -> String {
+    pub fn why_removed(&self, at: LogIndex, names: OptionNames) -> String {
         format!(
             "the cluster has removed node {id} with log entry {at}: it gets no data, and serves nobody. Stop it. To bring it \
-             back, start it with an empty directory and --join; with TLS, it needs a new id and certificate",
-            id = self.id
+             back, start it with an empty directory and {join}; with TLS, it needs a new id and certificate",
+            id = self.id,
+            join = names.of(NodeOption::Join)
         )
     }
 
     /// Why this node counts in no quorum, and what the operator can do. `None`: the log names no other directory for this
     /// node. A new node is in that state until it has the entry that names its directory.
-    pub fn why_foreign_instance(&self) -> Option<String> {
+    pub fn why_foreign_instance(&self, names: OptionNames) -> Option<String> {
         let recorded = self.history.last()?.1.get(self.id)?.instance.filter(|recorded| *recorded != self.instance)?;
         let (id, own) = (self.id, self.instance);
+        let join = names.of(NodeOption::Join);
         Some(format!(
             "the cluster knows node {id} by data directory {recorded}, but this is directory {own}: the node follows \
              the leader, but counts in no quorum; start it with its previous directory, not with an older copy of it. If \
              that directory is lost for good, run raftkv member remove {id}, and start the node with an empty directory \
-             and --join; with TLS, it then needs a new id and certificate"
+             and {join}; with TLS, it then needs a new id and certificate"
         ))
     }
 }

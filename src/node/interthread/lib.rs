@@ -39,6 +39,8 @@ pub struct SharedState {
     pub served: reads::Served,
     pub status: status::NodeStatus,
     pub call_limits: call_limits::CallLimits,
+    /// The names by which the node's log calls its options.
+    pub option_names: raftkv_base::OptionNames,
     pub light_writers: light_writers::LightWriters,
     pub watch_index: watch_index::WatchIndex,
     pub subscribers: subscribers::SubscriberInterest,

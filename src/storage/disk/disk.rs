@@ -103,10 +103,17 @@ struct FileError {
 
 /// An operating error, with the data directory that it concerns.
 #[derive(Debug, thiserror::Error)]
-#[error("data directory {directory}: {source}")]
-struct DirectoryError {
+#[error("{}", self.with_cause(source))]
+pub(super) struct DirectoryError {
     directory: String,
-    source: io::Error,
+    pub source: io::Error,
+}
+
+impl DirectoryError {
+    /// The message, with `cause` as the wording of the source.
+    pub fn with_cause(&self, cause: impl std::fmt::Display) -> String {
+        format!("data directory {}: {cause}", self.directory)
+    }
 }
 
 /// Adds the data directory to an error. The kind stays the same, and the original error becomes the source.

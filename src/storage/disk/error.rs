@@ -1,12 +1,14 @@
 //! Why storage does not open, and why it stops. Damage is never repaired silently. Damage that can't be repaired ends
-//! the start, and the error names the place.
+//! the start, and the error names its location.
 
 use std::path::Path;
 use std::{fmt, io};
 
-use raftkv_base::LogIndex;
+use raftkv_base::options::Advice;
+use raftkv_base::{LogIndex, NodeOption, OptionNames, Worded, mebibytes};
 
-use super::disk::directory_error;
+use super::disk::{DirectoryError, directory_error};
+use super::limits::DISK_LOW_WATER_BYTES;
 
 /// Why a data directory or its log does not open.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,53 @@ impl OpenError {
     }
 }
 
+impl Worded for OpenError {
+    fn worded(&self, names: OptionNames) -> String {
+        match self {
+            OpenError::Configuration(sentence) => sentence.clone(),
+            OpenError::Damaged(damage) => damage.worded(names),
+            OpenError::Io(error) => word_io_error(error, names),
+        }
+    }
+}
+
+/// Only [`NoSpaceForLog`] names an option. It may be wrapped in the error of its directory.
+fn word_io_error(error: &io::Error, names: OptionNames) -> String {
+    let Some(inner) = error.get_ref() else { return error.to_string() };
+    if let Some(in_directory) = inner.downcast_ref::<DirectoryError>() {
+        return in_directory.with_cause(word_io_error(&in_directory.source, names));
+    }
+    inner.downcast_ref::<NoSpaceForLog>().map_or_else(|| error.to_string(), |no_space| no_space.worded(names))
+}
+
+/// The disk refused the first segment of a new log. Without that segment, the node can write nothing to its log.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.worded(OptionNames::OF_NODE))]
+pub(super) struct NoSpaceForLog {
+    pub segment_bytes: u64,
+    pub source: io::Error,
+}
+
+impl Worded for NoSpaceForLog {
+    fn worded(&self, names: OptionNames) -> String {
+        let first = mebibytes(self.segment_bytes);
+        let further = mebibytes(self.segment_bytes + DISK_LOW_WATER_BYTES);
+        format!(
+            "{}; a new log begins with a segment of {first}, and needs {further} free for each later one: make \
+             room, give the node a directory on a larger file system, or choose smaller segments ({})",
+            self.source,
+            names.of(NodeOption::SegmentMib)
+        )
+    }
+}
+
+/// The kind stays that of the full disk.
+impl From<NoSpaceForLog> for io::Error {
+    fn from(error: NoSpaceForLog) -> io::Error {
+        io::Error::new(error.source.kind(), error)
+    }
+}
+
 impl From<OpenError> for io::Error {
     fn from(error: OpenError) -> io::Error {
         match error {
@@ -54,7 +103,7 @@ impl From<OpenError> for io::Error {
     }
 }
 
-/// The place and the kind of damage. The message also gives the way out.
+/// The location and the kind of damage. The message also gives the way out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Damage {
     /// Relative to the data directory, until [`OpenError::in_directory`].
@@ -66,31 +115,38 @@ pub struct Damage {
     /// The damage, as a sentence without a full stop.
     pub what: String,
     /// Advice for the operator if the damage ends a start.
-    pub way_out: &'static str,
+    pub way_out: &'static Advice,
 }
 
 /// The advice for most damage that ends a start, because it is unknown what the directory once held. Two obvious
 /// remedies are wrong. An older copy has the same instance id, and would vote again although it has forgotten what it
 /// acknowledged. An empty directory is another instance, which does not count until the cluster has removed the old one.
-const WAY_OUT: &str = "nothing was changed; if the cluster has other nodes, leave this node down: they continue as long as \
-                       they are a majority, and raftkv member replace gives it a successor; never put back an older copy of \
-                       its directory, because it has forgotten what this node acknowledged; if this node is alone, restore a \
-                       backup (raftkv restore), or put back a copy of the whole directory";
+const WAY_OUT: &Advice = &Advice::plain(
+    "nothing was changed; if the cluster has other nodes, leave this node down: they continue as long as they are a \
+     majority, and raftkv member replace gives it a successor; never put back an older copy of its directory, because \
+     it has forgotten what this node acknowledged; if this node is alone, restore a backup (raftkv restore), or put \
+     back a copy of the whole directory",
+);
 
-pub(super) const FOREIGN_SNAPSHOT: &str =
-    "nothing was changed; remove the file if you put it there; otherwise leave this node down, and keep its directory";
+pub(super) const FOREIGN_SNAPSHOT: &Advice = &Advice::plain(
+    "nothing was changed; remove the file if you put it there; otherwise leave this node down, and keep its directory",
+);
 
 /// No snapshot is left that the log needs, and it may be unknown whether the cluster has other nodes.
-pub(super) const WITHOUT_SNAPSHOT: &str = "nothing was changed; if the cluster has other nodes, remove this one there (raftkv \
-                                           member remove), and start it with an empty directory and --join (with TLS, under \
-                                           a new id): it then gets the data from the others; never \
-                                           put back an older copy of its directory, because \
-                                           it has forgotten what this node acknowledged; if this node is alone, restore a \
-                                           backup (raftkv restore), or put back a copy of the whole directory";
+pub(super) const WITHOUT_SNAPSHOT: &Advice = &Advice::naming(
+    "nothing was changed; if the cluster has other nodes, remove this one there (raftkv member remove), and start it \
+     with an empty directory and ",
+    NodeOption::Join,
+    " (with TLS, under a new id): it then gets the data from the others; never put back an older copy of its \
+     directory, because it has forgotten what this node acknowledged; if this node is alone, restore a backup (raftkv \
+     restore), or put back a copy of the whole directory",
+);
 
 /// The same for a node that is alone. An older copy can do no harm to others.
-pub(super) const WITHOUT_SNAPSHOT_ALONE: &str = "nothing was changed; no other node has the data: restore a backup \
-                                                 (raftkv restore), or put back a copy of the whole directory";
+pub(super) const WITHOUT_SNAPSHOT_ALONE: &Advice = &Advice::plain(
+    "nothing was changed; no other node has the data: restore a backup (raftkv restore), or put back a copy of the \
+     whole directory",
+);
 
 impl Damage {
     pub(super) fn new(file: impl Into<String>, what: impl Into<String>) -> Damage {
@@ -109,9 +165,15 @@ impl Damage {
     }
 }
 
+impl Worded for Damage {
+    fn worded(&self, names: OptionNames) -> String {
+        format!("damaged data: {}; {}", self.place_and_what(), self.way_out.worded(names))
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "damaged data: {}; {}", self.place_and_what(), self.way_out)
+        f.write_str(&self.worded(OptionNames::OF_NODE))
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use raftkv_backup::RestoreError;
+use raftkv_base::{OptionNames, Worded};
 use raftkv_disk::{ImageError, OpenError, TakeoverDirectory};
 
 pub(crate) const BY_SNAPSHOT: &str =
@@ -28,8 +29,25 @@ pub enum TakeoverError {
     Directory(#[from] OpenError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("etcd's data are not taken over: {source}. {consequence} (raftkv manual takeover)")]
+    #[error("{}", unfinished(source, consequence))]
     Unfinished { source: Box<TakeoverError>, consequence: &'static str },
+}
+
+fn unfinished(cause: impl Display, consequence: &str) -> String {
+    format!("etcd's data are not taken over: {cause}. {consequence} (raftkv manual takeover)")
+}
+
+/// The takeover's own sentences name etcd's flags. Only the errors of the new data directory name options of a node.
+impl Worded for TakeoverError {
+    fn worded(&self, names: OptionNames) -> String {
+        match self {
+            TakeoverError::Directory(error) | TakeoverError::Staging(RestoreError::Directory(error)) => {
+                error.worded(names)
+            }
+            TakeoverError::Unfinished { source, consequence } => unfinished(source.worded(names), consequence),
+            other => other.to_string(),
+        }
+    }
 }
 
 impl TakeoverError {

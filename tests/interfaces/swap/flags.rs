@@ -144,6 +144,24 @@ fn a_refused_start_has_the_status_of_etcd_and_writes_no_data() {
 }
 
 #[test]
+fn a_message_names_the_variable_for_an_option_and_keeps_the_text_of_a_path() {
+    let mut member = Member::new("a");
+    member.variable("RAFTKV_NODE_AUDIT_LOG", "absent --listen x/audit").spawn();
+    assert_eq!(member.wait().code(), Some(1));
+    let log = member.log();
+    assert!(log.contains("RAFTKV_NODE_AUDIT_LOG absent --listen x/audit can't be opened"), "{log}");
+}
+
+#[test]
+fn the_log_names_the_variable_for_an_option_of_a_node() {
+    let mut member = Member::new("a");
+    member.variable("RAFTKV_NODE_SPIN_US", "0").start();
+    member.stop();
+    let log = member.log();
+    assert!(log.contains("as RAFTKV_NODE_SPIN_US says"), "{log}");
+}
+
+#[test]
 fn the_name_of_the_program_chooses_the_command_line() {
     use std::os::unix::process::CommandExt;
     for (name, first_word) in

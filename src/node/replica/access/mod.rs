@@ -24,7 +24,7 @@ use raftkv_api::{
 };
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::address::is_loopback;
-use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_base::{LogIndex, Moment, NodeOption, OptionNames, Term};
 use raftkv_interthread::audit::AuditScope;
 use raftkv_interthread::events::{LoopId, Origin};
 use raftkv_interthread::users::may_lack_users;
@@ -123,9 +123,10 @@ impl AccessControl {
         self.changes > 0
     }
 
-    pub fn problems(&self) -> impl Iterator<Item = String> {
+    pub fn problems(&self, names: OptionNames) -> impl Iterator<Item = String> {
         let rescue = self.authenticator.has_rescue().then(|| {
-            "it accepts a rescue password for root: set root's password, and restart it without --rescue-password-file".to_string()
+            let option = names.of(NodeOption::RescuePasswordFile);
+            format!("it accepts a rescue password for root: set root's password, and restart it without {option}")
         });
         let is_open = self.mode == AccessMode::On && self.unverified_peers == Some(UnverifiedPeers::Trusted);
         let open = is_open.then(|| {

@@ -2,7 +2,9 @@
 
 use raftkv_api::Reply;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
-use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Space, SpaceShortage, counted};
+use raftkv_base::{
+    EntryId, LogIndex, Moment, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted,
+};
 use raftkv_raft::Health;
 
 use crate::cluster::ClusterState;
@@ -46,8 +48,8 @@ pub fn can_confirm_login(cluster: &ClusterState) -> bool {
 
 /// Why this node serves no client, if it is no member of the cluster.
 pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
-    if cluster.wrong_cluster().is_some() {
-        return cluster.wrong_cluster().cloned();
+    if let Some(wrong) = cluster.wrong_cluster() {
+        return Some(wrong.worded(OptionNames::OF_NODE));
     }
     if cluster.raft().role() == Role::Leader
         || cluster.raft().is_changing()
@@ -100,10 +102,15 @@ fn why_no_campaign(cluster: &ClusterState) -> Option<String> {
     })
 }
 
-/// Why there may be no leader, as a part of a sentence.
+/// [`explain_no_leader`] for a client.
 pub fn why_no_leader(cluster: &ClusterState) -> String {
-    if let Some(why) = cluster.wrong_cluster() {
-        return why.clone();
+    explain_no_leader(cluster, OptionNames::OF_NODE)
+}
+
+/// Why there may be no leader, as a part of a sentence.
+pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
+    if let Some(wrong) = cluster.wrong_cluster() {
+        return wrong.worded(names);
     }
     let view = cluster.raft().view();
     let Health { lost, nobody_is_intact, missing, end_uncertain, suspect, .. } = cluster.raft().health();
@@ -114,7 +121,8 @@ pub fn why_no_leader(cluster: &ClusterState) -> String {
         None if nobody_is_intact => NOBODY_IS_INTACT.to_string(),
         _ if cluster.raft().removed_at().is_some() => format!("the cluster has removed node {id}"),
         _ if cluster.awaits_a_cluster() => {
-            format!("node {id} belongs to no cluster yet, and waits until the nodes in its option --join take it in")
+            let join = names.of(NodeOption::Join);
+            format!("node {id} belongs to no cluster yet, and waits until the nodes in its option {join} take it in")
         }
         _ if view.role == Role::Uncounted => {
             format!("the cluster knows another data directory for node {id}, so this node counts in no quorum")

@@ -19,11 +19,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{Answer, Leader, Reply};
-use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, Role, SpaceShortage, Term};
+use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
 use crate::cluster::levels::Levels;
 use crate::cluster::peers::Peers;
+use crate::cluster::wrong_cluster::WrongCluster;
 use crate::effects::Effects;
 use crate::limits::SILENCE_REPORT_AFTER;
 
@@ -49,8 +50,8 @@ pub struct ClusterState {
     leaderless_since: Option<Moment>,
     /// The part of the time since then for which the process was stopped.
     leaderless_pauses: Duration,
-    /// Why this node serves no data, and what the operator can do: see [`wrong_cluster`].
-    wrong_cluster: Option<String>,
+    /// Why this node serves no data: see [`wrong_cluster`].
+    wrong_cluster: Option<Box<WrongCluster>>,
     /// Why this node's disk can't take the next log entries.
     shortage: Option<SpaceShortage>,
     stopping: Stopping,
@@ -58,10 +59,16 @@ pub struct ClusterState {
 
 impl ClusterState {
     /// `level` is the highest feature level that this program can read.
-    pub fn new(config: raftkv_raft::Config, recovered: Recovered, level: u32, now: Moment) -> ClusterState {
+    pub fn new(
+        config: raftkv_raft::Config,
+        recovered: Recovered,
+        level: u32,
+        option_names: OptionNames,
+        now: Moment,
+    ) -> ClusterState {
         let id = config.id;
         let own_address = config.bootstrap.get(id).map_or("".into(), |member| member.address.clone());
-        let raft = Raft::new(config, recovered, now);
+        let raft = Raft::new(config, recovered, now).naming_options(option_names);
         let mut peers = Peers::default();
         peers.set_members(id, &raft.view().members);
         ClusterState {
@@ -261,13 +268,13 @@ impl ClusterState {
         self.raft.lacks_state() && !self.raft.needs_snapshot()
     }
 
-    pub fn wrong_cluster(&self) -> Option<&String> {
-        self.wrong_cluster.as_ref()
+    pub fn wrong_cluster(&self) -> Option<&WrongCluster> {
+        self.wrong_cluster.as_deref()
     }
 
     /// Stops serving until the process ends.
-    pub fn withdraw(&mut self, now: Moment, why: String, effects: &mut Effects) {
-        self.wrong_cluster = Some(why);
+    pub fn withdraw(&mut self, now: Moment, why: WrongCluster, effects: &mut Effects) {
+        self.wrong_cluster = Some(Box::new(why));
         self.raft.step(now, Input::Withdraw, &mut effects.raft);
     }
 

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, NodeId, Revision};
+use raftkv_base::{LogIndex, Moment, NodeId, NodeOption, OptionNames, Revision, Worded};
 use raftkv_interthread::events::{ClusterSign, OtherCluster};
 
 use crate::cluster::ClusterState;
@@ -30,6 +30,30 @@ pub const PEERS_AWAITED: Duration = Duration::from_millis(300);
 
 /// Members of older versions dial a missing peer within this time.
 const JUST_STARTED: Duration = Duration::from_secs(2);
+
+/// Why the node `id` has stopped serving.
+pub struct WrongCluster {
+    id: NodeId,
+    evidence: Evidence,
+}
+
+enum Evidence {
+    OtherCluster(OtherCluster),
+    /// The same, for a member with a profile.
+    OtherClusterWithProfile(OtherCluster),
+    /// The node at this address demands a login.
+    ProtectedCluster(String),
+}
+
+impl Worded for WrongCluster {
+    fn worded(&self, names: OptionNames) -> String {
+        match &self.evidence {
+            Evidence::OtherCluster(other) => describe(self.id, other, names),
+            Evidence::OtherClusterWithProfile(other) => describe_with_profile(self.id, other),
+            Evidence::ProtectedCluster(address) => describe_protected(self.id, address, names),
+        }
+    }
+}
 
 pub fn on_other_cluster(
     cluster: &mut ClusterState,
@@ -50,8 +74,12 @@ pub fn on_other_cluster(
     };
     if is_wrong && holds(Guard::WrongClusterWithdraws) {
         let has_profile = cluster.raft().members().profiles.contains_key(&cluster.id());
-        let why = if has_profile { describe_with_profile(cluster.id(), other) } else { describe(cluster.id(), other) };
-        cluster.withdraw(now, why, effects);
+        let evidence = if has_profile {
+            Evidence::OtherClusterWithProfile(other.clone())
+        } else {
+            Evidence::OtherCluster(other.clone())
+        };
+        cluster.withdraw(now, WrongCluster { id: cluster.id(), evidence }, effects);
     }
 }
 
@@ -65,13 +93,8 @@ pub fn on_protected_cluster(
 ) {
     let is_alone = cluster.wrong_cluster().is_none() && cluster.peers().is_empty() && !cluster.awaits_a_cluster();
     if is_alone && has_formed_alone(cluster, state) && !state.has_had_users() {
-        let why = format!(
-            "node {} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name {address}, \
-             which belongs to a cluster with users. If that cluster has the right data, start this node with an empty \
-             directory and --join, and add it with raftkv member add. Otherwise restart it without --peer and --join",
-            cluster.id()
-        );
-        cluster.withdraw(now, why, effects);
+        let evidence = Evidence::ProtectedCluster(address.to_string());
+        cluster.withdraw(now, WrongCluster { id: cluster.id(), evidence }, effects);
     }
 }
 
@@ -101,13 +124,23 @@ fn describe_with_profile(id: NodeId, other: &OtherCluster) -> String {
     )
 }
 
-fn describe(id: NodeId, other: &OtherCluster) -> String {
+fn describe_protected(id: NodeId, address: &str, names: OptionNames) -> String {
+    let (peer, join) = (names.of(NodeOption::Peer), names.of(NodeOption::Join));
+    format!(
+        "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name {address}, \
+         which belongs to a cluster with users. If that cluster has the right data, start this node with an empty \
+         directory and {join}, and add it with raftkv member add. Otherwise restart it without {peer} and {join}"
+    )
+}
+
+fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
     let OtherCluster { node, address, cluster, sign } = other;
+    let (peer, join) = (names.of(NodeOption::Peer), names.of(NodeOption::Join));
     match sign {
         ClusterSign::Dials | ClusterSign::Lists => format!(
             "node {id} is the wrong cluster, and serves no data: it has started alone on an empty directory, but node \
              {node} at {address} lists it as a member of cluster {cluster}. Stop it, and check that its volume is \
-             mounted. If its data is lost, start it with an empty directory and --join {address}, and then run raftkv \
+             mounted. If its data is lost, start it with an empty directory and {join} {address}, and then run raftkv \
              member remove {id} --server {address}; with TLS, it needs a new id. If that cluster has no majority \
              without this node, see raftkv manual recovery. If this node has the right data, stop the nodes of that \
              cluster, and restart it"
@@ -115,8 +148,8 @@ fn describe(id: NodeId, other: &OtherCluster) -> String {
         ClusterSign::Answers | ClusterSign::Serves => format!(
             "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name node \
              {node} at {address}, which belongs to cluster {cluster}. Choose the cluster with the right data. If it is \
-             this one, restart this node without --peer and --join. Start all nodes outside that cluster with empty \
-             directories and --join"
+             this one, restart this node without {peer} and {join}. Start all nodes outside that cluster with empty \
+             directories and {join}"
         ),
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{PeerStatus, ScrubStatus, Status};
 use raftkv_base::limits::RIVAL_MEMORY;
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::{Moment, NodeId, OptionNames, Worded};
 use raftkv_interthread::events::ToNet;
 
 use crate::access::AccessControl;
@@ -87,7 +87,7 @@ impl NodeHealth {
     }
 
     pub fn warn_of_refusals(&mut self, state: &StateMachine, now: Moment) {
-        self.refusal_report.warn(now, &state.shared().refusals);
+        self.refusal_report.warn(now, &state.shared().refusals, state.shared().option_names);
     }
 
     pub fn maybe_dismiss_clients(
@@ -124,11 +124,12 @@ impl NodeHealth {
         budget: &DataBudget,
         access: &AccessControl,
         now: Moment,
+        names: OptionNames,
     ) -> Vec<String> {
         let mut problems = log_problems(cluster);
-        problems.extend(cluster.wrong_cluster().cloned());
+        problems.extend(cluster.wrong_cluster().map(|wrong| wrong.worded(names)));
         problems.extend(data_loss_problem(cluster));
-        problems.extend(access.problems());
+        problems.extend(access.problems(names));
         problems.extend(self.beyond_repair.iter().map(|what| {
             format!(
                 "its log is damaged beyond repair, {what}: it works until it stops, but may not start again, so keep it \
@@ -144,7 +145,7 @@ impl NodeHealth {
                     .to_string(),
             );
         }
-        problems.extend(cluster.raft().why_uncounted().map(|why| match cluster.raft().removed_at() {
+        problems.extend(cluster.raft().why_uncounted(names).map(|why| match cluster.raft().removed_at() {
             Some(_) => why,
             None => format!("{why}. {}", describe_lost_vote(cluster)),
         }));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::CapacityLimit;
 use raftkv_base::limits::WARNING_PAUSE;
-use raftkv_base::{Moment, counted};
+use raftkv_base::{Moment, NodeOption, OptionNames, counted};
 use raftkv_interthread::counters::RefusalCounts;
 
 /// Users' log filters rely on this name.
@@ -18,12 +18,12 @@ const SHOWN_FOR: Duration = Duration::from_secs(120);
 pub struct RefusalReport([Option<(Moment, u64)>; CapacityLimit::ALL.len()]);
 
 impl RefusalReport {
-    pub fn warn(&mut self, now: Moment, counts: &RefusalCounts) {
+    pub fn warn(&mut self, now: Moment, counts: &RefusalCounts, names: OptionNames) {
         for (limit, last) in CapacityLimit::ALL.into_iter().zip(&mut self.0) {
             let total = counts.total(limit);
             if total > 0 && last.is_none_or(|(at, warned)| total > warned && now.since(at) >= WARNING_PAUSE) {
                 *last = Some((now, total));
-                log::warn!(target: LOG_TARGET, "{}", sentence(limit, total));
+                log::warn!(target: LOG_TARGET, "{}", sentence(limit, total, names));
             }
         }
     }
@@ -32,17 +32,19 @@ impl RefusalReport {
         CapacityLimit::ALL.into_iter().zip(self.0).filter_map(move |(limit, last)| {
             let total = counts.total(limit);
             let is_recent = total > 0 && last.is_none_or(|(at, warned)| total > warned || now.since(at) < SHOWN_FOR);
-            is_recent.then(|| sentence(limit, total))
+            is_recent.then(|| sentence(limit, total, OptionNames::OF_NODE))
         })
     }
 }
 
-fn sentence(limit: CapacityLimit, total: u64) -> String {
-    const MORE_OF_HTTP: &str = "raise --http-connections-max and the limit on open files";
+fn sentence(limit: CapacityLimit, total: u64, names: OptionNames) -> String {
+    let raise = |option| format!("raise {} and the limit on open files", names.of(option));
+    let more_connections = raise(NodeOption::ConnectionsMax);
+    let more_of_http = raise(NodeOption::HttpConnectionsMax);
     let (subject, way_out) = match limit {
-        CapacityLimit::Connections => ("connections", "raise --connections-max and the limit on open files"),
-        CapacityLimit::HttpConnections => ("connections of the HTTP port", MORE_OF_HTTP),
-        CapacityLimit::HttpWatches => ("connections with watches at the HTTP port", MORE_OF_HTTP),
+        CapacityLimit::Connections => ("connections", more_connections.as_str()),
+        CapacityLimit::HttpConnections => ("connections of the HTTP port", more_of_http.as_str()),
+        CapacityLimit::HttpWatches => ("connections with watches at the HTTP port", more_of_http.as_str()),
         CapacityLimit::Address => ("connections of one address before their handshake", "the log names the address"),
         CapacityLimit::OpenFiles => ("open files", "raise it (ulimit -n)"),
         CapacityLimit::Buffers => ("buffers", "find the clients that send much, or don't read their answers"),
@@ -67,7 +69,7 @@ mod tests {
             assert_eq!(report.problems(now, &counts).count(), 0);
             counts.count(limit);
             assert_eq!(report.problems(now, &counts).count(), 1);
-            report.warn(now, &counts);
+            report.warn(now, &counts, OptionNames::OF_NODE);
             assert_eq!(report.problems(now + WARNING_PAUSE, &counts).count(), 1);
             now = now + SHOWN_FOR;
         }

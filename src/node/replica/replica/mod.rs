@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::{OperationProgress, Outcome, StoredData};
-use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Revision, Role, Space, Term};
+use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, OptionNames, Revision, Role, Space, Term};
 use raftkv_interthread::SharedState;
 use raftkv_kv::{LoadedState, Store};
 use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
@@ -24,7 +24,7 @@ use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
 use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{is_stuck, why_no_leader};
+use crate::cluster::availability::{explain_no_leader, is_stuck};
 use crate::defragmenter::Defragmenter;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
@@ -124,7 +124,7 @@ impl Replica {
         let last_at_start = recovered.log.last_index;
         let membership = MembershipManager::new(&config, &recovered);
         let forwarder = Forwarder::new(config.raft.seed, request_timeout);
-        let cluster = ClusterState::new(config.raft, recovered, config.level, now);
+        let cluster = ClusterState::new(config.raft, recovered, config.level, config.shared.option_names, now);
         config.shared.served.write().me = Some(cluster.me());
         config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
         let mut replica = Replica {
@@ -413,9 +413,14 @@ impl Replica {
         self.budget.is_nearly_full()
     }
 
-    /// The problems of this node's disk, state and place in the cluster, with their solutions.
+    /// The names by which the node's log calls its options.
+    pub fn option_names(&self) -> OptionNames {
+        self.state.shared().option_names
+    }
+
+    /// For the log: the problems of this node's disk, state and membership, with their solutions.
     pub fn problems(&self, now: Moment) -> Vec<String> {
-        self.health.problems(&self.cluster, &self.budget, &self.access, now)
+        self.health.problems(&self.cluster, &self.budget, &self.access, now, self.option_names())
     }
 
     /// A warning if the data have nearly reached the budget.
@@ -423,9 +428,9 @@ impl Replica {
         self.budget.data_problem(&self.state)
     }
 
-    /// Why there may be no leader, as a part of a sentence.
+    /// For the log: why there may be no leader, as a part of a sentence.
     pub fn why_no_leader(&self) -> String {
-        why_no_leader(&self.cluster)
+        explain_no_leader(&self.cluster, self.option_names())
     }
 
     /// Whether this node leads and has a connection to `peer`.
@@ -449,7 +454,7 @@ impl Replica {
     }
 
     fn answer_with_status(&self, now: Moment, recipient: Recipient, effects: &mut Effects) {
-        let mut problems = self.health.problems(&self.cluster, &self.budget, &self.access, now);
+        let mut problems = self.health.problems(&self.cluster, &self.budget, &self.access, now, OptionNames::OF_NODE);
         problems.extend(self.budget.data_problem(&self.state));
         problems.extend(self.trimmer.problem(&self.cluster, &self.state, &self.budget));
         problems.extend(self.trimmer.loss_problem());

@@ -128,7 +128,8 @@ impl OpenedCore {
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
         let log = data_dir.open_log(tuning.wal_settings(), progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
-        let shared = Arc::new(SharedState { call_limits: parts.more.call_limits, ..SharedState::default() });
+        let MoreSettings { call_limits, option_names, .. } = parts.more;
+        let shared = Arc::new(SharedState { call_limits, option_names, ..SharedState::default() });
         Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, redis: Arc::default(), stages })
     }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use log::Level;
 use raftkv_base::limits::DATA_REPORT_INTERVAL;
-use raftkv_base::{LogIndex, Member, Moment, NodeId, Role};
+use raftkv_base::options::Advice;
+use raftkv_base::{LogIndex, Member, Moment, NodeId, NodeOption, Role, Worded};
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::RoleChange;
 use raftkv_replica::{Effects, Replica, describe_silence};
@@ -17,8 +18,11 @@ use crate::limits::{NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
 const LOG_TARGET: &str = "raftkv_server::node::logging::journal";
 
 /// A node that has lost its directory waits in the same way, and must not form a second cluster.
-const WITHOUT_A_FOUNDER: &str = ". To start without a member, restart all others without it in --peer, and add it later; \
-                                 do that only if this cluster has never run";
+const WITHOUT_A_FOUNDER: Advice = Advice::naming(
+    ". To start without a member, restart all others without it in ",
+    NodeOption::Peer,
+    ", and add it later; do that only if this cluster has never run",
+);
 
 pub struct OperatorLog {
     links: LinkLines,
@@ -176,7 +180,8 @@ impl OperatorLog {
         leaderless.reported = now;
         let seconds = now.since(leaderless.since).as_secs();
         let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers());
-        let way_out = if waits_for_founders(replica) { WITHOUT_A_FOUNDER } else { "" };
+        let way_out =
+            if waits_for_founders(replica) { WITHOUT_A_FOUNDER.worded(replica.option_names()) } else { String::new() };
         Some(format!("no leader for {seconds} s; {why}; {missing}{way_out}"))
     }
 }

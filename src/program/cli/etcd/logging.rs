@@ -13,7 +13,6 @@ use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use serde_json::json;
 
 use super::flags::Flags;
-use super::node_options::translate;
 use crate::node::filtered_logger;
 use crate::node::log_file::check_writable;
 use crate::output::complain;
@@ -62,7 +61,7 @@ pub fn fatal(why: &str) {
         sink.write("fatal", module_path!(), why);
     }
     if !SINK.get().is_some_and(|sink| sink.has_standard_stream) {
-        complain(&translate(why));
+        complain(why);
     }
 }
 
@@ -93,7 +92,6 @@ impl LogSink {
     /// Returns the line.
     fn write(&self, level: &str, caller: &str, message: &str) -> String {
         let time = Timestamp::now();
-        let message = translate(message);
         let line = match self.format {
             LogFormat::Json => {
                 format!(r#"{{"level":"{level}","ts":"{time:.6}","caller":{},"msg":{}}}"#, json!(caller), json!(message))

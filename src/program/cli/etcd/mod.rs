@@ -35,10 +35,11 @@ use std::process::ExitCode;
 use clap::Args;
 use flags::Flags;
 use flags::command_line::{self, NoStart};
+use node_options::{OPTION_NAMES, word};
 use raftkv_auth::secrets::TokenRules;
 use raftkv_disk::Wanted;
 use raftkv_etcd::ETCD_VERSION;
-use raftkv_server::node::settings::checks::{self, Audience};
+use raftkv_server::node::settings::checks;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use rehearsal::RehearsalArgs;
 use tls::EtcdTls;
@@ -97,7 +98,7 @@ impl Configuration {
         cluster::check(flags)?;
         storage::apply(flags, &mut setup)?;
         ports::apply(flags, &tls, &mut setup)?;
-        args.access.check_audit_log()?;
+        args.access.check_audit_log(OPTION_NAMES)?;
         Ok(Configuration { setup, tls, args, token_rules })
     }
 }
@@ -151,12 +152,12 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let ports = ports::bind(&flags, &tls, &mut setup)?;
     let directory = takeover::run(&flags, &tls, &setup)?;
     let layout = cluster::apply(&flags, &tls, &mut setup)?;
-    checks::members(&setup.settings, Audience::Operator)?;
+    checks::members(&setup.settings).map_err(word)?;
     // A member that could not join has ended by now, and etcd can still start on its empty directory.
     let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
-    directory.prepare_for_node(layout, &wanted).map_err(|error| error.to_string())?;
+    directory.prepare_for_node(layout, &wanted).map_err(word)?;
     let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
-    let mut node = node::start_node(&setup.settings, &setup.more).map_err(|error| error.to_string())?;
+    let mut node = node::start_node(&setup.settings, &setup.more).map_err(word)?;
     node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;
     stop.started(node.stopper());
@@ -165,7 +166,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let exit = node::wait(node, audit_log);
     // The cluster may have reached the level for this move meanwhile, and a runbook's next step is a wipe or a copy.
     if exit == Exit::Done {
-        raftkv_disk::relocate(directory.path()).map_err(|error| error.to_string())?;
+        raftkv_disk::relocate(directory.path()).map_err(word)?;
     }
     Ok(exit)
 }

@@ -1,9 +1,12 @@
 //! The options of `raftkv node` beside etcd's flags. An option that etcd lacks comes from its `RAFTKV_NODE_*` variable.
+//!
+//! Errors and log lines call each option by the flag or the variable that sets it here: see [`OPTION_NAMES`].
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
+use raftkv_base::{NodeOption, OptionNames, Worded};
 use raftkv_server::node::settings::checks::TIMEOUT_OPTION_MAX;
 
 use super::flags::Flags;
@@ -39,7 +42,7 @@ const FROM_VARIABLES: &[&str] = &[
     "spin-us",
 ];
 
-/// Options, and the flags that stand in their place.
+/// Options, and the flags that replace them.
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("advertise", "--initial-advertise-peer-urls"),
     ("certs", "--cert-file and --peer-cert-file"),
@@ -63,6 +66,23 @@ fn counterpart(option: &str) -> Option<&'static str> {
     COUNTERPARTS.iter().find(|(known, _)| *known == option).map(|(_, flag)| *flag)
 }
 
+/// The names that an operator of etcd has for the options of a node.
+pub const OPTION_NAMES: OptionNames = OptionNames::new(flag_or_variable);
+
+fn flag_or_variable(option: NodeOption) -> String {
+    match counterpart(option.long()) {
+        Some(flag) => flag.to_string(),
+        None if FROM_VARIABLES.contains(&option.long()) => variable_of(option.long()),
+        // etcd has a flag of the same name.
+        None => OptionNames::OF_NODE.of(option),
+    }
+}
+
+/// Words an error of a lower crate with [`OPTION_NAMES`].
+pub fn word(error: impl Worded) -> String {
+    error.worded(OPTION_NAMES)
+}
+
 /// The options of the node. Its id and its addresses are placeholders.
 pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
     let mut arguments: Vec<OsString> = vec!["--id=1".into(), format!("--cluster={CLUSTER_NAME}").into()];
@@ -78,6 +98,7 @@ pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
     let matches = NodeArgs::augment_args(Command::new("node").no_binary_name(true)).try_get_matches_from(arguments);
     let mut args =
         matches.and_then(|matches| NodeArgs::from_arg_matches(&matches)).map_err(|error| error.to_string())?;
+    args.option_names = OPTION_NAMES;
     args.data_dir = Some(flags.data_dir());
     // The author of one of these flags has relied on etcd's default for the other.
     if flags.is_given("heartbeat-interval") || flags.is_given("election-timeout") {
@@ -92,30 +113,6 @@ pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
     Ok(args)
 }
 
-/// Replaces each option of `raftkv node` in a message by the flag or the variable that sets it here.
-pub fn translate(message: &str) -> String {
-    let mut parts = message.split("--");
-    let mut translated = parts.next().unwrap_or_default().to_string();
-    for part in parts {
-        let end = part.find(|character: char| !character.is_ascii_alphanumeric() && character != '-');
-        let (option, rest) = part.split_at(end.unwrap_or(part.len()));
-        let may_replace = precedes_node_option(&translated);
-        match counterpart(option) {
-            Some(flag) if may_replace => translated += flag,
-            None if may_replace && FROM_VARIABLES.contains(&option) => translated += &variable_of(option),
-            _ => translated += &format!("--{option}"),
-        }
-        translated += rest;
-    }
-    translated
-}
-
-/// Dashes within a word begin no option, and the options of a command such as `raftkv recover` are right as they are.
-fn precedes_node_option(text: &str) -> bool {
-    let clause = text.rsplit([';', ',', ')']).next().unwrap_or_default();
-    (text.is_empty() || text.ends_with([' ', '('])) && !clause.contains("raftkv ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,7 +120,8 @@ mod tests {
     #[test]
     fn the_lists_name_only_options_of_a_node() {
         let command = NodeArgs::augment_args(Command::new("node"));
-        for name in FROM_VARIABLES.iter().chain(COUNTERPARTS.iter().map(|(option, _)| option)) {
+        let listed = FROM_VARIABLES.iter().chain(COUNTERPARTS.iter().map(|(option, _)| option)).copied();
+        for name in listed.chain(NodeOption::ALL.iter().map(|option| option.long())) {
             assert!(command.get_arguments().any(|option| option.get_long() == Some(name)), "{name}");
         }
     }
@@ -145,10 +143,20 @@ mod tests {
     }
 
     #[test]
-    fn a_message_names_the_flag_or_the_variable_in_place_of_an_option() {
-        assert_eq!(translate("--listen x (--net-threads)"), "--listen-peer-urls x (RAFTKV_NODE_NET_THREADS)");
-        for right in ["--listen-client-urls, --peer-cert-file", "run raftkv restore --id 1", "/a--peer/b ---"] {
-            assert_eq!(translate(right), right);
-        }
+    fn a_message_names_the_flag_or_the_variable_instead_of_an_option() {
+        assert_eq!(OPTION_NAMES.of(NodeOption::Listen), "--listen-peer-urls");
+        assert_eq!(OPTION_NAMES.of(NodeOption::NetThreads), "RAFTKV_NODE_NET_THREADS");
+        let args = read(&Flags::of("--heartbeat-interval 600")).unwrap();
+        let said = args.settings().unwrap_err();
+        assert!(
+            said.starts_with("--heartbeat-interval 600 must be 1 to 500 (half of --election-timeout 1000)"),
+            "{said}"
+        );
+    }
+
+    #[test]
+    fn only_an_option_that_is_also_a_flag_of_etcd_keeps_its_name() {
+        let keeps_name = |option: &&NodeOption| OPTION_NAMES.of(**option) == OptionNames::OF_NODE.of(**option);
+        assert_eq!(Vec::from_iter(NodeOption::ALL.iter().filter(keeps_name)), [&NodeOption::MaxTxnOps]);
     }
 }

@@ -15,6 +15,7 @@ use raftkv_tls::TlsMode;
 
 use super::Setup;
 use super::flags::Flags;
+use super::node_options::{OPTION_NAMES, word};
 use super::tls::EtcdTls;
 use crate::node::http_args::PARTS_OF_DESCRIPTORS;
 
@@ -54,14 +55,14 @@ pub fn check(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), Stri
 /// Returns the addresses of the HTTP port, and the limit on its connections.
 fn plan(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(Vec<Endpoint>, usize), String> {
     let endpoints = endpoints(flags, tls.clients.as_ref().map(|tls| tls.mode))?;
-    let connections_max = take_connections(&endpoints, setup).map_err(|error| error.to_string())?;
+    let connections_max = take_connections(&endpoints, setup).map_err(word)?;
     Ok((endpoints, connections_max))
 }
 
 pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, String> {
     let (endpoints, connections_max) = plan(flags, tls, setup)?;
     let listeners = endpoints.iter().map(|endpoint| endpoint.bind(flags, setup.more.bind_options));
-    let listeners = listeners.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let listeners = listeners.collect::<Result<_, _>>()?;
     let names = host_names(flags, setup);
     Ok(Ports(HttpSettings {
         listeners,
@@ -74,7 +75,7 @@ pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, St
 impl Ports {
     pub fn serve(self, node: &mut Node) -> Result<(), String> {
         log::info!("the client URLs take at most {} connections", self.0.connections_max);
-        raftkv_http::serve(self.0, node).map_err(|error| error.to_string())
+        raftkv_http::serve(self.0, node).map_err(word)
     }
 }
 
@@ -156,7 +157,7 @@ fn take_connections(endpoints: &[Endpoint], setup: &mut Setup) -> Result<usize, 
         effective_connections(usize::MAX, setup.more.net_threads, &mut Vec::new())?.saturating_sub(reserved);
     let of_peer_port = &mut setup.settings.net.connections_max;
     *of_peer_port = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, *of_peer_port);
-    Ok(setup.http.take_connections(&mut setup.settings, descriptors))
+    Ok(setup.http.take_connections(&mut setup.settings, descriptors, OPTION_NAMES))
 }
 
 /// The entries of `--cors` or `--host-whitelist`. etcd's default admits each web page, so it does not count.
@@ -187,13 +188,11 @@ impl Endpoint {
         self.is_unix() == url.scheme.is_unix() && bind_address(&self.urls[0]) == bind_address(url) && !is_any_port
     }
 
-    fn bind(&self, flags: &Flags, options: BindOptions) -> Result<HttpListener, NodeError> {
+    fn bind(&self, flags: &Flags, options: BindOptions) -> Result<HttpListener, String> {
         let address = bind_address(&self.urls[0]);
-        let socket = if self.is_unix() {
-            listen::bind_unix(Path::new(&address))?
-        } else {
-            listen::bind_tcp(&format!("--{}", self.flag), &address, options)?
-        };
+        let socket =
+            if self.is_unix() { listen::bind_unix(Path::new(&address)) } else { listen::bind_http(&address, options) };
+        let socket = socket.map_err(|error| error.with_flag(&format!("--{}", self.flag)))?;
         let bound = socket.address().map_or(address, |bound| bound.to_string());
         for url in &self.urls {
             log::info!("--{}: listening on {}://{bound}", self.flag, url.scheme.as_str());

@@ -12,6 +12,7 @@ use raftkv_takeover::{Requirements, TakeoverSettings, take_over};
 
 use super::Setup;
 use super::flags::Flags;
+use super::node_options::word;
 use super::tls::EtcdTls;
 use super::tls::checks::check_links;
 
@@ -28,19 +29,19 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirect
         segment_bytes: settings.tuning.segment_bytes,
         port_certificates: certificates.clone().filter(|_| listens_with_tls),
         dial_certificates: certificates,
-        bind: &|| listen::bind_own_port(settings, more).map_err(|error| error.to_string()),
+        bind: &|| listen::bind_own_port(settings, more).map_err(word),
         check: &|required| {
             let warnings = check(flags, tls, setup, required)?;
             warned.call_once(|| warnings.iter().for_each(|warning| log::warn!("takeover: {warning}")));
             Ok(())
         },
     };
-    take_over(&takeover).map_err(|error| error.to_string())
+    take_over(&takeover).map_err(word)
 }
 
 /// Says why the node could not run on etcd's data, or returns warnings. It binds no port, and writes no file.
 pub fn check(flags: &Flags, tls: &EtcdTls, setup: &Setup, required: &Requirements) -> Result<Vec<String>, String> {
-    checks::settings(&setup.settings).and(checks::more(&setup.more))?;
+    checks::settings(&setup.settings).and(checks::more(&setup.more)).map_err(|error| error.with_field_names())?;
     check_size(setup, required.data_bytes)?;
     check_peers(flags, setup, required)?;
     if required.own_urls.is_empty() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use clap::{ArgAction, Args};
 use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
-use raftkv_base::NodeId;
+use raftkv_base::{NodeId, NodeOption, OptionNames};
 use raftkv_interthread::audit::{AuditScope, AuditSink};
 use raftkv_server::node::settings::MoreSettings;
 use raftkv_workers::scripts::NewInterpreter;
@@ -46,43 +46,52 @@ pub struct AccessArgs {
 impl AccessArgs {
     /// Sets all that needs no change on the disk.
     pub fn fill(&self, more: &mut MoreSettings) -> Result<(), String> {
+        let names = more.option_names;
         more.audit_scope = match (&self.audit_log, self.audit_writes) {
-            (None, true) => return Err("--audit-writes needs --audit-log FILE".to_string()),
+            (None, true) => {
+                return Err(format!(
+                    "{} needs {} FILE",
+                    names.of(NodeOption::AuditWrites),
+                    names.of(NodeOption::AuditLog)
+                ));
+            }
             (None, false) => AuditScope::Nothing,
             (Some(_), false) => AuditScope::Access,
             (Some(_), true) => AuditScope::AccessAndWrites,
         };
         more.interpreter = INTERPRETER.filter(|_| self.scripts);
-        more.rescue_password = self.rescue_password()?;
+        more.rescue_password = self.rescue_password(names)?;
         Ok(())
     }
 
-    fn rescue_password(&self) -> Result<Option<Secret>, String> {
+    fn rescue_password(&self, names: OptionNames) -> Result<Option<Secret>, String> {
         let Some(path) = &self.rescue_password_file else { return Ok(None) };
-        let password = secrets::from_file(path, "--rescue-password-file")?;
+        let option = names.of(NodeOption::RescuePasswordFile);
+        let password = secrets::from_file(path, &option)?;
         if !(RESCUE_PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
             return Err(format!(
-                "the password in --rescue-password-file needs {RESCUE_PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"
+                "the password in {option} needs {RESCUE_PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"
             ));
         }
         Ok(Some(password))
     }
 
     /// Finds a faulty path before the node's id is known.
-    pub fn check_audit_log(&self) -> Result<(), String> {
+    pub fn check_audit_log(&self, names: OptionNames) -> Result<(), String> {
         let Some(path) = &self.audit_log else { return Ok(()) };
-        check_writable(path).map_err(|error| audit_log_error(path, &error))
+        check_writable(path).map_err(|error| audit_log_error(path, &error, names))
     }
 
     pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
         let Some(path) = &self.audit_log else { return Ok(None) };
-        let log = AuditLog::open(path, node).map_err(|error| audit_log_error(path, &error))?;
+        let log = AuditLog::open(path, node).map_err(|error| audit_log_error(path, &error, more.option_names))?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
         Ok(Some(log))
     }
 }
 
-fn audit_log_error(path: &Path, error: &std::io::Error) -> String {
-    format!("--audit-log {} can't be opened: {error}; name a file in a folder that this user may write", path.display())
+fn audit_log_error(path: &Path, error: &std::io::Error, names: OptionNames) -> String {
+    let option = names.of(NodeOption::AuditLog);
+    format!("{option} {} can't be opened: {error}; name a file in a folder that this user may write", path.display())
 }

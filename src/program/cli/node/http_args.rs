@@ -2,6 +2,7 @@
 
 use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
+use raftkv_base::{NodeOption, OptionNames};
 use raftkv_http::{HttpListener, HttpSettings, ListenerRules};
 use raftkv_server::node::listen::BindOptions;
 use raftkv_server::node::settings::{MoreSettings, Settings};
@@ -53,21 +54,22 @@ impl HttpArgs {
         more
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub fn warning(&self, names: OptionNames) -> Option<String> {
         let given = [
-            ("--http-advertise", self.http_advertise.is_some()),
-            ("--http-connections-max", self.http_connections_max != HTTP_CONNECTIONS_MAX),
+            (NodeOption::HttpAdvertise, self.http_advertise.is_some()),
+            (NodeOption::HttpConnectionsMax, self.http_connections_max != HTTP_CONNECTIONS_MAX),
         ];
         let (option, _) = given.into_iter().find(|(_, is_given)| *is_given && self.http.is_none())?;
-        Some(format!("{option} has no effect without --http"))
+        Some(format!("{} has no effect without {}", names.of(option), names.of(NodeOption::Http)))
     }
 
     /// Binds the port, and takes its share of the open files from `settings`.
-    pub fn bind(&self, settings: &mut Settings, net_threads: usize) -> Result<Option<HttpSettings>, NodeError> {
+    pub fn bind(&self, settings: &mut Settings, more: &MoreSettings) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
-        let descriptors = effective_connections(usize::MAX, net_threads, &mut Vec::new())?;
-        let connections_max = self.take_connections(settings, descriptors);
-        let socket = listen::bind_tcp("--http", &address, BindOptions::default())?;
+        let descriptors = effective_connections(usize::MAX, more.net_threads, &mut Vec::new())?;
+        let connections_max = self.take_connections(settings, descriptors, more.option_names);
+        let socket = listen::bind_http(&address, BindOptions::default())
+            .map_err(|error| error.into_node_error(more.option_names))?;
         let listeners = vec![HttpListener { socket, tls_mode: None, rules: ListenerRules::default() }];
         let mut names = vec![address, settings.advertise.clone()];
         names.extend(self.advertised(settings));
@@ -83,20 +85,22 @@ impl HttpArgs {
     }
 
     /// Divides `descriptors` between the two ports, and returns the HTTP port's share. The log must always be able to open a file.
-    pub fn take_connections(&self, settings: &mut Settings, descriptors: usize) -> usize {
+    pub fn take_connections(&self, settings: &mut Settings, descriptors: usize, names: OptionNames) -> usize {
         let connections_max = share_of(descriptors, settings.net.connections_max).clamp(1, self.http_connections_max);
         if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
             settings.warnings.push(format!(
-                "the limit on open files allows only {connections_max} of the {} connections in --http-connections-max; raise \
-                 it by {} (ulimit -n)",
+                "the limit on open files allows only {connections_max} of the {} connections in {}; raise it by {} \
+                 (ulimit -n)",
                 self.http_connections_max,
+                names.of(NodeOption::HttpConnectionsMax),
                 descriptors_for(self.http_connections_max, settings.net.connections_max) - descriptors
             ));
         }
         let left = descriptors.saturating_sub(connections_max);
         if left < settings.net.connections_max {
             settings.warnings.push(format!(
-                "with --http, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)"
+                "with {}, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)",
+                names.of(NodeOption::Http)
             ));
         }
         settings.net.connections_max = left.clamp(1, settings.net.connections_max);

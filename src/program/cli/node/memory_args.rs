@@ -1,6 +1,6 @@
 //! Compares the options about memory with the memory that there is.
 
-use raftkv_base::mebibytes;
+use raftkv_base::{NodeOption, mebibytes};
 use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
 use raftkv_workers::host::memory;
 
@@ -20,10 +20,15 @@ fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String>
     let data = settings.data_bytes_max.or(memory.map(memory::data_share))?;
     let (wanted, budget) = (settings.history.bytes_max, memory::shared_budget_bytes(data));
     (wanted > budget.max(HistoryBudget::default().bytes_max)).then(|| {
-        let way_out = if settings.data_bytes_max.is_some() { "a larger --data-mib" } else { "more memory" };
+        let names = settings.option_names;
+        let way_out = match settings.data_bytes_max {
+            Some(_) => format!("a larger {}", names.of(NodeOption::DataMib)),
+            None => "more memory".to_string(),
+        };
         format!(
-            "--history-mib {} fits only if the past versions compress well, because the data and the history share at most {}; \
+            "{} {} fits only if the past versions compress well, because the data and the history share at most {}; \
              otherwise give each node {way_out}",
+            names.of(NodeOption::HistoryMib),
             wanted / MIB,
             mebibytes(budget)
         )
@@ -32,11 +37,12 @@ fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String>
 
 /// `present`: the memory that this process can get at most.
 fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>, String> {
-    let MoreSettings { memory_bytes_max, data_bytes_max, .. } = settings;
+    let MoreSettings { memory_bytes_max, data_bytes_max, option_names: names, .. } = settings;
     let mut warnings = Vec::new();
     if let Some((wanted, present)) = memory_bytes_max.zip(present).filter(|(wanted, present)| wanted > present) {
         let what = format!(
-            "--memory-mib {} is more than the {} that the machine or the control group has",
+            "{} {} is more than the {} that the machine or the control group has",
+            names.of(NodeOption::MemoryMib),
             wanted / MIB,
             mebibytes(present)
         );
@@ -48,7 +54,7 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     }
     warnings.extend(about_history(settings, memory_bytes_max.or(present)));
     let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
-    let what = format!("--data-mib {} is more than", data / MIB);
+    let what = format!("{} {} is more than", names.of(NodeOption::DataMib), data / MIB);
     let default = memory::data_share(memory);
     let room = format!("the default of {} leaves room for snapshots", mebibytes(default));
     if data > memory {

@@ -121,7 +121,7 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
 }
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
-    let http = args.http.bind(&mut settings, args.net_threads)?;
+    let http = args.http.bind(&mut settings, more)?;
     let mut node = start_node(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {
         http_args::serve(http, &mut node)?;

@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 use std::io;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{ClusterId, Term, mebibytes};
+use raftkv_base::{ClusterId, Term};
 use raftkv_raft::Recovered;
 
 use super::names::Names;
 use super::{Recovery, RecoveryReport};
 use crate::disk::{Disk, is_full};
-use crate::error::{Damage, OpenError};
-use crate::limits::DISK_LOW_WATER_BYTES;
+use crate::error::{Damage, NoSpaceForLog, OpenError};
 use crate::map::{LogMap, LogOrigin};
 use crate::mark::Mark;
 use crate::prepare::prepare_at_once;
@@ -53,7 +52,7 @@ pub(super) fn create(disk: &dyn Disk, names: &Names, settings: &WalSettings) -> 
     disk.create_dir(WAL_DIR)?;
     disk.sync_dir("")?;
     let active = prepare_at_once(disk, FIRST_SEQUENCE, settings.segment_bytes);
-    let active = active.map_err(|error| if is_full(&error) { too_small(&error, settings) } else { error })?;
+    let active = active.map_err(|error| if is_full(&error) { too_small(error, settings) } else { error })?;
     Ok(Recovery {
         slots,
         active,
@@ -70,19 +69,15 @@ pub(super) fn create(disk: &dyn Disk, names: &Names, settings: &WalSettings) -> 
     })
 }
 
-/// Says how much space a new log needs. Without a first segment, the node can write nothing to its log.
-fn too_small(error: &io::Error, settings: &WalSettings) -> io::Error {
-    let (segment, spare) = (settings.segment_bytes, DISK_LOW_WATER_BYTES);
-    let (first, further) = (mebibytes(segment), mebibytes(segment + spare));
-    let message = format!(
-        "{error}; a new log begins with a segment of {first}, and needs {further} free for each later one: make \
-         room, give the node a directory on a larger file system, or choose smaller segments (--segment-mib)"
-    );
-    io::Error::new(error.kind(), message)
+/// Adds the space that a new log needs to the error of the full disk.
+fn too_small(source: io::Error, settings: &WalSettings) -> io::Error {
+    NoSpaceForLog { segment_bytes: settings.segment_bytes, source }.into()
 }
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{OptionNames, Worded};
+
     use super::*;
     use crate::recovery::tests::{refusal, settings};
     use crate::{MemoryDisk, Wal};
@@ -96,6 +91,9 @@ mod tests {
         for said in ["begins with a segment of less than 0.1 MiB", "16 MiB free", "--segment-mib"] {
             assert!(error.to_string().contains(said), "{said:?} is missing: {error}");
         }
+        let in_capitals = OptionNames::new(|option| option.long().to_uppercase());
+        let said = error.in_directory("d --segment-mib".as_ref()).worded(in_capitals);
+        assert!(said.starts_with("data directory d --segment-mib: ") && said.ends_with("(SEGMENT-MIB)"), "{said}");
         disk.set_capacity(u64::MAX);
         assert!(Wal::open(disk.attach(), settings(), None).is_ok(), "the remains of the first attempt are in the way");
     }

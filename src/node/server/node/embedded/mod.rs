@@ -117,7 +117,8 @@ impl EmbeddedCluster {
             // files that name a node.
             (settings.tuning.log_memory_bytes_max, settings.tuning.segment_bytes) = (usize::MAX, SEGMENT_BYTES_MIN);
         }
-        checks::embedded(&settings).and(checks::more(more)).map_err(EmbeddedError::Configuration)?;
+        let checked = checks::embedded(&settings).and(checks::more(more));
+        checked.map_err(|error| EmbeddedError::Configuration(error.with_field_names()))?;
         let cluster = ClusterId(u128::from(settings.seed) << 64 | u128::from(settings.nodes));
         let spin = wake_cost::choose(settings.tuning.spin).spin();
         let (routes, cores) = (Arc::default(), BTreeMap::new());

@@ -1,18 +1,16 @@
 //! Checks the settings of a node before anything opens or starts. The command line, [`crate::node::Node`] and
 //! [`crate::node::EmbeddedCluster`] use the same rules.
 //!
-//! An error is one sentence with the values and the way out. It uses the names of options for an operator, and the
-//! names of fields for a programmer: see [`Audience`].
-//!
 //! These rules refuse only settings that can't work. Most options of `raftkv node` have narrower ranges in their own
 //! units, and `src/program/cli/node/args/mod.rs` checks those.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use raftkv_base::{NodeId, is_same_address, limits};
+use raftkv_base::{is_same_address, limits};
 use raftkv_net::NetLimits;
 
+use super::error::{Setting, SettingValue, SettingsError};
 use super::{MoreSettings, Settings, Tuning};
 use crate::node::embedded::EmbeddedSettings;
 
@@ -29,139 +27,73 @@ const LEASE_DRIFT_PERCENT: RangeInclusive<u32> = 0..=90;
 const CONNECTIONS_MAX: usize = 16 * 1024 * 1024;
 const READ_CHUNK_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The reader of an error.
+/// The source of the settings. The options of an operator have narrower limits for times than the fields of a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
-    /// Knows the settings as options: `--heartbeat-ms 50`.
-    Operator,
-    /// Knows the settings as fields: `heartbeat 50ms`.
-    Programmer,
-}
-
-/// The two names of a setting: its option and its field.
-#[derive(Clone, Copy)]
-struct Setting(&'static str, &'static str);
-
-const ID: Setting = Setting("--id", "id");
-const PEER: Setting = Setting("--peer", "peer");
-const ELECTION_TIMEOUT_MIN: Setting = Setting("--election-timeout-min-ms", "election_timeout_min");
-const ELECTION_TIMEOUT_MAX: Setting = Setting("--election-timeout-max-ms", "election_timeout_max");
-const HEARTBEAT: Setting = Setting("--heartbeat-ms", "heartbeat");
-const LEASE_PROMISE: Setting = Setting("--lease-promise-ms", "leases.promise");
-const LEASE_DRIFT: Setting = Setting("--lease-drift-percent", "leases.drift_percent");
-
-impl Audience {
-    fn name(self, Setting(option, field): Setting) -> &'static str {
-        match self {
-            Audience::Operator => option,
-            Audience::Programmer => field,
-        }
-    }
-
-    fn time(self, time: Duration) -> String {
-        match self {
-            Audience::Operator => time.as_millis().to_string(),
-            Audience::Programmer => format!("{time:?}"),
-        }
-    }
-
-    fn setting(self, setting: Setting, time: Duration) -> String {
-        format!("{} {}", self.name(setting), self.time(time))
-    }
-
-    fn within(self, setting: Setting, time: Duration, range: RangeInclusive<Duration>) -> Result<(), String> {
-        if range.contains(&time) {
-            return Ok(());
-        }
-        let (setting, least, most) = (self.setting(setting, time), self.time(*range.start()), self.time(*range.end()));
-        Err(format!("{setting} is out of range; use {least} to {most}"))
-    }
+pub enum SettingsSource {
+    Options,
+    Program,
 }
 
 /// Checks the times of elections, heartbeats and leases, because they limit each other.
-pub fn timings(tuning: &Tuning, audience: Audience) -> Result<(), String> {
+pub fn timings(tuning: &Tuning, source: SettingsSource) -> Result<(), SettingsError> {
     let Tuning { election_timeout_min: min, election_timeout_max: max, heartbeat, leases, .. } = tuning;
-    elections(*min, *max, *heartbeat, audience)?;
-    let longest = match audience {
-        Audience::Operator => TIMEOUT_OPTION_MAX,
-        Audience::Programmer => TIME_MAX,
+    elections(*min, *max, *heartbeat)?;
+    let longest = match source {
+        SettingsSource::Options => TIMEOUT_OPTION_MAX,
+        SettingsSource::Program => TIME_MAX,
     };
-    audience.within(ELECTION_TIMEOUT_MAX, *max, TIME_MIN..=longest)?;
+    within(Setting::ELECTION_TIMEOUT_MAX, max, TIME_MIN..=longest)?;
     let Some(leases) = leases else { return Ok(()) };
-    within(audience.name(LEASE_DRIFT), &leases.drift_percent, LEASE_DRIFT_PERCENT)?;
+    within(Setting::LEASE_DRIFT, &leases.drift_percent, LEASE_DRIFT_PERCENT)?;
     let Some(promise) = leases.promise else { return Ok(()) };
-    if audience == Audience::Operator {
+    if source == SettingsSource::Options {
         // For programs, `Leases::promise` shortens a longer promise.
-        audience.within(LEASE_PROMISE, promise, TIME_MIN..=limits::PROMISE_MAX)?;
+        within(Setting::LEASE_PROMISE, &promise, TIME_MIN..=limits::PROMISE_MAX)?;
     }
-    lease_promise(leases.promise(*min), *heartbeat, *min, audience)
+    lease_promise(leases.promise(*min), *heartbeat, *min)
 }
 
-fn elections(min: Duration, max: Duration, heartbeat: Duration, audience: Audience) -> Result<(), String> {
-    let shortest = audience.setting(ELECTION_TIMEOUT_MIN, min);
+fn elections(min: Duration, max: Duration, heartbeat: Duration) -> Result<(), SettingsError> {
     if min >= max {
-        return Err(format!(
-            "{shortest} must be less than {}: each node draws a random time between them, and equal times would tie \
-             every election",
-            audience.setting(ELECTION_TIMEOUT_MAX, max)
-        ));
+        return Err(SettingsError::ElectionTimeoutsWithoutRange { min, max });
     }
     if min < TIME_MIN * 2 {
-        let least = audience.time(TIME_MIN * 2);
-        return Err(format!("{shortest} must be at least {least}, so that two heartbeats have room in it"));
+        return Err(SettingsError::ElectionTimeoutTooShort { min, least: TIME_MIN * 2 });
     }
     if !(TIME_MIN..=min / 2).contains(&heartbeat) {
-        return Err(format!(
-            "{} must be {} to {} (half of {shortest}), so that one lost heartbeat starts no election",
-            audience.setting(HEARTBEAT, heartbeat),
-            audience.time(TIME_MIN),
-            audience.time(min / 2),
-        ));
+        return Err(SettingsError::HeartbeatOutOfRange { heartbeat, least: TIME_MIN, election_timeout_min: min });
     }
     Ok(())
 }
 
 /// A promise must last until the next heartbeat renews it. It must end before a follower campaigns.
-fn lease_promise(promise: Duration, heartbeat: Duration, min: Duration, audience: Audience) -> Result<(), String> {
-    if heartbeat < promise && promise < min {
+fn lease_promise(promise: Duration, heartbeat: Duration, election_timeout_min: Duration) -> Result<(), SettingsError> {
+    if heartbeat < promise && promise < election_timeout_min {
         return Ok(());
     }
-    Err(format!(
-        "{} must be more than {}, which renews it, and less than {}, so that it ends before the other nodes \
-         replace a lost leader",
-        audience.setting(LEASE_PROMISE, promise),
-        audience.setting(HEARTBEAT, heartbeat),
-        audience.setting(ELECTION_TIMEOUT_MIN, min),
-    ))
+    Err(SettingsError::PromiseOutOfRange { promise, heartbeat, election_timeout_min })
 }
 
 /// Checks the number of members, and that each has its own id and address.
-pub fn members(settings: &Settings, audience: Audience) -> Result<(), String> {
+pub fn members(settings: &Settings) -> Result<(), SettingsError> {
     let Settings { id, advertise, peers, .. } = settings;
-    let (count, limit) = (peers.len() + 1, limits::CLUSTER_MEMBERS_MAX);
-    if count > limit {
-        let way_out = match audience {
-            Audience::Operator => "name fewer with --peer",
-            Audience::Programmer => "name fewer peers",
-        };
-        return Err(format!("{count} members, the limit is {limit}; {way_out}"));
+    let count = peers.len() + 1;
+    if count > limits::CLUSTER_MEMBERS_MAX {
+        return Err(SettingsError::TooManyMembers { count });
     }
-    let name = |(id, address): &(NodeId, String)| format!("{} {id}={address}", audience.name(PEER));
     for (at, peer) in peers.iter().enumerate() {
-        let named = name(peer);
         if peer.0 == *id {
-            let own = audience.name(ID);
-            return Err(format!("{named} has this node's own id ({own} {id}); name only the others"));
+            return Err(SettingsError::PeerHasOwnId(peer.clone()));
         }
         if is_same_address(&peer.1, advertise) {
-            return Err(format!("{named} has this node's own address; each member needs its own"));
+            return Err(SettingsError::PeerHasOwnAddress(peer.clone()));
         }
         for earlier in &peers[..at] {
             if earlier.0 == peer.0 {
-                return Err(format!("{} and {named} have the same id; ids are unique", name(earlier)));
+                return Err(SettingsError::PeersShareId(earlier.clone(), peer.clone()));
             }
             if is_same_address(&earlier.1, &peer.1) {
-                return Err(format!("{} and {named} have the same address; one is wrong", name(earlier)));
+                return Err(SettingsError::PeersShareAddress(earlier.clone(), peer.clone()));
             }
         }
     }
@@ -169,13 +101,13 @@ pub fn members(settings: &Settings, audience: Audience) -> Result<(), String> {
 }
 
 /// Checks all settings of an embedded cluster.
-pub fn embedded(settings: &EmbeddedSettings) -> Result<(), String> {
+pub fn embedded(settings: &EmbeddedSettings) -> Result<(), SettingsError> {
     within("nodes", &settings.nodes, 1..=limits::CLUSTER_MEMBERS_MAX as u32)?;
     tuning(&settings.tuning)
 }
 
 /// The pattern names every field, so that the compiler reports a new field without a check.
-pub fn more(more: &MoreSettings) -> Result<(), String> {
+pub fn more(more: &MoreSettings) -> Result<(), SettingsError> {
     let MoreSettings {
         http_url: _,
         rescue_password: _,
@@ -183,6 +115,7 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         audit_sink: _,
         audit_scope: _,
         interpreter: _,
+        option_names: _,
         tls: _,
         split_tls: _,
         tls_mode: _,
@@ -200,23 +133,22 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         memory_bytes_max,
         join: _, // the client library says which address it can't use
     } = more;
-    let threads_max = raftkv_base::limits::NET_THREADS_MAX;
-    if !(1..=threads_max).contains(net_threads) {
-        return Err(format!("net_threads is {net_threads}; use 1 to {threads_max}"));
+    if !(1..=limits::NET_THREADS_MAX).contains(net_threads) {
+        return Err(SettingsError::NetThreads(*net_threads));
     }
     at_least("data_bytes_max", &data_bytes_max.unwrap_or(1), 1)?;
     at_least("memory_bytes_max", &memory_bytes_max.unwrap_or(1), 1)
 }
 
 /// Checks all settings of a node.
-pub fn settings(settings: &Settings) -> Result<(), String> {
-    members(settings, Audience::Programmer)?;
+pub fn settings(settings: &Settings) -> Result<(), SettingsError> {
+    members(settings)?;
     tuning(&settings.tuning)?;
     net_limits(&settings.net)
 }
 
 /// The pattern names every field, so that the compiler reports a new field without a check.
-fn tuning(tuning: &Tuning) -> Result<(), String> {
+fn tuning(tuning: &Tuning) -> Result<(), SettingsError> {
     let Tuning {
         election_timeout_min: _, // `timings` checks the first four
         election_timeout_max: _,
@@ -231,17 +163,17 @@ fn tuning(tuning: &Tuning) -> Result<(), String> {
         uncommitted_bytes_max,
         measure_stages: _,
     } = tuning;
-    timings(tuning, Audience::Programmer)?;
+    timings(tuning, SettingsSource::Program)?;
     at_least("request_timeout", request_timeout, TIME_MIN)?;
     at_least("persist_stall", persist_stall, TIME_MIN)?;
     within("spin", &spin.unwrap_or_default(), Duration::ZERO..=SPIN_MAX)?;
     at_least("log_memory_bytes_max", log_memory_bytes_max, 1)?;
     at_least("uncommitted_bytes_max", uncommitted_bytes_max, 1)?;
-    tuning.wal_settings().check().map_err(|error| format!("segment_bytes: {error}"))
+    tuning.wal_settings().check().map_err(SettingsError::SegmentSize)
 }
 
 /// The pattern names every field, so that the compiler reports a new field without a check.
-fn net_limits(limits: &NetLimits) -> Result<(), String> {
+fn net_limits(limits: &NetLimits) -> Result<(), SettingsError> {
     let NetLimits {
         connections_max,
         connection_buffered_bytes_max,
@@ -308,22 +240,36 @@ fn net_limits(limits: &NetLimits) -> Result<(), String> {
     within("dial_backoff_max", dial_backoff_max, TIME_MIN..=TIME_MAX)
 }
 
-fn within<T: PartialOrd + std::fmt::Debug>(field: &str, value: &T, range: RangeInclusive<T>) -> Result<(), String> {
+fn within<T>(setting: impl Into<Setting>, value: &T, range: RangeInclusive<T>) -> Result<(), SettingsError>
+where
+    T: Copy + PartialOrd + Into<SettingValue>,
+{
     if range.contains(value) {
         return Ok(());
     }
-    Err(format!("{field} {value:?} is out of range; use {:?} to {:?}", range.start(), range.end()))
+    let (least, most) = range.into_inner();
+    Err(SettingsError::OutOfRange {
+        setting: setting.into(),
+        value: (*value).into(),
+        least: least.into(),
+        most: most.into(),
+    })
 }
 
-fn at_least<T: PartialOrd + std::fmt::Debug>(field: &str, value: &T, least: T) -> Result<(), String> {
+fn at_least<T>(field: &'static str, value: &T, least: T) -> Result<(), SettingsError>
+where
+    T: Copy + PartialOrd + Into<SettingValue>,
+{
     if *value >= least {
         return Ok(());
     }
-    Err(format!("{field} {value:?} is too small; use {least:?} or more"))
+    Err(SettingsError::TooSmall { setting: field.into(), value: (*value).into(), least: least.into() })
 }
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::NodeId;
+
     use super::*;
     use crate::node::settings::Leases;
 
@@ -338,14 +284,14 @@ mod tests {
     fn refuses(change: impl FnOnce(&mut Settings), said: &[&str]) {
         let mut changed = node();
         change(&mut changed);
-        let refusal = settings(&changed).expect_err(&format!("{said:?} should be refused"));
+        let refusal = settings(&changed).expect_err(&format!("{said:?} should be refused")).with_field_names();
         assert!(said.iter().all(|said| refusal.contains(said)), "{said:?} is not all in: {refusal}");
     }
 
     #[test]
     fn the_defaults_can_work() {
-        assert_eq!(settings(&node()), Ok(()));
-        assert_eq!(embedded(&EmbeddedSettings::default()), Ok(()));
+        settings(&node()).unwrap();
+        embedded(&EmbeddedSettings::default()).unwrap();
     }
 
     #[test]
@@ -386,11 +332,11 @@ mod tests {
 
     #[test]
     fn a_limit_of_no_memory_is_refused() {
-        assert_eq!(more(&MoreSettings::default()), Ok(()));
+        more(&MoreSettings::default()).unwrap();
         let none = MoreSettings { data_bytes_max: Some(0), ..MoreSettings::default() };
-        assert_eq!(more(&none), Err("data_bytes_max 0 is too small; use 1 or more".to_string()));
+        assert_eq!(more(&none).unwrap_err().with_field_names(), "data_bytes_max 0 is too small; use 1 or more");
         let none = MoreSettings { memory_bytes_max: Some(0), ..MoreSettings::default() };
-        assert_eq!(more(&none), Err("memory_bytes_max 0 is too small; use 1 or more".to_string()));
+        assert_eq!(more(&none).unwrap_err().with_field_names(), "memory_bytes_max 0 is too small; use 1 or more");
     }
 
     #[test]
@@ -404,7 +350,10 @@ mod tests {
         refuses(|settings| settings.advertise = "two:1".to_string(), &["peer 2=two:1", "own address"]);
         for nodes in [0, 8] {
             let settings = EmbeddedSettings { nodes, ..EmbeddedSettings::default() };
-            assert_eq!(embedded(&settings), Err(format!("nodes {nodes} is out of range; use 1 to 7")));
+            assert_eq!(
+                embedded(&settings).unwrap_err().with_field_names(),
+                format!("nodes {nodes} is out of range; use 1 to 7")
+            );
         }
     }
 
@@ -425,6 +374,6 @@ mod tests {
             uncommitted_bytes_max: 1,
             measure_stages: false,
         };
-        assert_eq!(embedded(&EmbeddedSettings { tuning, ..EmbeddedSettings::default() }), Ok(()));
+        embedded(&EmbeddedSettings { tuning, ..EmbeddedSettings::default() }).unwrap();
     }
 }

@@ -29,6 +29,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         audit_sink: _,
         audit_scope: _,
         interpreter: _,
+        option_names: _,
         snapshot_log_bytes_min,
         data_bytes_max,
         memory_bytes_max,

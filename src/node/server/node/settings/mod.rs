@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub mod checks;
+#[doc(hidden)]
+pub mod error;
 pub(super) mod facts;
 #[doc(hidden)]
 pub mod memory;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::access::Secret;
-use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
+use raftkv_base::{InstanceId, Members, NodeId, OptionNames, limits as bounds};
 use raftkv_interthread::audit::{AuditScope, AuditSink};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_net::NetLimits;
@@ -149,6 +151,9 @@ pub struct MoreSettings {
     /// Runs Redis's scripts. `None`: the node refuses them.
     #[doc(hidden)]
     pub interpreter: Option<NewInterpreter>,
+    /// The names by which the log and the errors of a start call the options.
+    #[doc(hidden)]
+    pub option_names: OptionNames,
 }
 
 impl Default for MoreSettings {
@@ -175,6 +180,7 @@ impl Default for MoreSettings {
             audit_sink: None,
             audit_scope: AuditScope::Nothing,
             interpreter: None,
+            option_names: OptionNames::OF_NODE,
             tls_mode: TlsMode::Required,
         }
     }

@@ -2,11 +2,13 @@
 //! host name can resolve to an address that only this machine can reach. Debian's `/etc/hosts` has such an entry for
 //! the machine's own name.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use raftkv_base::{NodeOption, OptionNames, Worded};
 use raftkv_client::loopback::{is_local, is_local_host};
 use raftkv_net::NodeTls;
 use raftkv_net::listening::ListeningSocket;
@@ -25,6 +27,86 @@ pub struct BindOptions {
     pub reuses_port: bool,
 }
 
+/// Why a node can't listen on an address.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.worded(OptionNames::OF_NODE))]
+pub enum ListenError {
+    /// The resolver does not know the host that `option` names.
+    Unresolved {
+        option: NodeOption,
+        address: String,
+        source: io::Error,
+    },
+    /// The resolver knows the host, but has no address for it.
+    NoAddress {
+        address: String,
+    },
+    Bind {
+        address: String,
+        source: io::Error,
+    },
+    BindUnix {
+        path: PathBuf,
+        source: io::Error,
+    },
+    /// The socket is bound, but the system does not prepare it for the event loop.
+    Prepare {
+        address: String,
+        source: io::Error,
+    },
+}
+
+impl Worded for ListenError {
+    fn worded(&self, names: OptionNames) -> String {
+        self.sentence(|option| names.of(option))
+    }
+}
+
+impl ListenError {
+    /// The sentence for a front end that has several flags for one port. `flag` has named the failed address.
+    pub fn with_flag(&self, flag: &str) -> String {
+        self.sentence(|_| flag.to_string())
+    }
+
+    fn sentence(&self, name_of: impl Fn(NodeOption) -> String) -> String {
+        match self {
+            ListenError::Unresolved { option, address, source } => {
+                format!("{} {address} can't be resolved: {source}; use an address of this machine", name_of(*option))
+            }
+            ListenError::NoAddress { address } => cannot_listen(address, "the name has no address"),
+            ListenError::Bind { address, source } => cannot_listen(address, why_unbound(source)),
+            ListenError::BindUnix { path, source } => {
+                cannot_listen(format_args!("the socket {}", path.display()), source)
+            }
+            ListenError::Prepare { address, source } => cannot_listen(address, source),
+        }
+    }
+
+    /// Programs match on [`NodeError::Configuration`] for an address that the operator must change. That variant has only a
+    /// sentence, so the error is worded here.
+    pub fn into_node_error(self, names: OptionNames) -> NodeError {
+        match self {
+            ListenError::Prepare { address, source } => super::io(&format!("can't listen on {address}"), source),
+            other => NodeError::Configuration(other.worded(names)),
+        }
+    }
+}
+
+fn cannot_listen(address: impl Display, why: impl Display) -> String {
+    format!("can't listen on {address}: {why}")
+}
+
+fn why_unbound(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::AddrInUse => "the address is in use; stop what listens there or choose another port".to_string(),
+        ErrorKind::AddrNotAvailable => "no interface of this machine has the address; choose one that has".to_string(),
+        ErrorKind::PermissionDenied => {
+            "permission denied; ports below 1024 need a privilege, choose a higher one".to_string()
+        }
+        _ => error.to_string(),
+    }
+}
+
 /// Whether `HOST:PORT` resolves only to addresses of this machine that others can't reach.
 pub fn resolves_to_this_machine(address: &str) -> bool {
     let resolved = address.to_socket_addrs().map(|addresses| addresses.collect::<Vec<_>>()).unwrap_or_default();
@@ -38,25 +120,32 @@ pub(crate) fn shown(listen: &str, bound: SocketAddr) -> String {
 }
 
 /// A warning if too many or too few machines can reach the node.
-pub(crate) fn about_reach(settings: &Settings, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
+pub(crate) fn about_reach(
+    settings: &Settings,
+    bound: SocketAddr,
+    tls: Option<&NodeTls>,
+    names: OptionNames,
+) -> Option<String> {
     let Settings { listen, advertise, .. } = settings;
+    let listen_option = names.of(NodeOption::Listen);
     if !is_local(bound.ip()) {
-        return about_open_port("--listen", listen, bound, tls);
+        return about_open_port(&listen_option, listen, bound, tls);
     }
     let port = bound.port();
     let (host, _) = advertise.rsplit_once(':').unwrap_or((advertise, ""));
     if !is_local_host(host) {
         return Some(format!(
             "only this machine can reach {}, and the other nodes and clients are told {advertise}: to let other \
-             machines in, use --listen 0.0.0.0:{port} --advertise {advertise}",
-            shown(listen, bound)
+             machines in, use {listen_option} 0.0.0.0:{port} {} {advertise}",
+            shown(listen, bound),
+            names.of(NodeOption::Advertise)
         ));
     }
     // Client commands ask 127.0.0.1 by default.
     (bound.is_ipv6() && !listen.starts_with('[')).then(|| {
         format!(
-            "--listen {listen} stands for {bound} here, so a client that asks 127.0.0.1:{port} does not reach this \
-             node: use --listen 127.0.0.1:{port}, or name the node with --server {listen}"
+            "{listen_option} {listen} stands for {bound} here, so a client that asks 127.0.0.1:{port} does not reach this \
+             node: use {listen_option} 127.0.0.1:{port}, or name the node with --server {listen}"
         )
     })
 }
@@ -72,28 +161,29 @@ pub fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Optio
 }
 
 /// A warning if clients would refuse the certificate at the address that the other nodes name.
-pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls) -> Option<String> {
+pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls, names: OptionNames) -> Option<String> {
     let (host, _) = advertise.rsplit_once(':')?;
     (!tls.certificates.trust().names(host)).then(|| {
-        format!("the certificate lacks the name {host}, so clients refuse this node at {advertise}; add the name, or change --advertise")
+        let option = names.of(NodeOption::Advertise);
+        format!("the certificate lacks the name {host}, so clients refuse this node at {advertise}; add the name, or change {option}")
     })
 }
 
 /// Binds [`Settings::listen`], and then the further addresses of the node's own port.
-pub fn bind_own_port(settings: &Settings, more: &MoreSettings) -> Result<Vec<TcpListener>, NodeError> {
+pub fn bind_own_port(settings: &Settings, more: &MoreSettings) -> Result<Vec<TcpListener>, ListenError> {
     let addresses = [&settings.listen].into_iter().chain(&more.further_listen);
-    addresses.map(|address| bind("--listen", address, more.bind_options)).collect()
+    addresses.map(|address| bind(NodeOption::Listen, address, more.bind_options)).collect()
 }
 
-/// Like [`bind`], for the HTTP port.
-pub fn bind_tcp(option: &str, listen: &str, options: BindOptions) -> Result<ListeningSocket, NodeError> {
-    ListeningSocket::tcp(bind(option, listen, options)?)
-        .map_err(|source| super::io(&format!("can't listen on {listen}"), source))
+/// Binds an address of the HTTP port.
+pub fn bind_http(address: &str, options: BindOptions) -> Result<ListeningSocket, ListenError> {
+    ListeningSocket::tcp(bind(NodeOption::Http, address, options)?)
+        .map_err(|source| ListenError::Prepare { address: address.to_string(), source })
 }
 
 /// Replaces the socket that a killed process has left, but no socket in use and no other file.
-pub fn bind_unix(path: &Path) -> Result<ListeningSocket, NodeError> {
-    let failed = |error| NodeError::Configuration(format!("can't listen on the socket {}: {error}", path.display()));
+pub fn bind_unix(path: &Path) -> Result<ListeningSocket, ListenError> {
+    let failed = |source| ListenError::BindUnix { path: path.to_path_buf(), source };
     let is_socket = path.symlink_metadata().is_ok_and(|about| about.file_type().is_socket());
     if is_socket && try_connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
         std::fs::remove_file(path).map_err(failed)?;
@@ -107,34 +197,17 @@ fn try_connect(path: &Path) -> io::Result<()> {
     socket.connect(&SockAddr::unix(path)?)
 }
 
-/// `option` names the source of the address in errors.
-pub fn bind(option: &str, listen: &str, options: BindOptions) -> Result<TcpListener, NodeError> {
-    let mut last = None;
-    let addresses = listen.to_socket_addrs().map_err(|error| {
-        NodeError::Configuration(format!(
-            "{option} {listen} can't be resolved: {error}; use an address of this machine"
-        ))
-    })?;
-    for address in addresses {
+/// Binds the first address that works among those for `listen`, which `option` has named.
+fn bind(option: NodeOption, listen: &str, options: BindOptions) -> Result<TcpListener, ListenError> {
+    let unresolved = |source| ListenError::Unresolved { option, address: listen.to_string(), source };
+    let mut last = ListenError::NoAddress { address: listen.to_string() };
+    for address in listen.to_socket_addrs().map_err(unresolved)? {
         match listen_on(address, options) {
             Ok(listener) => return Ok(listener),
-            Err(error) => last = Some(error),
+            Err(source) => last = ListenError::Bind { address: listen.to_string(), source },
         }
     }
-    let why = match last {
-        Some(error) if error.kind() == ErrorKind::AddrInUse => {
-            "the address is in use; stop what listens there or choose another port".to_string()
-        }
-        Some(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-            "no interface of this machine has the address; choose one that has".to_string()
-        }
-        Some(error) if error.kind() == ErrorKind::PermissionDenied => {
-            "permission denied; ports below 1024 need a privilege, choose a higher one".to_string()
-        }
-        Some(error) => error.to_string(),
-        None => "the name has no address".to_string(),
-    };
-    Err(NodeError::Configuration(format!("can't listen on {listen}: {why}")))
+    Err(last)
 }
 
 /// Fails on a machine without IPv6.
@@ -172,16 +245,36 @@ mod tests {
 
     fn about(listen: &str, advertise: &str, bound: &str) -> Option<String> {
         let settings = Settings::new(NodeId::new(1).unwrap(), listen.to_string(), Vec::new(), "d1".into());
-        about_reach(&Settings { advertise: advertise.to_string(), ..settings }, bound.parse().unwrap(), None)
+        about_reach(
+            &Settings { advertise: advertise.to_string(), ..settings },
+            bound.parse().unwrap(),
+            None,
+            OptionNames::OF_NODE,
+        )
     }
 
     #[test]
     fn two_sockets_share_an_address_only_on_request() {
         for reuses_port in [false, true] {
             let options = BindOptions { reuses_port, ..BindOptions::default() };
-            let first = bind("--listen", "127.0.0.1:0", options).unwrap();
-            assert_eq!(bind("--listen", &first.local_addr().unwrap().to_string(), options).is_ok(), reuses_port);
+            let first = bind(NodeOption::Listen, "127.0.0.1:0", options).unwrap();
+            assert_eq!(
+                bind(NodeOption::Listen, &first.local_addr().unwrap().to_string(), options).is_ok(),
+                reuses_port
+            );
         }
+    }
+
+    #[test]
+    fn a_failed_bind_keeps_its_cause_and_is_an_error_of_the_configuration() {
+        let first = bind(NodeOption::Listen, "127.0.0.1:0", BindOptions::default()).unwrap();
+        let address = first.local_addr().unwrap().to_string();
+        let error = bind(NodeOption::Listen, &address, BindOptions::default()).unwrap_err();
+        assert!(matches!(&error, ListenError::Bind { source, .. } if source.kind() == ErrorKind::AddrInUse));
+        let NodeError::Configuration(said) = error.into_node_error(OptionNames::OF_NODE) else {
+            panic!("another kind")
+        };
+        assert!(said.starts_with(&format!("can't listen on {address}: the address is in use")), "{said}");
     }
 
     #[test]

@@ -35,7 +35,8 @@ use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, CheckedPeer, PeerCheck};
 use progress::RecoveryProgress;
 use raftkv_api::MemberChange;
-use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
+use raftkv_base::options::Advice;
+use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, NodeOption, OptionNames, Worded, is_same_address};
 use raftkv_disk::{Damage, DataDir, OpenError, Wanted, may_write_again, random_u128};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, PeerCredit};
@@ -44,6 +45,7 @@ use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_redis::SharedRedis;
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_threads::InboxSender;
+use raftkv_threads::wake_cost::SpinDecision;
 use raftkv_tls::Certificates;
 use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
@@ -67,6 +69,17 @@ pub enum NodeError {
     Open(#[from] OpenError),
     #[error("{what}: {source}")]
     Io { what: String, source: std::io::Error },
+}
+
+/// The sentence of [`NodeError::Configuration`] has the names of [`MoreSettings::option_names`] already.
+#[doc(hidden)]
+impl Worded for NodeError {
+    fn worded(&self, names: OptionNames) -> String {
+        match self {
+            NodeError::Open(error) => error.worded(names),
+            other => other.to_string(),
+        }
+    }
 }
 
 /// A running node. Dropping it does not stop the node: call [`Stopper::stop`], and then [`Node::wait`] for the end.
@@ -143,6 +156,7 @@ impl Node {
                     if may_write_again(&error) && DataDir::has_log(&settings.data_dir) =>
                 {
                     if !std::mem::replace(&mut has_said, true) {
+                        let error = OpenError::Io(error).worded(more.option_names);
                         log::warn!("{error}; the node starts once there is room");
                     }
                     // The pause is at least as long as the attempt, so that repeated reads of a long log don't keep the
@@ -161,14 +175,16 @@ impl Node {
 
     /// See [`Node::start`].
     pub fn start_with(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
-        checks::settings(settings).and(checks::more(more)).map_err(NodeError::Configuration)?;
+        let checked = checks::settings(settings).and(checks::more(more));
+        checked.map_err(|error| NodeError::Configuration(error.with_field_names()))?;
         let (mut limits, mut warnings) = (settings.net.clone(), settings.warnings.clone());
         limits.connections_max = effective_connections(limits.connections_max, more.net_threads, &mut warnings)?;
         let tls = load_tls(settings, more, &mut warnings)?;
-        let listeners = listen::bind_own_port(settings, more)?;
+        let listeners =
+            listen::bind_own_port(settings, more).map_err(|error| error.into_node_error(more.option_names))?;
         let address = listeners[0].local_addr().map_err(|source| io("the listening address can't be read", source))?;
         let tls_of_peers = more.split_tls.as_ref().map_or(&tls, |split| &split.peers);
-        warnings.extend(listen::about_reach(settings, address, tls_of_peers.as_ref()));
+        warnings.extend(listen::about_reach(settings, address, tls_of_peers.as_ref(), more.option_names));
         let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
         let data_dir = DataDir::open(&settings.data_dir, &wanted)?;
         warnings.extend_from_slice(data_dir.warnings());
@@ -350,7 +366,7 @@ pub fn load_tls(
         certificates: certificates.map_err(|error| NodeError::Configuration(error.to_string()))?,
         mode: more.tls_mode,
     };
-    warnings.extend(listen::about_certificate(&settings.advertise, &tls));
+    warnings.extend(listen::about_certificate(&settings.advertise, &tls, more.option_names));
     Ok(Some(tls))
 }
 
@@ -407,9 +423,13 @@ fn check_help(settings: &Settings, opened: OpenedCore) -> Result<OpenedCore, Ope
         return Ok(opened);
     }
     let what = format!("no snapshot is sound: {}", lost.join("; "));
-    let way_out = "if the cluster has other nodes, name them with --peer, and this node gets the data from them; if this \
-                   node is alone, restore a backup (raftkv restore), or put back a copy of the whole directory";
-    Err(Damage { file: "snapshot".into(), offset: None, index: None, what, way_out }.into())
+    const WAY_OUT: &Advice = &Advice::naming(
+        "if the cluster has other nodes, name them with ",
+        NodeOption::Peer,
+        ", and this node gets the data from them; if this node is alone, restore a backup (raftkv restore), or put \
+         back a copy of the whole directory",
+    );
+    Err(Damage { file: "snapshot".into(), offset: None, index: None, what, way_out: WAY_OUT }.into())
 }
 
 fn check_join(settings: &Settings, join: &[String]) -> Result<(), NodeError> {
@@ -462,9 +482,25 @@ fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls:
     log::info!("{}", memory::describe(more));
     let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
     log::info!("TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
-    log::info!("{}", opened.wakes);
+    log::info!("{}", describe_spin(opened.wakes, more.option_names));
     if more.net_threads > 1 {
         log::info!("{} threads serve the clients of each port", more.net_threads);
+    }
+}
+
+/// Says how long the threads poll before they sleep, and why.
+fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
+    let why = match decision {
+        SpinDecision::Set(_) => format!("as {} says", names.of(NodeOption::SpinUs)),
+        SpinDecision::OneCore => "this process has one core at most".to_string(),
+        SpinDecision::Measured { wake } => format!("waking a thread takes {} us here", wake.as_micros()),
+        SpinDecision::Busy => "this machine is too busy to measure how long a wake takes".to_string(),
+    };
+    let spin = decision.spin();
+    if spin.is_off() {
+        format!("{why}: threads sleep as soon as there is nothing to do")
+    } else {
+        format!("{why}: threads stay awake for {} us after an event", spin.at_most().as_micros())
     }
 }
 
@@ -500,4 +536,19 @@ fn name(
         tuning.election_timeout_max.as_millis(),
         tuning.heartbeat.as_millis(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_log_gives_the_measured_wake_time_and_the_chosen_spin_time() {
+        let said = describe_spin(SpinDecision::Measured { wake: Duration::from_micros(40) }, OptionNames::OF_NODE);
+        assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
+        let said = describe_spin(SpinDecision::Set(Duration::ZERO), OptionNames::OF_NODE);
+        assert!(said.contains("--spin-us says: threads sleep"), "{said}");
+    }
 }

@@ -1,4 +1,6 @@
 //! The warnings of a start about options that contradict the log, or that may be a mistake.
+//!
+//! A named member gets only the warnings about files. So the other warnings spell the options of `raftkv node`.
 
 use std::sync::Arc;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use raftkv_api::restored_revision::RevisionFloor;
+use raftkv_backup::RestoreError;
 use raftkv_base::url::Url;
 use raftkv_base::{Member, Members, NodeId, Revision};
 use raftkv_disk::{DirectoryOwner, ReplacedDirectory};
@@ -14,6 +15,7 @@ use raftkv_tls::Certificates;
 use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 
 use crate::data_dir::recover::{address_of, explain, half_done, make_new};
+use crate::etcd::node_options::word;
 use crate::input::interrupt::Interrupt;
 
 pub fn keep_only_this_member(
@@ -44,7 +46,7 @@ pub fn keep_only_this_member(
     let floor = RevisionFloor { now_ms: raftkv_clock::unix_ms(SystemTime::now()), above: Revision::ZERO };
     // A signal ends the process, and the next start repeats or finishes the work.
     make_new(&directory, survivor, &old, floor, &Interrupt::default())
-        .map_err(|error| format!("nothing has changed: {error}"))?;
+        .map_err(|error| format!("nothing has changed: {}", why_not_made(error)))?;
     directory.publish().map_err(|error| half_done(&error))?;
     log::warn!(
         "this member is now a new cluster, with higher revisions and without history; its old files are in {}. Remove \
@@ -52,6 +54,13 @@ pub fn keep_only_this_member(
         directory.old_files(cluster).display()
     );
     Ok(())
+}
+
+fn why_not_made(error: RestoreError) -> String {
+    match error {
+        RestoreError::Directory(error) => word(error),
+        other => other.to_string(),
+    }
 }
 
 fn urls_of_other_voters(members: &Members, own: NodeId, settings: &MemberSettings) -> Vec<Url> {

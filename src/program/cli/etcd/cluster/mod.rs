@@ -33,6 +33,7 @@ use running::RunningCluster;
 
 use super::Setup;
 use super::flags::Flags;
+use super::node_options::word;
 use super::tls::EtcdTls;
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -76,7 +77,7 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
             .map_err(|why| format!("--force-new-cluster: {why}; see also raftkv recover --help"))?;
     }
     settings.advertise = own_profile(flags).address().to_string();
-    let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(|error| error.to_string())? {
+    let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(word)? {
         DirectoryOwner::Member(identity) => {
             settings.id = identity.node;
             settings.cluster_name = identity.cluster_name;
@@ -119,7 +120,7 @@ fn first_start(
         (MemberStart::Form(founders), Layout::InMember)
     };
     let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
-    DirectoryOwner::reassign(&settings.data_dir, &wanted).map_err(|error| error.to_string())?;
+    DirectoryOwner::reassign(&settings.data_dir, &wanted).map_err(word)?;
     Ok(start)
 }
 

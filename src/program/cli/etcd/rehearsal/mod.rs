@@ -20,7 +20,7 @@ use raftkv_takeover::{DirectoryContent, Rehearsal, RehearsalSettings, TakeoverEr
 use raftkv_tls::ClientVerdict;
 
 use super::flags::Flags;
-use super::node_options::translate;
+use super::node_options::word;
 use super::tls::checks::judge_client;
 use super::tls::{self, EtcdTls};
 use super::{Configuration, Setup, logging, ports, takeover};
@@ -39,7 +39,7 @@ pub fn run(args: &RehearsalArgs, flags: &Flags) -> Result<Exit, String> {
     let clients = judge_clients(&tls, &args.clients, &data)?;
     lines.extend(section("clients", clients.iter().map(|client| client.line.clone()).collect()));
     let warnings = [WARNINGS.lock().clone(), setup.settings.warnings.clone(), data.warnings.clone()].concat();
-    lines.extend(section("warnings", warnings.iter().map(|warning| translate(warning)).collect()));
+    lines.extend(section("warnings", warnings));
     lines.extend(section("differences from etcd", differences::list(flags, &setup, &data)));
     lines.extend([String::new(), conclusion(content, &clients)]);
     lines.extend(expectations(&setup, &data));
@@ -73,14 +73,14 @@ fn check_start(snapshot: &Path, flags: &Flags) -> Result<(Configuration, Rehears
     };
     let data = rehearse(&settings).map_err(|error| match error {
         TakeoverError::Image(error) => format!("{}: {error}", snapshot.display()),
-        other => other.to_string(),
+        other => word(other),
     })?;
     let warnings = takeover::check(flags, tls, setup, &data.requirements)?;
     setup.settings.warnings.extend(warnings);
     let certificates = tls.clients.iter().chain(&tls.peers).map(|side| &side.certificates);
     setup.settings.warnings.extend(certificates.flat_map(|certificates| certificates.problems()));
     let content = rehearse_directory(&setup.settings.data_dir, flags.path("wal-dir"), &data);
-    Ok((configuration, data, content.map_err(|error| error.to_string())?))
+    Ok((configuration, data, content.map_err(word)?))
 }
 
 fn describe_data(snapshot: &Path, data: &Rehearsal) -> String {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use clap::Args;
 use raftkv_args::addresses::{Address, Peer};
 use raftkv_args::tls::NodeTlsArgs;
-use raftkv_base::{NodeId, limits};
+use raftkv_base::{NodeId, NodeOption, OptionNames, Worded, limits};
 use raftkv_net::NetLimits;
-use raftkv_server::node::settings::checks::Audience;
+use raftkv_server::node::settings::checks::SettingsSource;
 use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
 use raftkv_server::node::start::listen::resolves_to_this_machine;
 
@@ -239,6 +239,10 @@ pub struct NodeArgs {
     /// Stop cleanly when standard input ends. The nodes of `raftkv demo` have this option, and so end with the demo
     #[arg(long, hide = true)]
     pub exit_on_stdin_close: bool,
+
+    /// The names by which errors and warnings call these options. The start as etcd sets some of them, under other names.
+    #[arg(skip)]
+    pub option_names: OptionNames,
 }
 
 fn log_level(text: &str) -> Result<log::LevelFilter, String> {
@@ -288,16 +292,18 @@ impl NodeArgs {
     /// mistake. The error names the option and the way out.
     pub fn settings(&self) -> Result<Settings, String> {
         let settings = self.unchecked();
+        let names = self.option_names;
         self.check_own_entry()?;
-        checks::members(&settings, Audience::Operator)?;
+        checks::members(&settings).map_err(|error| error.worded(names))?;
         check_cluster_name(&self.cluster)?;
         self.check_addresses()?;
         // The options of leases must make sense even while leases are off.
         let leases = Some(self.lease_options());
-        checks::timings(&Tuning { leases, ..settings.tuning.clone() }, Audience::Operator)?;
+        let tuning = Tuning { leases, ..settings.tuning.clone() };
+        checks::timings(&tuning, SettingsSource::Options).map_err(|error| error.worded(names))?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
-        warnings.extend(self.http.warning().into_iter().chain(self.tls.warning()).chain(self.own_entry_warning()));
+        warnings.extend(self.http.warning(names).into_iter().chain(self.tls.warning()).chain(self.own_entry_warning()));
         warnings.extend(memory_args::check(&self.more_settings()?)?);
         Ok(Settings { warnings, ..settings })
     }
@@ -360,6 +366,7 @@ impl NodeArgs {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("./data/node{}", self.id)))
     }
 
+    /// Only `raftkv node` sets these options, so the errors spell them.
     fn check_addresses(&self) -> Result<(), String> {
         if self.http.http.as_ref() == Some(&self.listen) {
             return Err(format!("--http and --listen both name {}; HTTP needs a port of its own", self.listen));
@@ -401,6 +408,7 @@ impl NodeArgs {
     pub fn more_settings(&self) -> Result<MoreSettings, String> {
         let bytes = |mib: u64| mib.saturating_mul(MIB);
         let mut more = MoreSettings::default();
+        more.option_names = self.option_names;
         more.tls = self.tls.files()?;
         more.tls_mode = self.tls.tls_mode.unwrap_or_default();
         more.snapshot_log_bytes_min = Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0);
@@ -418,23 +426,35 @@ impl NodeArgs {
     }
 
     fn check_ranges(&self) -> Result<(), String> {
-        within("--scrub-hours", self.scrub_hours, SCRUB_HOURS)?;
-        within("--slow-ms", self.slow_ms.unwrap_or(0), SLOW_MS)?;
-        within("--spin-us", self.spin_us.unwrap_or(0), SPIN_US)?;
-        within("--request-timeout-ms", self.request_timeout_ms, REQUEST_TIMEOUT_MS)?;
-        within("--segment-mib", self.segment_mib, SEGMENT_MIB)?;
-        within("--snapshot-log-mib", self.snapshot_log_mib, SNAPSHOT_LOG_MIB)?;
-        within("--data-mib", self.data_mib.unwrap_or(1), DATA_MIB)?;
-        within("--history-mib", self.history_mib, HISTORY_MIB)?;
-        within("--history-seconds", self.history_seconds, HISTORY_SECONDS)?;
-        within("--memory-mib", self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
-        within("--log-memory-mib", self.log_memory_mib, LOG_MEMORY_MIB)?;
-        within("--connections-max", self.connections_max as u64, CONNECTIONS)?;
-        within("--http-connections-max", self.http.http_connections_max as u64, CONNECTIONS)?;
-        within("--max-txn-ops", self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX) as u64, TXN_OPERATIONS)?;
-        within("--requests-max", self.requests_max as u64, REQUESTS)?;
-        within("--connection-requests-max", self.connection_requests_max as u64, 1..=self.requests_max as u64)?;
-        within("--buffered-mib", self.buffered_mib, BUFFERED_MIB)
+        self.within(NodeOption::ScrubHours, self.scrub_hours, SCRUB_HOURS)?;
+        self.within(NodeOption::SlowMs, self.slow_ms.unwrap_or(0), SLOW_MS)?;
+        self.within(NodeOption::SpinUs, self.spin_us.unwrap_or(0), SPIN_US)?;
+        self.within(NodeOption::RequestTimeoutMs, self.request_timeout_ms, REQUEST_TIMEOUT_MS)?;
+        self.within(NodeOption::SegmentMib, self.segment_mib, SEGMENT_MIB)?;
+        self.within(NodeOption::SnapshotLogMib, self.snapshot_log_mib, SNAPSHOT_LOG_MIB)?;
+        self.within(NodeOption::DataMib, self.data_mib.unwrap_or(1), DATA_MIB)?;
+        self.within(NodeOption::HistoryMib, self.history_mib, HISTORY_MIB)?;
+        self.within(NodeOption::HistorySeconds, self.history_seconds, HISTORY_SECONDS)?;
+        self.within(NodeOption::MemoryMib, self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
+        self.within(NodeOption::LogMemoryMib, self.log_memory_mib, LOG_MEMORY_MIB)?;
+        self.within(NodeOption::ConnectionsMax, self.connections_max as u64, CONNECTIONS)?;
+        self.within(NodeOption::HttpConnectionsMax, self.http.http_connections_max as u64, CONNECTIONS)?;
+        self.within(NodeOption::MaxTxnOps, self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX) as u64, TXN_OPERATIONS)?;
+        self.within(NodeOption::RequestsMax, self.requests_max as u64, REQUESTS)?;
+        self.within(
+            NodeOption::ConnectionRequestsMax,
+            self.connection_requests_max as u64,
+            1..=self.requests_max as u64,
+        )?;
+        self.within(NodeOption::BufferedMib, self.buffered_mib, BUFFERED_MIB)
+    }
+
+    fn within(&self, option: NodeOption, value: u64, range: RangeInclusive<u64>) -> Result<(), String> {
+        if range.contains(&value) {
+            return Ok(());
+        }
+        let option = self.option_names.of(option);
+        Err(format!("{option} {value} is out of range; use {} to {}", range.start(), range.end()))
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -445,8 +465,9 @@ impl NodeArgs {
         });
         if let Some(lease) = lease.filter(|lease| lease.as_millis() <= u128::from(self.heartbeat_ms)) {
             warnings.push(format!(
-                "a lease of {} ms runs out before the next heartbeat (--heartbeat-ms {}), so most reads ask a majority",
+                "a lease of {} ms runs out before the next heartbeat ({} {}), so most reads ask a majority",
                 lease.as_millis(),
+                self.option_names.of(NodeOption::HeartbeatMs),
                 self.heartbeat_ms
             ));
         }
@@ -466,13 +487,6 @@ pub fn number<T: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> R
         let number = text.parse::<u64>().ok().and_then(|number| T::try_from(number).ok());
         number.ok_or_else(|| format!("use a whole number from {} to {}", range.start(), range.end()))
     }
-}
-
-fn within(option: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), String> {
-    if range.contains(&value) {
-        return Ok(());
-    }
-    Err(format!("{option} {value} is out of range; use {} to {}", range.start(), range.end()))
 }
 
 #[cfg(test)]
