@@ -89,9 +89,9 @@ impl Membership {
 
     /// Adds a Members entry that was missing from the log until now.
     pub fn on_refilled(&mut self, entry: &Entry) {
-        let place = self.history.partition_point(|(index, _)| *index < entry.index);
+        let position = self.history.partition_point(|(index, _)| *index < entry.index);
         let members = Members::decode(&entry.data).expect("`offer` has decoded it");
-        self.history.insert(place, (entry.index, Arc::new(members)));
+        self.history.insert(position, (entry.index, Arc::new(members)));
     }
 
     /// The log begins after `start`. The last Members entry up to there still counts.

@@ -299,7 +299,7 @@ mod tests {
 
     /// The help of a number must also name its unit.
     #[test]
-    fn every_option_says_what_it_does() {
+    fn every_option_has_a_help_text() {
         let mut command = Arguments::command();
         command.build();
         for sub in command.get_subcommands() {

@@ -14,7 +14,7 @@ const FUTURE_MAX: SignedDuration = SignedDuration::from_mins(1);
 
 const SPELLINGS: &str = "write a revision such as 4711, a duration such as 10m, or a date such as '2026-12-24 18:30'";
 
-/// A moment in the life of a cluster.
+/// A moment in the history of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     Revision(Revision),
@@ -115,8 +115,8 @@ fn in_named_zone(date: DateTime, name: &str, local: &TimeZone) -> Option<Timesta
 
 /// Removes the first word that `read` accepts.
 fn take_word<T>(words: &mut Vec<&str>, read: impl Fn(&str) -> Option<T>) -> Option<T> {
-    let (place, value) = words.iter().enumerate().find_map(|(place, word)| Some((place, read(word)?)))?;
-    words.remove(place);
+    let (position, value) = words.iter().enumerate().find_map(|(position, word)| Some((position, read(word)?)))?;
+    words.remove(position);
     Some(value)
 }
 

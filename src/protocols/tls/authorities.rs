@@ -11,7 +11,7 @@ use rustls::{CertificateError as Fault, Error};
 use webpki::VerifiedPath;
 
 use super::CertificateError;
-use super::contents::{BlockPlace, Contents, Item};
+use super::contents::{BlockLocation, Contents, Item};
 use super::files::PemFiles;
 use super::go_rules::Constraints;
 use super::lifetime::Lifetime;
@@ -40,7 +40,7 @@ pub(super) struct Authorities {
 
 #[derive(Debug)]
 struct AuthorityEntry {
-    place: BlockPlace,
+    location: BlockLocation,
     certificate: Certificate,
     /// The entries whose key has signed this certificate. Empty for a root.
     issuers: Vec<usize>,
@@ -147,7 +147,7 @@ impl Authorities {
             return Err(Fault::Revoked);
         }
         let has_dates = depth == DEPTH_MAX || !self.follows_etcd;
-        if has_dates && now > certificate.lifetime.end {
+        if has_dates && now > certificate.lifetime.expires {
             return Err(Fault::Expired);
         }
         if has_dates && now < certificate.lifetime.start {
@@ -164,16 +164,16 @@ impl Authorities {
     }
 
     /// The time after which no node has a valid authority.
-    pub fn last_end(&self) -> SystemTime {
-        let ends = self.entries[..self.node_anchor_count].iter().map(|entry| entry.certificate.lifetime.end);
-        ends.max().expect("the file of the authorities has a certificate")
+    pub fn last_expiry(&self) -> SystemTime {
+        let expiries = self.entries[..self.node_anchor_count].iter().map(|entry| entry.certificate.lifetime.expires);
+        expiries.max().expect("the file of the authorities has a certificate")
     }
 
     /// The certificates and lists that have no effect, or will soon lose it.
     pub fn problems(&self, now: SystemTime) -> impl Iterator<Item = String> {
         let about = move |(index, entry): (usize, &AuthorityEntry)| {
             let why = if index < self.anchors.len() { self.about_anchor(index, now) } else { self.about_own(index) };
-            Some(format!("{}: {}", entry.place, why?))
+            Some(format!("{}: {}", entry.location, why?))
         };
         self.revocations.problems().chain(self.entries.iter().enumerate().filter_map(about))
     }
@@ -193,18 +193,19 @@ impl Authorities {
                 "the list of this root names the root's own serial number, which has no effect; remove the root to \
                  end its trust"
             }
-            Ok(()) => return self.about_end(index, now),
+            Ok(()) => return self.about_expiry(index, now),
         };
         Some(why.to_string())
     }
 
     /// The own line has a warning of its own, and a renewed authority needs none.
-    fn about_end(&self, index: usize, now: SystemTime) -> Option<String> {
+    fn about_expiry(&self, index: usize, now: SystemTime) -> Option<String> {
         let Certificate { lifetime, signer, .. } = &self.entries[index].certificate;
         let when = lifetime.warning(now)?;
         let mut twins = self.entries.iter().enumerate().filter(|(_, other)| other.certificate.signer == *signer);
         let is_covered = twins.any(|(at, twin)| {
-            self.own_line.contains(&at) || (at < self.anchors.len() && twin.certificate.lifetime.end > lifetime.end)
+            self.own_line.contains(&at)
+                || (at < self.anchors.len() && twin.certificate.lifetime.expires > lifetime.expires)
         });
         (!is_covered).then(|| format!("this authority {when}, and then admits nobody; renew it or remove it"))
     }
@@ -242,15 +243,15 @@ impl Authorities {
 impl AuthorityEntry {
     fn new(item: &Item) -> Result<AuthorityEntry, CertificateError> {
         let certificate = Certificate::parse(&item.block.der);
-        let certificate = certificate.ok_or_else(|| item.place.error("this certificate is malformed"))?;
-        Ok(AuthorityEntry { place: item.place.clone(), certificate, issuers: Vec::new(), is_revoked: false })
+        let certificate = certificate.ok_or_else(|| item.location.error("this certificate is malformed"))?;
+        Ok(AuthorityEntry { location: item.location.clone(), certificate, issuers: Vec::new(), is_revoked: false })
     }
 }
 
 fn anchor(item: &Item) -> Result<TrustAnchor<'static>, CertificateError> {
     match webpki::anchor_from_trusted_cert(&CertificateDer::from(item.block.der.as_slice())) {
         Ok(anchor) => Ok(anchor.to_owned()),
-        Err(error) => Err(item.place.error(format_args!("this certificate is malformed ({error:?})"))),
+        Err(error) => Err(item.location.error(format_args!("this certificate is malformed ({error:?})"))),
     }
 }
 
@@ -258,6 +259,6 @@ fn anchor(item: &Item) -> Result<TrustAnchor<'static>, CertificateError> {
 fn longest_line(entries: &[AuthorityEntry], index: usize, depth: usize) -> Vec<usize> {
     let issuers = entries[index].issuers.iter().filter(|&&issuer| depth > 0 && !entries[issuer].is_revoked);
     let lines = issuers.map(|&issuer| longest_line(entries, issuer, depth - 1));
-    let line = lines.max_by_key(|line| line.iter().map(|&at| entries[at].certificate.lifetime.end).min());
+    let line = lines.max_by_key(|line| line.iter().map(|&at| entries[at].certificate.lifetime.expires).min());
     [index].into_iter().chain(line.unwrap_or_default()).collect()
 }

@@ -142,7 +142,7 @@ impl Certificates {
 fn about_expiry(trust: &Trust, now: SystemTime) -> Option<String> {
     let lifetimes = trust.authorities().own_lifetimes().enumerate();
     let lifetimes = lifetimes.chain(trust.dialing_lifetime.map(|lifetime| (0, lifetime)));
-    let warnings = lifetimes.filter_map(|(depth, lifetime)| Some((lifetime.end, depth, lifetime.warning(now)?)));
+    let warnings = lifetimes.filter_map(|(depth, lifetime)| Some((lifetime.expires, depth, lifetime.warning(now)?)));
     let (_, depth, when) = warnings.min()?;
     if let Some(counterpart) = trust.counterpart().filter(|_| depth == 0) {
         let side = if counterpart.is_peer() { "peers" } else { "clients" };
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expired_certificate_in_use_blocks_no_reload_and_a_new_one_is_refused() {
+    fn an_expired_certificate_blocks_no_reload_if_it_is_in_use_and_is_refused_if_it_is_new() {
         let (folder, key) = (tempfile::tempdir().unwrap(), rcgen::KeyPair::generate().unwrap());
         let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let [own, other] = [2001, 2002].map(|year| {

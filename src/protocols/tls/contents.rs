@@ -18,18 +18,18 @@ use super::pem::{Block, BlockKind};
 
 /// The start of a block, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BlockPlace {
+pub(super) struct BlockLocation {
     pub path: PathBuf,
     line: usize,
 }
 
-impl Display for BlockPlace {
+impl Display for BlockLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, line {}", self.path.display(), self.line)
     }
 }
 
-impl BlockPlace {
+impl BlockLocation {
     pub fn error(&self, why: impl Display) -> CertificateError {
         CertificateError::new(self, why)
     }
@@ -37,7 +37,7 @@ impl BlockPlace {
 
 #[derive(Clone)]
 pub(super) struct Item {
-    pub place: BlockPlace,
+    pub location: BlockLocation,
     pub block: Block,
 }
 
@@ -76,8 +76,10 @@ impl Contents {
         if let Some(file) = &files.revocations {
             take(file, BlockKind::List)?;
         }
-        all.sort_by(|one, other| (&one.place.path, one.place.line).cmp(&(&other.place.path, other.place.line)));
-        all.dedup_by(|one, other| one.place == other.place && one.block.der == other.block.der);
+        all.sort_by(|one, other| {
+            (&one.location.path, one.location.line).cmp(&(&other.location.path, other.location.line))
+        });
+        all.dedup_by(|one, other| one.location == other.location && one.block.der == other.block.der);
         let (lists, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|item| item.block.kind == BlockKind::List);
         let own = || chain.iter().chain(&key).chain(&dialing_chain).chain(&dialing_key);
         let used = || own().chain(&node_authorities).chain(&client_authorities);
@@ -90,7 +92,7 @@ impl Contents {
 /// The lists of a file in DER or PEM.
 pub(super) fn lists_of(file: &PemFile) -> Result<Vec<Item>, CertificateError> {
     match file.der_list() {
-        Some(block) => Ok(vec![Item { place: BlockPlace { path: file.path.clone(), line: block.line }, block }]),
+        Some(block) => Ok(vec![Item { location: BlockLocation { path: file.path.clone(), line: block.line }, block }]),
         None => items_of_kind(file, BlockKind::List),
     }
 }
@@ -104,15 +106,15 @@ pub(super) fn items_of_kind(file: &PemFile, kind: BlockKind) -> Result<Vec<Item>
 fn items_of(file: &PemFile, required: BlockKind) -> Result<Vec<Item>, CertificateError> {
     let blocks = file.blocks()?;
     let first = |kind| blocks.iter().find(|block| block.kind == kind);
-    let place = |block: &Block| BlockPlace { path: file.path.clone(), line: block.line };
+    let location = |block: &Block| BlockLocation { path: file.path.clone(), line: block.line };
     if let Some(block) = first(BlockKind::Unknown).filter(|_| required == BlockKind::List) {
-        return Err(place(block).error(
+        return Err(location(block).error(
             "this is no revocation list in the PEM format; openssl crl -inform DER converts DER, and the output of \
              cfssl gencrl after base64 -d",
         ));
     }
     if first(required).is_some() {
-        return Ok(blocks.into_iter().map(|block| Item { place: place(&block), block }).collect());
+        return Ok(blocks.into_iter().map(|block| Item { location: location(&block), block }).collect());
     }
     let name = match required {
         BlockKind::Key if first(BlockKind::EncryptedKey).is_some() => {
@@ -137,5 +139,5 @@ fn about_unused(item: &Item) -> Option<String> {
             "this data has no effect, because it is no certificate, key or list in the PEM format; convert it or remove it"
         }
     };
-    Some(format!("{}: {why}", item.place))
+    Some(format!("{}: {why}", item.location))
 }

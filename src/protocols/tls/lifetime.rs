@@ -1,4 +1,4 @@
-//! The dates of a certificate, and the time to warn about its end. Pure.
+//! The dates of a certificate, and the time to warn about its expiry. Pure.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,19 +12,19 @@ const WARNING_SHARES: u32 = 4;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lifetime {
     pub start: SystemTime,
-    pub end: SystemTime,
+    pub expires: SystemTime,
 }
 
 impl Lifetime {
-    pub fn between(start_s: i64, end_s: i64) -> Lifetime {
+    pub fn between(start_s: i64, expires_s: i64) -> Lifetime {
         let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
-        Lifetime { start: time(start_s), end: time(end_s) }
+        Lifetime { start: time(start_s), expires: time(expires_s) }
     }
 
-    /// The predicate of a warning, if the end is near or past.
+    /// The predicate of a warning, if the expiry is near or past.
     pub fn warning(&self, now: SystemTime) -> Option<String> {
-        let Ok(left) = self.end.duration_since(now) else { return Some("has expired".to_string()) };
-        let share = self.end.duration_since(self.start).unwrap_or_default() / WARNING_SHARES;
+        let Ok(left) = self.expires.duration_since(now) else { return Some("has expired".to_string()) };
+        let share = self.expires.duration_since(self.start).unwrap_or_default() / WARNING_SHARES;
         (left <= share.min(CERTIFICATE_WARNING))
             .then(|| format!("expires within {}", counted(left.as_secs() / 86_400 + 1, "day", "days")))
     }
@@ -35,13 +35,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_warning_starts_in_the_last_quarter_and_at_most_30_days_before_the_end() {
+    fn the_warning_starts_in_the_last_quarter_and_at_most_30_days_before_the_expiry() {
         for (hours, warning_hours) in [(4, 1), (21 * 24, 126), (90 * 24, 540), (730 * 24, 30 * 24)] {
             let lifetime = Lifetime::between(0, hours * 3600);
-            let first = lifetime.end - Duration::from_secs(warning_hours * 3600);
+            let first = lifetime.expires - Duration::from_secs(warning_hours * 3600);
             assert_eq!(lifetime.warning(first - Duration::from_secs(1)), None);
             assert!(lifetime.warning(first).unwrap().starts_with("expires within"));
-            assert_eq!(lifetime.warning(lifetime.end + Duration::from_secs(1)).unwrap(), "has expired");
+            assert_eq!(lifetime.warning(lifetime.expires + Duration::from_secs(1)).unwrap(), "has expired");
         }
     }
 }

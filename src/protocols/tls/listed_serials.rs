@@ -51,7 +51,7 @@ impl ListedSerials {
         let mut lists = Vec::new();
         for item in lists_of(&file)? {
             let parsed = x509_parser::parse_x509_crl(&item.block.der);
-            let (_, list) = parsed.map_err(|_| item.place.error("this list is malformed"))?;
+            let (_, list) = parsed.map_err(|_| item.location.error("this list is malformed"))?;
             lists.push(SerialList {
                 issuer: AuthorityId::of_issuer(list.issuer(), list.extensions()),
                 serials: list.iter_revoked_certificates().map(|entry| magnitude(entry.raw_serial())).collect(),

@@ -9,18 +9,18 @@
 use rustls::{CertificateError as Fault, Error};
 
 use super::CertificateError;
-use super::contents::{BlockPlace, Item};
+use super::contents::{BlockLocation, Item};
 use super::x509::{Algorithms, Certificate, RevocationList, Signer};
 
 #[derive(Debug)]
 pub(super) struct Revocations {
-    lists: Vec<PlacedList>,
+    lists: Vec<LocatedList>,
     algorithms: Algorithms,
 }
 
 #[derive(Debug)]
-struct PlacedList {
-    place: BlockPlace,
+struct LocatedList {
+    location: BlockLocation,
     list: RevocationList,
     /// Empty for a foreign list.
     signers: Vec<Signer>,
@@ -30,19 +30,19 @@ struct PlacedList {
 
 impl Revocations {
     pub fn new(items: &[Item], known: &[&Certificate], algorithms: Algorithms) -> Result<Self, CertificateError> {
-        let mut lists: Vec<PlacedList> = Vec::new();
+        let mut lists: Vec<LocatedList> = Vec::new();
         for item in items {
             let list = parse(item)?;
             let signers = signers_of(&list, known, algorithms);
             if signers.is_empty() && known.iter().any(|known| known.subject.matches(&list.issuer)) {
-                return Err(item.place.error(
+                return Err(item.location.error(
                     "this list lacks a valid signature of the authority that it names; it is damaged, from another \
                      key, or signed with SHA-1",
                 ));
             }
-            let new = PlacedList { place: item.place.clone(), list, signers, is_retired: false };
-            if lists.iter().any(|other| other.place.path == new.place.path && other.shares_signer(&new)) {
-                return Err(new.place.error("the file has two lists of one authority; keep only the newer list"));
+            let new = LocatedList { location: item.location.clone(), list, signers, is_retired: false };
+            if lists.iter().any(|other| other.location.path == new.location.path && other.shares_signer(&new)) {
+                return Err(new.location.error("the file has two lists of one authority; keep only the newer list"));
             }
             lists.push(new);
         }
@@ -56,7 +56,7 @@ impl Revocations {
     /// Checks one link of a chain whose signatures are valid.
     pub fn check(&self, certificate: &Certificate, issuer: &Certificate) -> Result<(), Error> {
         let (mut has_list, mut has_false_list) = (false, false);
-        for PlacedList { list, signers, .. } in &self.lists {
+        for LocatedList { list, signers, .. } in &self.lists {
             let is_listed = list.revoked.contains(&certificate.serial);
             let is_named = signers.is_empty() && list.issuer.matches(&issuer.subject);
             // The signature covers the whole list, so a handshake checks it only if the result matters.
@@ -77,16 +77,16 @@ impl Revocations {
 
     /// For a certificate whose issuer is in no file. No signature can be checked, so the list's own word counts.
     pub fn names(&self, certificate: &Certificate) -> bool {
-        let mut lists = self.lists.iter().map(|placed| &placed.list);
+        let mut lists = self.lists.iter().map(|located| &located.list);
         lists.any(|list| list.issuer.matches(&certificate.issuer) && list.revoked.contains(&certificate.serial))
     }
 
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        self.lists.iter().filter(|placed| placed.signers.is_empty()).map(|placed| {
+        self.lists.iter().filter(|located| located.signers.is_empty()).map(|located| {
             format!(
                 "{}: no authority in the files has signed this list, so it counts only for a chain that shows its \
                  authority; add the authority's certificate, or remove the list",
-                placed.place
+                located.location
             )
         })
     }
@@ -112,7 +112,7 @@ impl Revocations {
             let Some(first) = successors.first() else {
                 if counts && !(is_foreign && old.list.revoked.is_empty()) {
                     return Err(CertificateError::new(
-                        old.place.path.display(),
+                        old.location.path.display(),
                         "it lacks the list of an authority that had one; put it back, or restart to drop it",
                     ));
                 }
@@ -122,7 +122,7 @@ impl Revocations {
             let replaces =
                 |new: &RevocationList| new.is_newer_than(&old.list) || new.revoked.is_superset(&old.list.revoked);
             if !successors.iter().any(|new| replaces(&new.list)) {
-                return Err(first.place.error(
+                return Err(first.location.error(
                     "this list lacks revocations, and is older than the list in use or of the same age; copy the \
                      newest crl.pem",
                 ));
@@ -132,12 +132,12 @@ impl Revocations {
     }
 }
 
-impl PlacedList {
-    fn shares_signer(&self, other: &PlacedList) -> bool {
+impl LocatedList {
+    fn shares_signer(&self, other: &LocatedList) -> bool {
         self.signers.iter().any(|signer| other.signers.contains(signer))
     }
 
-    fn has_authority_of(&self, other: &PlacedList, algorithms: Algorithms) -> bool {
+    fn has_authority_of(&self, other: &LocatedList, algorithms: Algorithms) -> bool {
         match (self.signers.first(), other.signers.first()) {
             (Some(_), Some(_)) => self.shares_signer(other),
             (Some(signer), None) => other.list.signed.is_by(signer, algorithms),
@@ -148,14 +148,14 @@ impl PlacedList {
 }
 
 fn parse(item: &Item) -> Result<RevocationList, CertificateError> {
-    let list = RevocationList::parse(&item.block.der).ok_or_else(|| item.place.error("this list is malformed"))?;
+    let list = RevocationList::parse(&item.block.der).ok_or_else(|| item.location.error("this list is malformed"))?;
     if !list.has_extensions {
-        return Err(item.place.error("a list needs version 2 and an extension; set crlnumber for openssl ca"));
+        return Err(item.location.error("a list needs version 2 and an extension; set crlnumber for openssl ca"));
     }
     // webpki refuses the kinds whose entries have another meaning: delta lists, indirect lists, and unknown extensions.
     match webpki::OwnedCertRevocationList::from_der(&item.block.der) {
         Ok(_) => Ok(list),
-        Err(error) => Err(item.place.error(format_args!("this list can't be applied ({error:?}); use a full list"))),
+        Err(error) => Err(item.location.error(format_args!("this list can't be applied ({error:?}); use a full list"))),
     }
 }
 

@@ -26,7 +26,7 @@ pub struct TlsSession {
     connection: rustls::Connection,
     /// For the check after the handshake, with the name of the dialed server. It stays if the check fails.
     unchecked: Option<(Arc<Verifier>, Option<ServerName<'static>>)>,
-    /// Decrypted input that the caller had no room for.
+    /// Decrypted input that did not fit into the caller's buffer.
     input: BytesMut,
     /// Bytes of the caller's output that are encrypted, but not counted yet.
     uncounted_bytes: usize,
@@ -61,7 +61,7 @@ impl TlsSession {
         self.connection.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
-    /// Ends the handshake. The certificate in a ticket may have expired since its full handshake.
+    /// Ends the handshake. The certificate in a session ticket may have expired since its full handshake.
     fn check_if_resumed(&mut self) -> Result<(), rustls::Error> {
         if let Some((verifier, server)) = self.unchecked.as_ref().filter(|_| self.is_resumed())
             && let Some((first, rest)) = self.chain().split_first()
@@ -188,7 +188,7 @@ impl TlsSession {
         Ok(counted)
     }
 
-    /// Announces the end of the output, if the socket has room for that.
+    /// Announces the end of the output, if the socket's buffer has space for that.
     pub fn end_output(&mut self, socket: &mut impl Write) {
         self.connection.send_close_notify();
         let _ = self.flush(socket);

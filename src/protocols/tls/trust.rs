@@ -9,7 +9,7 @@
 //!
 //! A client can resume a session; the links between nodes never do. A resumed handshake shows no certificate, so the session checks
 //! the remembered chain again, with the current date and revocation lists. Each reading of the files and each port has its own
-//! keys for tickets. So a reload ends all tickets, and a ticket of the HTTP port is useless on the node's own port.
+//! keys for session tickets. So a reload ends all tickets, and a ticket of the HTTP port is useless on the node's own port.
 
 use std::io;
 use std::path::Path;
@@ -112,7 +112,7 @@ impl Trust {
         let authorities = Arc::new(authorities);
         let [verifier, lenient] = [Anonymous::Refused, Anonymous::Admitted]
             .map(|anonymous| Arc::new(Verifier::new(authorities.clone(), algorithms, anonymous, rules.cloned())));
-        let expires = authorities.own_lifetimes().chain(dialing_lifetime).map(|lifetime| lifetime.end).min();
+        let expires = authorities.own_lifetimes().chain(dialing_lifetime).map(|lifetime| lifetime.expires).min();
         let mut trust = Trust {
             unused: contents.unused,
             lacks_list: node.is_some()
@@ -126,7 +126,7 @@ impl Trust {
             accepting: own.as_ref().map(|own| {
                 [accepting(&provider, own, verifier.clone(), &[]), accepting(&provider, own, lenient, &HTTP_PROTOCOLS)]
             }),
-            expires: expires.unwrap_or_else(|| authorities.last_end()),
+            expires: expires.unwrap_or_else(|| authorities.last_expiry()),
             own,
             shown: shown.clone(),
             verifier,
@@ -297,14 +297,14 @@ fn is_from_own_authority(certificate: &CertificateDer<'_>) -> bool {
 }
 
 fn own_key(chain: &[Item], key: &Item, provider: &CryptoProvider) -> Result<CertifiedKey, CertificateError> {
-    let unusable = || key.place.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
+    let unusable = || key.location.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
     let certificates = chain.iter().map(|item| CertificateDer::from(item.block.der.clone())).collect();
     let secret = PrivateKeyDer::from_pem_slice(key.block.text.as_bytes()).map_err(|_| unusable())?;
     CertifiedKey::from_der(certificates, secret, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
-            key.place.error(format_args!("it is not the key of {}", chain[0].place.path.display()))
+            key.location.error(format_args!("it is not the key of {}", chain[0].location.path.display()))
         }
-        Error::InvalidCertificate(_) => chain[0].place.error(reason(&error)),
+        Error::InvalidCertificate(_) => chain[0].location.error(reason(&error)),
         _ => unusable(),
     })
 }
@@ -347,7 +347,7 @@ fn accepting(
         .expect("the provider has ciphers for these versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
-    // The client keeps the ticket, so a session costs the node no memory.
+    // The client keeps the session ticket, so a session costs the node no memory.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.ticketer = aws_lc_rs::Ticketer::new().expect("the system has random bytes");
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();

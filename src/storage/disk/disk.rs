@@ -130,12 +130,12 @@ pub(super) fn file_error(doing: &'static str, name: impl Into<String>, source: i
     io::Error::new(source.kind(), FileError { doing, name: name.into(), source })
 }
 
-/// Whether the failed operation may succeed once there is room.
+/// Whether the failed operation may succeed once there is free space.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether the full disk refused a write, so that the same bytes may be written again at the same place. A failed fsync
+/// Whether the full disk refused a write, so that the same bytes may be written again at the same offset. A failed fsync
 /// is never tried again, even if the disk is full.
 pub fn may_write_again(error: &io::Error) -> bool {
     is_full(error) && !tried_in(error).is_some_and(|doing| [SYNC, SYNC_DIR].contains(&doing))

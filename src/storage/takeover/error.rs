@@ -19,8 +19,8 @@ pub enum TakeoverError {
     /// A sentence with the way out.
     #[error("{0}")]
     Refused(String),
-    #[error("{place}: {source}")]
-    File { place: String, source: io::Error },
+    #[error("{path}: {source}")]
+    File { path: String, source: io::Error },
     #[error("etcd's database: {0}")]
     Image(#[from] ImageError),
     #[error(transparent)]
@@ -52,7 +52,7 @@ impl Worded for TakeoverError {
 
 impl TakeoverError {
     pub(crate) fn file(path: &Path, source: impl Into<io::Error>) -> TakeoverError {
-        TakeoverError::File { place: path.display().to_string(), source: source.into() }
+        TakeoverError::File { path: path.display().to_string(), source: source.into() }
     }
 
     pub(crate) fn damaged(path: &Path, what: impl Display) -> TakeoverError {

@@ -1,4 +1,4 @@
-//! This node's place in the cluster: its Raft state, its links to the peers, and the leader that it knows.
+//! This node's view of the cluster: its Raft state, its links to the peers, and the leader that it knows.
 //!
 //! [`ClusterState`] holds no request and no data. Most other components read it.
 //!

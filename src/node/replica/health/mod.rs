@@ -117,7 +117,7 @@ impl NodeHealth {
             && self.snapshot_refused.is_none()
     }
 
-    /// The problems of this node's disk, state and place in the cluster, with their solutions.
+    /// The problems of this node's disk, state and membership, with their solutions.
     pub fn problems(
         &self,
         cluster: &ClusterState,

@@ -192,7 +192,7 @@ fn revoke(UserRoleArgs { user, role }: UserRoleArgs) -> Exit {
     exit
 }
 
-/// The change is made, so a failed question costs only the warning.
+/// The change is made, so a failed query costs only the warning.
 fn review_home(server: &ServerArgs, name: String) {
     if let Ok(user) = describe(server, name) {
         warn_about_home_role(&user.home, &user.roles);
@@ -286,8 +286,8 @@ fn add_token(TokenArgs { user, label }: TokenArgs) -> Exit {
     exit
 }
 
-fn users(server: &ServerArgs, question: AccessQuery) -> Result<Vec<UserInfo>, Error> {
-    match query(server, question)? {
+fn users(server: &ServerArgs, wanted: AccessQuery) -> Result<Vec<UserInfo>, Error> {
+    match query(server, wanted)? {
         AccessReport::Users(users) => Ok(users),
         _ => Err(another_answer()),
     }

@@ -1,4 +1,4 @@
-//! `raftkv backup --format etcd`: chooses the place of the temporary files, and converts an existing backup.
+//! `raftkv backup --format etcd`: chooses the folder of the temporary files, and converts an existing backup.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ pub fn output(args: &BackupArgs, destination: &Destination, file: NewFile) -> Et
 }
 
 pub fn convert(args: &BackupArgs, source: &Path, destination: &Destination) -> Exit {
-    // Before the signals are caught, so that they still end a question for a passphrase.
+    // Before the signals are caught, so that they still end a prompt for a passphrase.
     let folder = temporary_folder(args, destination);
     let backup = match open_for(SearchPurpose::Restore, source, args.to, &args.encryption, &folder) {
         Ok(backup) => backup,

@@ -15,7 +15,7 @@ use crate::output::complain;
 use crate::output::progress::Progress;
 use crate::when::When;
 
-/// Why a command can't use a backup, or the place for its data.
+/// Why a command can't use a backup, or the destination of its data.
 pub struct Refusal {
     /// The stable code in the output of `--json`.
     pub code: &'static str,

@@ -47,7 +47,7 @@ const INTERVAL_SECONDS_MAX: u64 = 366 * 86_400;
 /// Writes all keys and values to a file while the cluster runs
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("service").args(["every", "follow"]).multiple(true))]
-#[command(group = ArgGroup::new("place").args(["directory", "follow"]))]
+#[command(group = ArgGroup::new("target_directory").args(["directory", "follow"]))]
 #[command(after_help = "\
 The backup shows the data at one moment. It includes every write that was acknowledged before the command began. Any node \
 can give it, and the leader is asked last.
@@ -97,7 +97,7 @@ pub struct BackupArgs {
     changes_bytes_min: u64,
 
     /// Run as a service, and make a backup after each such interval: 30m, 6h, 1d [default with --follow: 1d]
-    #[arg(long, value_name = "TIME", value_parser = interval, requires = "place")]
+    #[arg(long, value_name = "TIME", value_parser = interval, requires = "target_directory")]
     every: Option<Duration>,
 
     /// With --every: the directory for the backups. It must exist
@@ -155,7 +155,7 @@ pub fn run(args: BackupArgs) -> Exit {
         complain("a backup is no text for a terminal; name a file, or send the output into a pipe or a file");
         return Exit::Usage;
     }
-    // Before the signals are caught, so that they still end a question for a passphrase.
+    // Before the signals are caught, so that they still end a prompt for a passphrase.
     let encryption = match args.output_encryption() {
         Ok(encryption) => encryption,
         Err(why) => {

@@ -28,7 +28,7 @@ use crate::output::progress::Progress;
 use crate::output::{complain, confirm, emit, emit_json, local_error_json, shell_word};
 use crate::when::When;
 
-/// etcd's clients take revisions as signed numbers, and the new cluster needs room for its writes.
+/// etcd's clients take revisions as signed numbers, and the new cluster needs headroom for its writes.
 const REVISION_ABOVE_MAX: u64 = 1 << 62;
 
 // The option that `restore` shares with `recover`. This is no doc comment, because clap would show it as their description.

@@ -135,13 +135,13 @@ fn directory_text(name: &str, verification: &Verification) -> String {
     let verdict = if verification.damage.is_empty() { "intact" } else { "damaged" };
     let spans = counted(verification.spans.len() as u64, "span", "spans");
     let mut lines = vec![format!("{name}: {verdict}; continuous backup with {spans}")];
-    for (at, span) in verification.spans.iter().enumerate() {
+    for (at, window) in verification.spans.iter().enumerate() {
         if let Some(earlier) = verification.spans[..at].last() {
-            lines.push(format!("gap: {}", cause(earlier, span).1));
+            lines.push(format!("gap: {}", cause(earlier, window).1));
         }
-        let RestorableSpan { cluster_name, cluster, .. } = span;
-        let [from, to] = [span.from, span.to].map(point_text);
-        let bases = counted(span.bases, "base", "bases");
+        let RestorableSpan { cluster_name, cluster, .. } = window;
+        let [from, to] = [window.from, window.to].map(point_text);
+        let bases = counted(window.bases, "base", "bases");
         lines.push(format!("span: {from} to {to}, {bases}, cluster {cluster_name} ({cluster})"));
     }
     lines.extend(verification.damage.iter().map(|fault| format!("damage: {fault}")));
@@ -150,13 +150,13 @@ fn directory_text(name: &str, verification: &Verification) -> String {
 }
 
 fn directory_json(name: &str, verification: &Verification) -> Value {
-    let span = |span: &RestorableSpan| {
+    let window = |window: &RestorableSpan| {
         json!({
-            "cluster": span.cluster_name,
-            "cluster_id": span.cluster.to_string(),
-            "from": point_json(span.from),
-            "to": point_json(span.to),
-            "bases": span.bases,
+            "cluster": window.cluster_name,
+            "cluster_id": window.cluster.to_string(),
+            "from": point_json(window.from),
+            "to": point_json(window.to),
+            "bases": window.bases,
         })
     };
     let gap = |pair: &[RestorableSpan]| {
@@ -170,14 +170,14 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
         "file": name,
         "ok": verification.damage.is_empty(),
         "format": "continuous",
-        "spans": verification.spans.iter().map(span).collect::<Vec<_>>(),
+        "spans": verification.spans.iter().map(window).collect::<Vec<_>>(),
         "gaps": verification.spans.windows(2).map(gap).collect::<Vec<_>>(),
         "damage": verification.damage.iter().map(ReadError::to_string).collect::<Vec<_>>(),
         "unfinished": verification.unfinished.iter().map(ReadError::to_string).collect::<Vec<_>>(),
     })
 }
 
-/// The cause of the gap between two spans, for programs and for people.
+/// The cause of the gap between two restore windows, for programs and for people.
 fn cause(earlier: &RestorableSpan, later: &RestorableSpan) -> (&'static str, &'static str) {
     match earlier.gap_before(later) {
         GapCause::AnotherCluster => ("another_cluster", "another cluster has answered"),

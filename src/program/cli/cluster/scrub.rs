@@ -54,13 +54,13 @@ pub fn run(args: ScrubArgs) -> Exit {
 
 /// Makes all nodes that `client` finds check their logs, and prints the results.
 pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
-    let census = client.census();
+    let cluster_status = client.census();
     // All nodes begin before this function waits for the first one: they have different disks.
     let ask = |Seen { address, status, .. }: Seen| {
         let answer = status.and_then(|_| client.scrub(&address));
         NodeScrub { address, answer }
     };
-    let asked: Vec<NodeScrub> = census.nodes.into_iter().map(ask).collect();
+    let asked: Vec<NodeScrub> = cluster_status.nodes.into_iter().map(ask).collect();
     let client = &*client;
     let report = |asked: &NodeScrub| match finish(client, asked, until) {
         Ok((status, damaged)) => say(json, asked, &status, damaged),
@@ -69,7 +69,7 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
     asked.iter().map(report).max().unwrap_or(Exit::Usage)
 }
 
-/// Waits until the node has finished its check. Returns its status, and the number of damaged places that it found.
+/// Waits until the node has finished its check. Returns its status, and the number of damaged locations that it found.
 fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<(Status, u64), ScrubFailure> {
     let before = asked.answer.clone().map_err(ScrubFailure::Request)?;
     let unfinished = |why| Err(ScrubFailure::Unfinished(why));

@@ -134,8 +134,8 @@ fn request_text(node: NodeId, slow: &SlowRequest) -> String {
     who.extend(slow.client.as_ref().map(|client| format!(", client {client}")));
     who.extend(slow.user.as_deref().map(user_text));
     let stages = slow.timeline.spans.iter().map(|span| {
-        let place = if span.node == node { String::new() } else { format!(" on node {}", span.node) };
-        format!("{}{place} {}", span.label(), brief(span.took))
+        let on_node = if span.node == node { String::new() } else { format!(" on node {}", span.node) };
+        format!("{}{on_node} {}", span.label(), brief(span.took))
     });
     let lines = [
         format!("{}  {}  {what}  ({who})", Utc::of_unix_ms(slow.arrived_ms), brief(slow.timeline.took)),

@@ -39,14 +39,14 @@ pub fn run(args: SnapshotArgs) -> Exit {
 
 /// Makes all nodes that `client` finds take a snapshot at the same time, and prints the results.
 pub fn take(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
-    let census = client.census();
+    let cluster_status = client.census();
     let client = &*client;
     std::thread::scope(|scope| {
         let ask = |seen| {
-            let at_least = acknowledged(&census, seen);
+            let at_least = acknowledged(&cluster_status, seen);
             scope.spawn(move || ask_one(client, seen, at_least, until))
         };
-        let asked: Vec<_> = census.nodes.iter().map(|seen| (seen, ask(seen))).collect();
+        let asked: Vec<_> = cluster_status.nodes.iter().map(|seen| (seen, ask(seen))).collect();
         let report = |(seen, thread): (&Seen, std::thread::ScopedJoinHandle<'_, _>)| {
             say(json, seen, &thread.join().expect("asking for a snapshot does not panic"))
         };
@@ -67,9 +67,9 @@ fn ask_one(
 
 /// The last entry that any node of the same cluster has applied. So each snapshot includes all writes that were
 /// acknowledged before the command, also on a follower that is a moment late.
-fn acknowledged(census: &Census, seen: &Seen) -> LogIndex {
+fn acknowledged(cluster_status: &Census, seen: &Seen) -> LogIndex {
     let cluster = seen.status.as_ref().ok().map(|status| &status.cluster);
-    let statuses = census.nodes.iter().filter_map(|seen| seen.status.as_ref().ok());
+    let statuses = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok());
     let same = statuses.filter(|status| Some(&status.cluster) == cluster);
     same.map(|status| status.applied).max().unwrap_or(LogIndex::ZERO)
 }
@@ -124,14 +124,15 @@ mod tests {
     use crate::cluster::status::tests::status;
 
     #[test]
-    fn a_snapshot_includes_what_any_node_of_the_same_cluster_has_applied() {
+    fn a_snapshot_includes_the_entries_that_any_node_of_the_same_cluster_has_applied() {
         let seen = |id, cluster: &str, applied| {
             let mut status = status(id);
             (status.cluster, status.applied) = (cluster.to_string(), LogIndex(applied));
             Seen { address: format!("h:{id}"), id: Some(status.id), status: Ok(status) }
         };
-        let census = Census { nodes: vec![seen(1, "a", 7), seen(2, "a", 9), seen(3, "b", 20)] };
-        let at_least: Vec<u64> = census.nodes.iter().map(|seen| acknowledged(&census, seen).0).collect();
+        let cluster_status = Census { nodes: vec![seen(1, "a", 7), seen(2, "a", 9), seen(3, "b", 20)] };
+        let at_least: Vec<u64> =
+            cluster_status.nodes.iter().map(|seen| acknowledged(&cluster_status, seen).0).collect();
         assert_eq!(at_least, [9, 9, 20]);
     }
 }

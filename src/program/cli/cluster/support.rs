@@ -35,7 +35,7 @@ use crate::{Exit, output};
 const FOLDER: &str = "raftkv-support";
 
 /// The search for the nodes gets this part of the time for each address. A dead address takes it twice, and the nodes that an
-/// answer names come in a second round. So half of the time is left for the other questions.
+/// answer names come in a second round. So half of the time is left for the other requests.
 const SEARCH_PART: u32 = 8;
 
 /// Collects facts about all nodes in one archive, for help with a problem
@@ -141,7 +141,7 @@ fn is_denied<T>(answer: &Result<T, Error>) -> bool {
     answer.as_ref().is_err_and(|error| error.is(raftkv_api::ErrorCode::PermissionDenied))
 }
 
-// ---- the questions -------------------------------------------------------------------------------------------
+// ---- the requests --------------------------------------------------------------------------------------------
 
 /// A node, and its answers.
 struct NodeFacts {
@@ -152,7 +152,7 @@ struct NodeFacts {
     report: Result<Report, Error>,
 }
 
-/// Asks all nodes all questions at the same time. So a node that hangs can't keep the others out of the archive.
+/// Sends all requests to all nodes at the same time. So a node that hangs can't keep the others out of the archive.
 fn collect(servers: &ServerList, limit: Duration, interrupt: &Interrupt) -> Vec<NodeFacts> {
     let until = Instant::now() + limit;
     let client = |timeout, dial_timeout| {
@@ -160,7 +160,7 @@ fn collect(servers: &ServerList, limit: Duration, interrupt: &Interrupt) -> Vec<
         let settings = ClientSettings { timeout, dial_timeout, interrupt, ..ClientSettings::default() };
         servers.client(settings)
     };
-    let census = client(limit, limit / SEARCH_PART).census();
+    let cluster_status = client(limit, limit / SEARCH_PART).census();
     let left = until.saturating_duration_since(Instant::now());
     let client = &client(left, left);
     std::thread::scope(|scope| {
@@ -174,7 +174,7 @@ fn collect(servers: &ServerList, limit: Duration, interrupt: &Interrupt) -> Vec<
             let slow = scope.spawn(move || client.slow(&fourth?));
             (latency, storage, report, slow)
         };
-        let asked: Vec<_> = census.nodes.into_iter().map(|seen| (ask(&seen), seen)).collect();
+        let asked: Vec<_> = cluster_status.nodes.into_iter().map(|seen| (ask(&seen), seen)).collect();
         let calm = "asking a node does not panic";
         let answered = asked.into_iter().map(|((latency, storage, report, slow), seen)| NodeFacts {
             seen: Seen { status: seen.status.map_err(without_answer), ..seen },
@@ -200,7 +200,7 @@ fn without_keys(mut list: SlowList) -> SlowList {
     list
 }
 
-/// Removes the description of an answer that does not fit the question. It could contain anything, also a value.
+/// Removes the description of an answer that does not fit the request. It could contain anything, also a value.
 fn without_answer(error: Error) -> Error {
     match error {
         Error::BadAnswer { address, .. } => Error::BadAnswer { address, why: "the answer is not shown".to_string() },
@@ -232,7 +232,7 @@ nodeN/unreachable.txt    why all of them are missing
 
 /// All files in a fixed order: first those about the cluster, then the nodes by their ids.
 fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
-    let census = Census { nodes: nodes.iter().map(|node| node.seen.clone()).collect() };
+    let cluster_status = Census { nodes: nodes.iter().map(|node| node.seen.clone()).collect() };
     let stored = Stored {
         nodes: nodes.iter().map(|node| (&node.seen, node.storage.clone().ok())).collect(),
         is_denied: nodes.iter().any(|node| is_denied(&node.storage)),
@@ -242,7 +242,7 @@ fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
     client.extend(machine::facts(folder.as_deref()));
     let mut entries = vec![
         ("README.txt".to_string(), format!("Made at {}\n{README}", Utc::of_unix_ms(unix_ms(now)))),
-        ("cluster.txt".to_string(), status::table(&census, None) + &stored.lines(now)),
+        ("cluster.txt".to_string(), status::table(&cluster_status, None) + &stored.lines(now)),
         ("client.txt".to_string(), facts_text(&client)),
     ];
     let mut nameless = 1..;
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_has_its_files_in_a_fixed_order_and_each_missing_one_has_a_reason() {
+    fn each_node_has_its_files_in_a_fixed_order_and_each_missing_file_has_a_reason() {
         let latency = Latency { id: NodeId::new(1).unwrap(), stages: Vec::new() };
         let report = {
             let mut report = Report::default();

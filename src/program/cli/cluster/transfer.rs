@@ -66,11 +66,11 @@ pub fn run(args: HandoverArgs) -> Exit {
 
 /// The status of leader placement at each node that answers in time.
 fn ask_placement(client: &Client, until: Instant) -> Vec<PlacementStatus> {
-    // The census takes up to two rounds, and the question about the storage a third.
+    // The cluster status takes up to two rounds, and the request about the storage a third.
     let timeout = PRIORITIES_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 3);
     let mut client = client.sibling(ClientSettings { timeout, ..client.settings().clone() });
-    let census = client.census();
-    storage::ask(&client, &census).nodes.into_iter().filter_map(|(_, stored)| stored?.leadership).collect()
+    let cluster_status = client.census();
+    storage::ask(&client, &cluster_status).nodes.into_iter().filter_map(|(_, stored)| stored?.leadership).collect()
 }
 
 /// At first, only the former leader knows of the suspension.
@@ -87,8 +87,8 @@ fn await_election(client: &mut Client, wanted: Option<NodeId>, until: Instant) -
     let campaigns = |status: &Status| matches!(status.role, Role::Candidate | Role::PreCandidate);
     let statuses = client.census().nodes.into_iter().filter_map(|seen| seen.status.ok());
     let successors = Vec::from_iter(statuses.filter(campaigns).map(|status| status.id).chain(wanted));
-    let (census, _) = await_leader(client, until, || true);
-    let status = census.leader()?.status.as_ref().ok()?;
+    let (cluster_status, _) = await_leader(client, until, || true);
+    let status = cluster_status.leader()?.status.as_ref().ok()?;
     successors.contains(&status.id).then(|| (status.term, status.leader.clone()))
 }
 

@@ -27,7 +27,7 @@ use crate::output::utc::Utc;
 use crate::output::{complain, emit, shell_word};
 
 /// How long the other members of the old cluster may take to answer.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WARNING: &str = "
 This makes a new cluster of this node alone. Before you go on:
@@ -157,7 +157,7 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
     let others = members.voters.iter().filter(|voter| voter.id != old.node);
     let addresses = others.map(|voter| voter.address.to_string()).collect();
     let settings =
-        ClientSettings { timeout: OTHERS_PATIENCE, dial_timeout: OTHERS_PATIENCE, ..ClientSettings::default() };
+        ClientSettings { timeout: OTHERS_TIMEOUT, dial_timeout: OTHERS_TIMEOUT, ..ClientSettings::default() };
     let id = members.cluster.to_string();
     let is_there = |seen: Seen| match seen.status {
         Ok(status) => {

@@ -253,7 +253,7 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
     let servers = plans.iter().map(|plan| plan.address.to_string()).collect();
     let mut client = Client::new(servers, settings);
     let mut ended = None;
-    let (census, leading) = status::await_leader(&mut client, Instant::now() + LEADER_WITHIN, || {
+    let (cluster_status, leading) = status::await_leader(&mut client, Instant::now() + LEADER_WITHIN, || {
         ended = cleanup.lock().nodes.ended();
         ended.is_none()
     });
@@ -261,7 +261,7 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
     if let Some((id, last_line)) = ended.or_else(|| cleanup.lock().nodes.ended()) {
         return Err(format!("node {id} did not start: {}", last_line.trim_start_matches("raftkv: ")));
     }
-    if status::login_refusal(&census).is_some() {
+    if status::login_refusal(&cluster_status).is_some() {
         let addresses: Vec<String> = plans.iter().map(|plan| plan.address.to_string()).collect();
         eprintln!("The nodes run at {}. Authentication is on: begin with LOGIN name password.", addresses.join(", "));
         return Ok(plans);

@@ -177,7 +177,7 @@ mod tests {
 
     /// A shell script replaces the program. As node 2 it fails at once; as node 1 it waits for the end of its input.
     #[test]
-    fn nodes_that_are_stopped_are_gone_and_one_that_ended_shows_its_last_line() {
+    fn stopped_nodes_are_gone_and_a_node_that_ended_shows_its_last_line() {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("node.sh");
         std::fs::write(&program, "#!/bin/sh\n[ \"$3\" = 2 ] && echo broken && exit 3\nexec cat\n").unwrap();

@@ -36,9 +36,9 @@ fn quota_bytes(flags: &Flags) -> Option<u64> {
 /// The default quota gets no warning, because most stores stay far below it.
 fn memory_warning(flags: &Flags, data_bytes_max: Option<u64>) -> Option<String> {
     let quota = u64::try_from(flags.number("quota-backend-bytes")).ok()?;
-    let room = mebibytes(data_bytes_max.filter(|bytes| *bytes < quota)?);
+    let memory = mebibytes(data_bytes_max.filter(|bytes| *bytes < quota)?);
     Some(format!(
-        "--quota-backend-bytes {quota} is more than the {room} of data and compressed history for which this node has \
+        "--quota-backend-bytes {quota} is more than the {memory} of data and compressed history for which this node has \
          memory; puts get NOSPACE at whichever limit comes first"
     ))
 }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_of_zero_is_the_default_and_only_a_chosen_one_is_compared_with_the_memory() {
+    fn a_quota_of_zero_is_the_default_and_only_a_chosen_quota_is_compared_with_the_memory() {
         let flags = [0, -1, 1, 5000].map(|bytes| Flags::of(&format!("--quota-backend-bytes={bytes}")));
         assert_eq!(flags.each_ref().map(quota_bytes), [Some(2 << 30), None, Some(1), Some(5000)]);
         assert_eq!(flags.map(|flags| memory_warning(&flags, Some(1000)).is_some()), [false, false, false, true]);

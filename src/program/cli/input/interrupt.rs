@@ -1,4 +1,4 @@
-//! Ctrl-C during a long command. The command stops at the next safe place, removes what is half done, says how far it
+//! Ctrl-C during a long command. The command stops at the next safe point, removes what is half done, says how far it
 //! came, and only then ends by the signal.
 //!
 //! | signal | effect |

@@ -59,7 +59,7 @@ pub struct Lines {
     decoder: Decoder,
     /// Decoded text that has not been taken yet.
     text: BytesMut,
-    /// The text has no LF before this place.
+    /// The text has no LF before this offset.
     scanned: usize,
     line_bytes_max: usize,
     content: Content,

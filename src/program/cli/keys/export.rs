@@ -120,7 +120,7 @@ pub fn run(args: ExportArgs) -> Exit {
         return Exit::Usage;
     }
     let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
-    // Before the signals are caught, so that they still end a question for a passphrase.
+    // Before the signals are caught, so that they still end a prompt for a passphrase.
     let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys));
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,

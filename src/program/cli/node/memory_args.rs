@@ -56,14 +56,14 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
     let what = format!("{} {} is more than", names.of(NodeOption::DataMib), data / MIB);
     let default = memory::data_share(memory);
-    let room = format!("the default of {} leaves room for snapshots", mebibytes(default));
+    let about_default = format!("the default of {} leaves room for snapshots", mebibytes(default));
     if data > memory {
-        return Err(format!("{what} the memory of this node, {}; {room}", mebibytes(memory)));
+        return Err(format!("{what} the memory of this node, {}; {about_default}", mebibytes(memory)));
     }
     let safe = default + memory / 100 * DATA_MARGIN_PERCENT;
     if data > safe {
         warnings.push(format!(
-            "{what} {:.0} % of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
+            "{what} {:.0} % of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {about_default}",
             100.0 * safe as f64 / memory as f64,
             mebibytes(memory)
         ));
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_above_the_present_memory_are_refused_and_doubtful_ones_get_a_warning() {
+    fn options_above_the_present_memory_are_refused_and_doubtful_options_get_a_warning() {
         let compared = |memory: Option<u64>, data: Option<u64>, present: Option<u64>| {
             let [memory_bytes_max, data_bytes_max, present] =
                 [memory, data, present].map(|mib| mib.map(|mib| mib * MIB));

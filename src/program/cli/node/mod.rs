@@ -6,7 +6,7 @@
 //! | `audit_log` | writes the file of `--audit-log` |
 //! | `log_file` | checks the path of a log, before the node opens it |
 //! | `config` | the options from variables and a file; `raftkv config` |
-//! | `service_manager` | the notices for systemd |
+//! | `service_manager` | the notifications for systemd |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 //! | `huge_pages` | huge pages while a large snapshot loads |
@@ -132,7 +132,7 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
 pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
-    Node::start_when_room(settings, more)
+    Node::start_awaiting_space(settings, more)
 }
 
 /// Reports why the node ends, even if the log level hides errors.
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_for_a_part_leaves_the_rest_as_it_is_and_one_for_all_replaces_it() {
+    fn a_filter_for_a_module_keeps_the_level_and_a_global_filter_replaces_it() {
         let steps = "raftkv::steps=trace";
         assert!(logs(None, steps, "raftkv::steps", Level::Trace));
         assert!(logs(None, steps, "raftkv_server::node::start", Level::Info));

@@ -1,4 +1,4 @@
-//! Sends notices to the socket in `NOTIFY_SOCKET`. The crate sd-notify takes each name for a path, so it only words them.
+//! Sends notifications to the socket in `NOTIFY_SOCKET`. The crate sd-notify takes each name for a path, so it only words them.
 
 use std::ffi::OsStr;
 use std::io;
@@ -16,8 +16,8 @@ pub(crate) fn notify(state: NotifyState<'_>) {
     }
 }
 
-fn send(name: &OsStr, notice: &str) -> io::Result<()> {
-    UnixDatagram::unbound()?.send_to_addr(notice.as_bytes(), &address_of(name)?).map(drop)
+fn send(name: &OsStr, notification: &str) -> io::Result<()> {
+    UnixDatagram::unbound()?.send_to_addr(notification.as_bytes(), &address_of(name)?).map(drop)
 }
 
 /// A name that begins with `@` is in Linux's abstract namespace.

@@ -1,4 +1,4 @@
-//! The place that a user names for the data of a command: for a backup, an export or an archive.
+//! The destination that a user names for the data of a command: for a backup, an export or an archive.
 //!
 //! A standard stream has many names: `-`, `/dev/stdout`, `/dev/fd/3` after `3>&1`, a link, or the file of a redirection.
 //! So this module compares the files themselves, and moves the messages of the process away from the data.
@@ -22,12 +22,12 @@ use raftkv_disk::is_same_file;
 
 use super::check_stdout;
 
-/// Most links in a chain, as in Linux.
+/// The most symbolic links that a path may follow, as in Linux.
 const LINKS_MAX: usize = 40;
 
 static MESSAGES: Mutex<Messages> = Mutex::new(Messages::Stderr);
 
-/// The place for the messages of this process.
+/// The stream for the messages of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Messages {
     Stderr,
@@ -143,7 +143,7 @@ fn about(stream: impl AsFd) -> Option<Metadata> {
 /// Whether `path`, or a link on the way from it, is an entry of `/dev/fd` or of `/proc/PID/fd`.
 fn names_descriptor(path: &Path) -> bool {
     let follow = |path: &PathBuf| Some(folder_of(path).join(path.read_link().ok()?));
-    let chain = std::iter::successors(Some(path.to_path_buf()), follow).take(LINKS_MAX);
-    let mut folders = chain.filter_map(|path| folder_of(&path).canonicalize().ok());
+    let links = std::iter::successors(Some(path.to_path_buf()), follow).take(LINKS_MAX);
+    let mut folders = links.filter_map(|path| folder_of(&path).canonicalize().ok());
     folders.any(|folder| folder == Path::new("/dev/fd") || (folder.starts_with("/proc") && folder.ends_with("fd")))
 }

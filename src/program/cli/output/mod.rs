@@ -47,9 +47,9 @@ pub enum Format {
 }
 
 /// Whether a write to `stream` does not block. It blocks while the user has paused the terminal with Ctrl-S. Waits for
-/// `patience` at most.
-pub fn has_room(stream: &impl AsFd, patience: Timespec) -> bool {
-    match poll(&mut [PollFd::new(stream, PollFlags::OUT)], Some(&patience)) {
+/// `timeout` at most.
+pub fn is_writable(stream: &impl AsFd, timeout: Timespec) -> bool {
+    match poll(&mut [PollFd::new(stream, PollFlags::OUT)], Some(&timeout)) {
         Ok(ready) => ready > 0,
         // The write then reports the error.
         Err(error) => error != rustix::io::Errno::INTR,
@@ -57,8 +57,8 @@ pub fn has_room(stream: &impl AsFd, patience: Timespec) -> bool {
 }
 
 /// Waits until a write to `stream` does not block. `false`: a signal has come, and the process must end without it.
-fn await_room(stream: &impl AsFd) -> bool {
-    while !has_room(stream, SIGNAL_CHECK) {
+fn await_writable(stream: &impl AsFd) -> bool {
+    while !is_writable(stream, SIGNAL_CHECK) {
         if interrupt::has_come() {
             return false;
         }
@@ -77,7 +77,7 @@ pub fn emit(bytes: &[u8]) -> Exit {
 
 /// Writes one part of a longer output. Returns `Break` if no further part can be written.
 pub fn emit_part(bytes: &[u8]) -> ControlFlow<Exit> {
-    if !await_room(&io::stdout()) {
+    if !await_writable(&io::stdout()) {
         return ControlFlow::Break(Exit::Refused);
     }
     let mut stdout = io::stdout().lock();
@@ -128,11 +128,11 @@ pub fn complain(text: &str) {
     tell(format!("raftkv: {}\n", raftkv_wire::sentence(text)).as_bytes());
 }
 
-/// Prints whole lines where [`complain`] prints. Ignores failures, because there is no other place to report them.
+/// Prints whole lines where [`complain`] prints. Ignores failures, because there is no other stream to report them.
 pub fn tell(lines: &[u8]) {
     let _ = match destination::messages() {
-        Messages::Stderr if await_room(&io::stderr()) => io::stderr().lock().write_all(lines),
-        Messages::Stdout if await_room(&io::stdout()) => io::stdout().lock().write_all(lines),
+        Messages::Stderr if await_writable(&io::stderr()) => io::stderr().lock().write_all(lines),
+        Messages::Stdout if await_writable(&io::stdout()) => io::stdout().lock().write_all(lines),
         _ => Ok(()),
     };
 }
@@ -278,7 +278,7 @@ pub fn is_from_older_node(error: &Error) -> bool {
 }
 
 /// `members` is missing if there is no leader, or if it runs an older version.
-pub fn census_json(census: &Census, leading: Option<&Leading>, members: Option<&MemberList>) -> Value {
+pub fn cluster_status_json(cluster_status: &Census, leading: Option<&Leading>, members: Option<&MemberList>) -> Value {
     let leader = leading.map(|leading| json!({ "id": leading.id.get(), "address": leading.address }));
     let with_role = |seen: &Seen| {
         let mut node = seen_json(seen);
@@ -288,7 +288,7 @@ pub fn census_json(census: &Census, leading: Option<&Leading>, members: Option<&
         }));
         node
     };
-    json!({ "leader": leader, "nodes": census.nodes.iter().map(with_role).collect::<Vec<_>>() })
+    json!({ "leader": leader, "nodes": cluster_status.nodes.iter().map(with_role).collect::<Vec<_>>() })
 }
 
 fn seen_json(seen: &Seen) -> Value {

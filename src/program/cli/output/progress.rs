@@ -10,7 +10,7 @@ use raftkv_client::Client;
 use rustix::event::Timespec;
 use rustix::termios::tcgetwinsize;
 
-use super::{complain, has_room};
+use super::{complain, is_writable};
 
 /// Pause between two updates of the bar.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ impl Progress {
 
     /// Removes the bar until its next update, so that the caller can print a line.
     pub fn clear(&mut self) {
-        if std::mem::take(&mut self.is_drawn) && has_room(&io::stderr(), NO_TIME) {
+        if std::mem::take(&mut self.is_drawn) && is_writable(&io::stderr(), NO_TIME) {
             let _ = io::stderr().lock().write_all(CLEAR_LINE);
         }
     }
@@ -88,7 +88,7 @@ impl Progress {
     /// Ignores failures, because the operation is more important than its progress. For the same reason, a paused terminal gets
     /// no bar.
     fn draw(&mut self, text: &str, done: u64, total: u64) {
-        if !has_room(&io::stderr(), NO_TIME) {
+        if !is_writable(&io::stderr(), NO_TIME) {
             return;
         }
         let columns = tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
@@ -123,7 +123,7 @@ impl Waiting {
         let (until_dropped, dropped) = channel();
         let say = move || {
             let is_late = dropped.recv_timeout(WAITING_AFTER) == Err(RecvTimeoutError::Timeout);
-            if is_late && has_room(&io::stderr(), NO_TIME) {
+            if is_late && is_writable(&io::stderr(), NO_TIME) {
                 let _ = io::stderr().lock().write_all(CLEAR_LINE);
                 complain(&format!("no answer yet from {nodes}; the command gives up after {seconds} s (--timeout-ms)"));
             }
@@ -155,12 +155,12 @@ fn sentence(done: u64, total: u64, recent: u64, elapsed: Duration) -> String {
 
 /// The line with the bar, shorter than the terminal is wide. A longer line would wrap, and could not be overwritten.
 fn line(doing: &str, text: &str, done: u64, total: u64, columns: usize) -> String {
-    let room = columns.saturating_sub(doing.len() + text.len() + "  [] ".len() + 1).min(BAR_COLUMNS_MAX);
-    if total == 0 || room < BAR_COLUMNS_MIN {
+    let bar_columns = columns.saturating_sub(doing.len() + text.len() + "  [] ".len() + 1).min(BAR_COLUMNS_MAX);
+    if total == 0 || bar_columns < BAR_COLUMNS_MIN {
         return format!("{doing}  {text}").chars().take(columns.saturating_sub(1)).collect();
     }
-    let filled = (u128::from(done.min(total)) * room as u128 / u128::from(total)) as usize;
-    format!("{doing}  [{}{}] {text}", "#".repeat(filled), ".".repeat(room - filled))
+    let filled = (u128::from(done.min(total)) * bar_columns as u128 / u128::from(total)) as usize;
+    format!("{doing}  [{}{}] {text}", "#".repeat(filled), ".".repeat(bar_columns - filled))
 }
 
 #[cfg(test)]

@@ -21,8 +21,8 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 /// At most two units: `3d4h`, `5m12s`, `7s`.
-pub fn brief_span(span: Duration) -> String {
-    let seconds = span.as_secs();
+pub fn brief_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn spans_of_time_read_at_a_glance() {
         let shown: Vec<String> =
-            [7, 312, 3661, 273_600].map(|seconds| brief_span(Duration::from_secs(seconds))).to_vec();
+            [7, 312, 3661, 273_600].map(|seconds| brief_duration(Duration::from_secs(seconds))).to_vec();
         assert_eq!(shown, ["7s", "5m12s", "1h1m", "3d4h"]);
     }
 }

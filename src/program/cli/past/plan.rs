@@ -175,7 +175,7 @@ pub struct RevertPlan {
     pub left_out: u64,
     pub progress: PlanProgress,
     file: BufReader<File>,
-    /// The number of steps after the place in the file.
+    /// The number of steps after the position in the file.
     unread: u64,
 }
 

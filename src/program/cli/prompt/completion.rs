@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_typed_of_a_key_is_read_also_in_an_open_quote() {
+    fn the_typed_part_of_a_key_is_read_also_in_an_open_quote() {
         for (word, key) in [
             ("a", Some("a")),
             ("\"", Some("")),
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_says_nothing_holds_up_no_one() {
+    fn a_silent_cluster_does_not_block_the_completion() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let keys = Keys::of(&Client::new(vec![silent.local_addr().unwrap().to_string()], ClientSettings::default()));
         assert_eq!(keys.beginning_with(&Bytes::from("a"), Duration::from_millis(1)), None);

@@ -326,21 +326,21 @@ impl PromptInterpreter {
     }
 
     fn status(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        let census = self.client.census();
-        let leading = self.client.leading(&census);
+        let cluster_status = self.client.census();
+        let leading = self.client.leading(&cluster_status);
         let members = status::members(&self.client, leading.as_ref());
-        self.printer.worst = self.printer.worst.max(status::verdict(&census, leading.as_ref()));
-        let mut object = output::census_json(&census, leading.as_ref(), members.as_ref());
+        self.printer.worst = self.printer.worst.max(status::verdict(&cluster_status, leading.as_ref()));
+        let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
         // A node sends the digest 0 to a user without the role monitor.
-        if census.nodes.iter().any(|seen| seen.status.as_ref().is_ok_and(|status| status.digest == 0)) {
-            let stored = storage::ask(&self.client, &census);
+        if cluster_status.nodes.iter().any(|seen| seen.status.as_ref().is_ok_and(|status| status.digest == 0)) {
+            let stored = storage::ask(&self.client, &cluster_status);
             stored.tell_denial();
             let nodes = object["nodes"].as_array_mut().into_iter().flatten();
             nodes.filter(|_| stored.is_denied).for_each(storage::mark_withheld);
         }
         match self.printer.format {
             Format::Json => writeln!(out, "{object}"),
-            Format::Text | Format::Raw => out.write_all(status::table(&census, members.as_ref()).as_bytes()),
+            Format::Text | Format::Raw => out.write_all(status::table(&cluster_status, members.as_ref()).as_bytes()),
         }
     }
 

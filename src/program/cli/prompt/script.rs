@@ -145,14 +145,16 @@ impl Script<'_> {
     /// Reads a line. No error repeats the line's words.
     fn parse(&mut self, number: u64, line: &[u8]) -> Command {
         let reader = &mut self.interpreter.reader;
-        let place = if reader.is_in_transaction() { LineContext::InTransaction } else { LineContext::Alone };
+        let context = if reader.is_in_transaction() { LineContext::InTransaction } else { LineContext::Alone };
         let mut command = Command::read(line, reader);
         if let Some(error) = reader.new_refusal() {
-            self.refusal = Some((error.message.clone(), masked_message(line, place, error)));
+            self.refusal = Some((error.message.clone(), masked_message(line, context, error)));
             complain(&format!("line {number}: this line is refused, so its transaction will not run"));
         }
         match &mut command {
-            Command::Wrong(error) if place == LineContext::Alone => error.message = masked_message(line, place, error),
+            Command::Wrong(error) if context == LineContext::Alone => {
+                error.message = masked_message(line, context, error)
+            }
             Command::Wrong(error) => self.mask_refusal(error),
             _ => {}
         }
@@ -207,11 +209,11 @@ impl Script<'_> {
                 return self.interpreter.run(other, self.out);
             }
         };
-        if !self.group.has_room(kind, bytes, &self.writes) {
+        if !self.group.has_capacity(kind, bytes, &self.writes) {
             self.run_group()?;
         }
         self.group.push(Item { line, asked }, kind, bytes);
-        if !self.group.has_room(None, 0, &self.writes) {
+        if !self.group.has_capacity(None, 0, &self.writes) {
             self.run_group()?;
         }
         Ok(Flow::GoOn)
@@ -306,7 +308,7 @@ impl Group {
         Group { items: VecDeque::new(), kind: None, bytes: 0, items_max }
     }
 
-    fn has_room(&self, kind: Option<BatchKind>, bytes: usize, writes: &BatchedWrites) -> bool {
+    fn has_capacity(&self, kind: Option<BatchKind>, bytes: usize, writes: &BatchedWrites) -> bool {
         let (items_max, bytes_max) = match self.kind.or(kind) {
             Some(BatchKind::Reads(_)) => (READS_MAX.min(self.items_max), READS_BYTES_MAX),
             Some(BatchKind::Writes) | None => (self.items_max, writes.bytes_max()),

@@ -24,7 +24,7 @@ pub enum LineContext {
 ///
 /// The parser reads the line again with stars in place of one word. If that changes only the quotation in the message, the
 /// stars stay. So the parser's own words and its advice remain.
-pub fn masked_message(line: &[u8], place: LineContext, error: &Error) -> String {
+pub fn masked_message(line: &[u8], context: LineContext, error: &Error) -> String {
     let (mut line, mut message) = (line.to_vec(), error.message.clone());
     let lengths: Vec<usize> = line.split(|byte| *byte == b' ').map(<[u8]>::len).collect();
     let spans = lengths.into_iter().scan(0, |start, length| {
@@ -38,7 +38,7 @@ pub fn masked_message(line: &[u8], place: LineContext, error: &Error) -> String 
         }
         let mut masked = line.clone();
         mask(&mut masked[span]);
-        if let Some(other) = message_of(&masked, place).filter(|other| differs_by_stars(other, &message)) {
+        if let Some(other) = message_of(&masked, context).filter(|other| differs_by_stars(other, &message)) {
             line = masked;
             message = other;
         }
@@ -67,9 +67,9 @@ fn mask(word: &mut [u8]) {
     }
 }
 
-fn message_of(line: &[u8], place: LineContext) -> Option<String> {
+fn message_of(line: &[u8], context: LineContext) -> Option<String> {
     let mut reader = LineReader::default();
-    if place == LineContext::InTransaction {
+    if context == LineContext::InTransaction {
         reader.read(b"TXN").ok()?;
     }
     reader.read(line).err().or_else(|| reader.new_refusal().cloned()).map(|error| error.message)

@@ -83,7 +83,7 @@ impl EmbeddedChannel {
 
     fn answer_here(&mut self, request: &Request) -> Option<Reply> {
         if let Request::Latency = request {
-            // The network thread of a real node answers this question. An embedded node has none.
+            // The network thread of a real node answers this request. An embedded node has none.
             let latency = self.connection.latency()?;
             return Some(Reply { result: Ok(Outcome::Latency(Box::new(latency))), leader: None });
         }
@@ -107,14 +107,14 @@ impl Channel for EmbeddedChannel {
         self.send_next()
     }
 
-    fn receive(&mut self, patience: Patience<'_>) -> io::Result<(u64, Reply)> {
+    fn receive(&mut self, deadline: Patience<'_>) -> io::Result<(u64, Reply)> {
         self.send_next()?;
         if let Some(answered) = self.answered.take() {
             return Ok(answered);
         }
         let (id, number) = self.sent.ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "nothing was asked"))?;
         loop {
-            let received = self.connection.receive(patience.slice()?).map_err(|_| closed())?;
+            let received = self.connection.receive(deadline.slice()?).map_err(|_| closed())?;
             if let Some((answered, reply)) = received
                 && answered == number
             {

@@ -100,7 +100,7 @@ impl Routes {
     }
 }
 
-/// Takes the place of the network of node `id`. It delivers events straight to their receivers.
+/// Stands in for the network of node `id`. It delivers events straight to their receivers.
 pub(super) struct Router {
     pub id: NodeId,
     pub routes: Arc<Routes>,

@@ -16,7 +16,7 @@ fn raised(limit: &Rlimit, open_max: Option<u64>) -> Option<Rlimit> {
     is_more.then_some(Rlimit { current: highest, maximum: limit.maximum })
 }
 
-/// Raises the soft limit on open files as far as allowed. Returns the number of connections for which it has room, at
+/// Raises the soft limit on open files as far as allowed. Returns the number of connections that the limit allows, at
 /// most `wanted`.
 pub fn effective_connections(
     wanted: usize,
@@ -34,7 +34,7 @@ pub fn effective_connections(
     let further_loops = if net_threads > 1 { 2 * (net_threads as u64 + 1) } else { 0 };
     let reserved = DESCRIPTORS_RESERVED + 2 * further_loops;
     match descriptors.checked_sub(reserved) {
-        Some(room) if room > 0 => Ok(wanted.min(usize::try_from(room).unwrap_or(usize::MAX))),
+        Some(available) if available > 0 => Ok(wanted.min(usize::try_from(available).unwrap_or(usize::MAX))),
         _ => Err(NodeError::Configuration(format!(
             "the limit on open files is {descriptors}, and a node needs more than {reserved}; raise it \
              (ulimit -n)"

@@ -60,7 +60,7 @@ impl PortLoops {
 pub struct Mailboxes {
     /// Those of the node's own port.
     pub own: Vec<Mailbox>,
-    /// From this place on, the loops of `own` serve clients.
+    /// From this position on, the loops of `own` serve clients.
     first_with_clients: usize,
     pub http: OnceLock<Vec<Mailbox>>,
 }
@@ -79,17 +79,17 @@ impl Mailboxes {
         // For each port, one bit for each loop that has got a message.
         let (ports, mut written) = ([&self.own[..], http], [0_u128; 2]);
         let mut put = |LoopId(id): LoopId, event| {
-            let (port, place) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
-            ports[usize::from(port)][usize::from(place)].put(LoopMessage::Event(event));
-            written[usize::from(port)] |= 1 << place;
+            let (port, position) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
+            ports[usize::from(port)][usize::from(position)].put(LoopMessage::Event(event));
+            written[usize::from(port)] |= 1 << position;
         };
         for event in events.drain(..) {
             match &event {
                 ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
                 ToNet::WatchSignal(engine) => put(LoopId(engine.0 as u8), event),
                 ToNet::Notices(notices) if self.own.len() > 1 => {
-                    for place in self.first_with_clients..self.own.len() {
-                        put(LoopId(place as u8), ToNet::Notices(notices.clone()));
+                    for position in self.first_with_clients..self.own.len() {
+                        put(LoopId(position as u8), ToNet::Notices(notices.clone()));
                     }
                 }
                 ToNet::Dismiss(dismissal) => {
@@ -101,10 +101,10 @@ impl Mailboxes {
             }
         }
         // The first loop comes first, because it has the messages for peers.
-        for (mailboxes, mut places) in ports.into_iter().zip(written) {
-            while places != 0 {
-                mailboxes[places.trailing_zeros() as usize].ring();
-                places &= places - 1;
+        for (mailboxes, mut positions) in ports.into_iter().zip(written) {
+            while positions != 0 {
+                mailboxes[positions.trailing_zeros() as usize].ring();
+                positions &= positions - 1;
             }
         }
     }

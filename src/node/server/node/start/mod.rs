@@ -147,7 +147,7 @@ impl Stopper {
 impl Node {
     /// Like [`Node::start`], but if the disk is too full for the small writes of a start, this function waits for free
     /// space without a time limit.
-    pub fn start_when_room(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+    pub fn start_awaiting_space(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
         let mut has_said = false;
         loop {
             let begun = Instant::now();
@@ -166,6 +166,12 @@ impl Node {
                 started => return started,
             }
         }
+    }
+
+    /// The released name of [`Node::start_awaiting_space`].
+    #[doc(hidden)]
+    pub fn start_when_room(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+        Node::start_awaiting_space(settings, more)
     }
 
     /// Checks the settings, listens, opens the data directory, recovers the log, and starts all threads.

@@ -19,9 +19,9 @@ use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 use raftkv_workers::consensus::ConsensusEvent;
 
-/// Time limit for one question.
+/// Time limit for one request.
 const ATTEMPT: Duration = Duration::from_secs(1);
-/// Pause between two questions to one peer. Nodes that start at the same time must notice each other before they lead.
+/// Pause between two requests to one peer. Nodes that start at the same time must notice each other before they lead.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The pause grows to this length while the node runs.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ pub enum CheckedPeer {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CheckRound {
-    /// The question at the start of this node.
+    /// The request at the start of this node.
     First,
     Later,
 }
@@ -83,31 +83,31 @@ impl CheckedNode {
             ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
         let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
         let started = Instant::now();
-        let mut question = CheckRound::First;
+        let mut round = CheckRound::First;
         while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
             let sign = match peer {
-                CheckedPeer::Address(address) => self.ask_as_client(&client, address, question),
-                CheckedPeer::Url(url, query) => self.ask_as_peer(query, url, question),
+                CheckedPeer::Address(address) => self.ask_as_client(&client, address, round),
+                CheckedPeer::Url(url, query) => self.ask_as_peer(query, url, round),
             };
             if let Some(sign) = sign {
                 self.to_consensus.send(ConsensusEvent::FromNet(sign));
             }
-            question = CheckRound::Later;
+            round = CheckRound::Later;
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
             Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
         }
     }
 
-    fn ask_as_client(&self, client: &Client, address: &Arc<str>, question: CheckRound) -> Option<FromNet> {
+    fn ask_as_client(&self, client: &Client, address: &Arc<str>, round: CheckRound) -> Option<FromNet> {
         match client.status(address) {
-            Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
+            Ok(status) => self.other_cluster(address, &status, round).map(Box::new).map(FromNet::OtherCluster),
             Err(error) if error.is(ErrorCode::LoginRequired) => Some(FromNet::ProtectedCluster(Arc::clone(address))),
             Err(_) => None,
         }
     }
 
     /// The rules are those of [`CheckedNode::other_cluster`].
-    fn ask_as_peer(&self, query: &MemberQuery, url: &Url, question: CheckRound) -> Option<FromNet> {
+    fn ask_as_peer(&self, query: &MemberQuery, url: &Url, round: CheckRound) -> Option<FromNet> {
         let QueryAnswer { node, cluster_name, report } = query.ask(url).ok()?;
         let own = self.roster.get().known.members.cluster;
         let members = report.members.filter(|members| cluster_name == self.cluster_name && members.cluster != own)?;
@@ -115,7 +115,7 @@ impl CheckedNode {
             // A takeover keeps etcd's revision, so only the index of its members shows that the cluster did not begin empty.
             report.follows_restore || report.index > LogIndex(1)
         } else {
-            question == CheckRound::First && report.reaches_majority
+            round == CheckRound::First && report.reaches_majority
         };
         let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
         let other =
@@ -124,7 +124,7 @@ impl CheckedNode {
     }
 
     /// A cluster with another name is unrelated, and has only taken over the address.
-    fn other_cluster(&self, address: &Arc<str>, status: &Status, question: CheckRound) -> Option<OtherCluster> {
+    fn other_cluster(&self, address: &Arc<str>, status: &Status, round: CheckRound) -> Option<OtherCluster> {
         let (name, id) = status.cluster_name_and_id();
         let own = self.roster.get().known.members.cluster.to_string();
         let cluster = id.filter(|id| name == self.cluster_name && *id != own)?.to_string();
@@ -133,7 +133,7 @@ impl CheckedNode {
             status.revision.follows_restore()
         } else {
             // Old nodes that return later must not stop their successor.
-            question == CheckRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
+            round == CheckRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
         };
         let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
         Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_shows_who_leads_who_is_behind_and_who_has_a_problem() {
+    fn the_table_shows_the_leader_the_lag_and_the_problems_of_members() {
         assert_eq!(
             listing().text(),
             "\

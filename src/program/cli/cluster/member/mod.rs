@@ -252,7 +252,7 @@ fn peer(member: &str, address: Option<&str>) -> Result<Peer, String> {
     Ok(peer)
 }
 
-/// The node that takes another one's place. A member needs no address.
+/// The node that replaces another node. A member needs no address.
 fn replacement(new: &str, address: Option<&str>) -> Result<(NodeId, Option<Arc<str>>), String> {
     if address.is_none() && !new.contains(['=', ':']) {
         return id(new).map(|id| (id, None));
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_node_is_named() {
+    fn the_error_for_a_wrong_node_argument_names_the_mistake() {
         for (member, address, says) in [
             ("4", None, "write ID=HOST:PORT"),
             ("four:5001", None, "'four' is not an id"),

@@ -11,7 +11,7 @@ use super::sentence;
 use crate::Exit;
 use crate::output::progress::Progress;
 
-/// Pause between two questions about a new node.
+/// Pause between two requests about a new node.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// The wait for a new node ends when the cluster has not answered for this long.
 const WITHOUT_ANSWER_MAX: Duration = Duration::from_secs(30);

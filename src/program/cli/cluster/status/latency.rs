@@ -16,10 +16,10 @@ struct NodeLatency {
     answer: Result<Latency, Error>,
 }
 
-/// Asks all nodes that answered the census, and prints their latencies, the leader's first. Returns the highest exit
+/// Asks all nodes that answered the cluster status, and prints their latencies, the leader's first. Returns the highest exit
 /// status of all nodes.
-pub fn run(client: &Client, census: Census, as_json: bool) -> Exit {
-    let (leads, follow): (Vec<Seen>, Vec<Seen>) = census.nodes.into_iter().partition(is_leader);
+pub fn run(client: &Client, cluster_status: Census, as_json: bool) -> Exit {
+    let (leads, follow): (Vec<Seen>, Vec<Seen>) = cluster_status.nodes.into_iter().partition(is_leader);
     let ask = |seen: Seen| {
         let answer = seen.status.clone().and_then(|_| client.latency(&seen.address));
         NodeLatency { seen, answer }

@@ -4,7 +4,7 @@ use raftkv_api::{HandOver, PlacementStatus};
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
-use crate::output::table::brief_span;
+use crate::output::table::brief_duration;
 
 /// Empty for a node without a priority that has never given way.
 pub fn lines(node: NodeId, leadership: &PlacementStatus) -> String {
@@ -15,10 +15,10 @@ pub fn lines(node: NodeId, leadership: &PlacementStatus) -> String {
         lines += &format!("leader priority of node {node}: {}{suspension}\n", leadership.priority);
     }
     if let Some(HandOver { to, age, reason, .. }) = &leadership.last_hand_over {
-        lines += &format!("node {node} offered the lead to node {to} {} ago: {reason}\n", brief_span(*age));
+        lines += &format!("node {node} offered the lead to node {to} {} ago: {reason}\n", brief_duration(*age));
     }
     if !leadership.back_off.is_zero() {
-        lines += &format!("back-off of node {node}: {} left\n", brief_span(leadership.back_off));
+        lines += &format!("back-off of node {node}: {} left\n", brief_duration(leadership.back_off));
     }
     lines
 }

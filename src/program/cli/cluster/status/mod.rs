@@ -17,7 +17,7 @@ use raftkv_client::{Census, Client, ClientSettings, Error, Leading, Patience, Se
 
 use super::member::listing::special_role;
 use crate::arguments::client::ServerArgs;
-use crate::output::table::{aligned, brief_span};
+use crate::output::table::{aligned, brief_duration};
 use crate::output::{complain, emit};
 use crate::{Exit, output};
 
@@ -100,27 +100,27 @@ pub fn run(args: StatusArgs) -> Exit {
         return safe_to_stop::run(&mut client, id, args.wait, args.server.answers.json);
     }
     if args.latency {
-        let census = if args.only { only_named(&client) } else { client.census() };
-        return latency::run(&client, census, args.server.answers.json);
+        let cluster_status = if args.only { only_named(&client) } else { client.census() };
+        return latency::run(&client, cluster_status, args.server.answers.json);
     }
     let until = Instant::now() + client.settings().timeout;
-    let (census, leading) = await_leader(&mut client, until, || args.wait);
+    let (cluster_status, leading) = await_leader(&mut client, until, || args.wait);
     let members = members(&client, leading.as_ref());
-    let stored = storage::ask(&client, &census);
+    let stored = storage::ask(&client, &cluster_status);
     let mut out = BytesMut::new();
     match args.server.answers.json {
         true => {
-            let mut object = output::census_json(&census, leading.as_ref(), members.as_ref());
+            let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
             stored.add_to(&mut object);
             output::line(&mut out, &object);
         }
         false => {
-            out.extend_from_slice(table(&census, members.as_ref()).as_bytes());
+            out.extend_from_slice(table(&cluster_status, members.as_ref()).as_bytes());
             out.extend_from_slice(stored.lines(SystemTime::now()).as_bytes());
         }
     }
     stored.tell_denial();
-    emit(&out).max(verdict(&census, leading.as_ref())).max(one_cluster(&census))
+    emit(&out).max(verdict(&cluster_status, leading.as_ref())).max(one_cluster(&cluster_status))
 }
 
 /// Asks only the nodes that the user named.
@@ -153,25 +153,25 @@ pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList>
 /// result.
 pub fn await_leader(client: &mut Client, until: Instant, mut go_on: impl FnMut() -> bool) -> (Census, Option<Leading>) {
     loop {
-        let census = client.census();
-        let leading = client.leading(&census);
-        if leading.is_some() || login_refusal(&census).is_some() || Instant::now() >= until || !go_on() {
-            return (census, leading);
+        let cluster_status = client.census();
+        let leading = client.leading(&cluster_status);
+        if leading.is_some() || login_refusal(&cluster_status).is_some() || Instant::now() >= until || !go_on() {
+            return (cluster_status, leading);
         }
         Patience::until(until).pause(LOOK_AGAIN);
     }
 }
 
 /// The refusal of the client's login, if no node has answered otherwise.
-pub fn login_refusal(census: &Census) -> Option<&Error> {
-    let errors: Option<Vec<&Error>> = census.nodes.iter().map(|seen| seen.status.as_ref().err()).collect();
+pub fn login_refusal(cluster_status: &Census) -> Option<&Error> {
+    let errors: Option<Vec<&Error>> = cluster_status.nodes.iter().map(|seen| seen.status.as_ref().err()).collect();
     errors?.into_iter().find(|error| error.is_login_refusal())
 }
 
 /// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
-fn one_cluster(census: &Census) -> Exit {
+fn one_cluster(cluster_status: &Census) -> Exit {
     let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for status in census.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
+    for status in cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         // A node that belongs to no cluster yet may join this one.
         if status.cluster_name_and_id().1.is_some() {
             clusters.entry(&status.cluster).or_default().push(status.id.to_string());
@@ -191,7 +191,7 @@ fn one_cluster(census: &Census) -> Exit {
 
 /// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
 /// standard error says so.
-pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
+pub fn verdict(cluster_status: &Census, leading: Option<&Leading>) -> Exit {
     if let Some(Leading { id, address, unreachable_because, .. }) = leading {
         if let Some(why) = unreachable_because {
             complain(&format!(
@@ -202,14 +202,18 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
         return Exit::Done;
     }
     let is_limited = |error: &&Error| error.is(ErrorCode::RateLimited);
-    let limited = census.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).find(is_limited);
-    if let Some(error) = login_refusal(census).or(limited) {
+    let limited = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).find(is_limited);
+    if let Some(error) = login_refusal(cluster_status).or(limited) {
         complain(&format!("{}: {}", error.code(), output::sentence(error)));
         return Exit::Refused;
     }
-    let reached = census.nodes.iter().filter(|seen| seen.status.is_ok()).count();
+    let reached = cluster_status.nodes.iter().filter(|seen| seen.status.is_ok()).count();
     if reached == 0 {
-        if census.nodes.iter().any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::TlsRequired))) {
+        if cluster_status
+            .nodes
+            .iter()
+            .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::TlsRequired)))
+        {
             complain(
                 "tls_required: name a client's certificates with --certs DIR or RAFTKV_CERTS. With \
                  --tls-mode login, a node needs only ca.pem in that folder. A node that runs as etcd also needs a client URL \
@@ -217,18 +221,22 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
             );
             return Exit::Refused;
         }
-        if census.nodes.iter().any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader))) {
+        if cluster_status
+            .nodes
+            .iter()
+            .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader)))
+        {
             complain("no leader; without one, the nodes that answer can't tell whether this login is right");
             return Exit::Refused;
         }
         let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
-        complain(match census.nodes.iter().any(refuses) {
+        complain(match cluster_status.nodes.iter().any(refuses) {
             true => "no node has room for this client; try again, or raise --connections-max",
             false => "no node can be reached; is one running, and does --server name it?",
         });
         return Exit::Unreachable;
     }
-    complain(&format!("no leader; {reached} of {} known nodes can be reached from here", census.nodes.len()));
+    complain(&format!("no leader; {reached} of {} known nodes can be reached from here", cluster_status.nodes.len()));
     Exit::Refused
 }
 
@@ -236,13 +244,13 @@ const HEADINGS: [&str; 10] =
     ["ID", "ADDRESS", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "REVISION", "UPTIME", "NOTE"];
 
 /// A row for each node. `members` adds the roles of those that are no voters.
-pub fn table(census: &Census, members: Option<&MemberList>) -> String {
+pub fn table(cluster_status: &Census, members: Option<&MemberList>) -> String {
     let mut rows = vec![HEADINGS.map(String::from)];
-    rows.extend(census.nodes.iter().map(|seen| row(seen, census, members)));
+    rows.extend(cluster_status.nodes.iter().map(|seen| row(seen, cluster_status, members)));
     aligned(&rows)
 }
 
-fn row(seen: &Seen, census: &Census, members: Option<&MemberList>) -> [String; 10] {
+fn row(seen: &Seen, cluster_status: &Census, members: Option<&MemberList>) -> [String; 10] {
     let id = seen.id.map_or("?".to_string(), |id| id.to_string());
     let address = seen.address.clone();
     match &seen.status {
@@ -255,8 +263,8 @@ fn row(seen: &Seen, census: &Census, members: Option<&MemberList>) -> [String; 1
             status.commit.to_string(),
             status.applied.to_string(),
             status.revision.to_string(),
-            brief_span(status.uptime),
-            note(status, census),
+            brief_duration(status.uptime),
+            note(status, cluster_status),
         ],
         Err(error) => {
             let none = || "-".to_string();
@@ -278,13 +286,13 @@ fn role(status: &Status, members: Option<&MemberList>) -> String {
 }
 
 /// The NOTE column: the node's problems, the entries that it has not applied yet, and its broken links.
-fn note(status: &Status, census: &Census) -> String {
+fn note(status: &Status, cluster_status: &Census) -> String {
     let mut notes = status.problems.clone();
     let behind = status.commit.0.saturating_sub(status.applied.0);
     if behind > 0 {
         notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));
     }
-    let reached = |id: NodeId| census.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
+    let reached = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
     // The row of an unreachable node shows the fault already, so the other rows don't repeat it.
     for peer in status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id)) {
         notes.push(format!("no connection to node {}: {}", peer.id, peer.down_because));
@@ -345,10 +353,10 @@ pub mod tests {
     }
 
     #[test]
-    fn the_table_names_every_node_and_why_one_is_not_reached() {
-        let census = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
+    fn the_table_names_every_node_and_why_a_node_is_not_reached() {
+        let cluster_status = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
         assert_eq!(
-            table(&census, None),
+            table(&cluster_status, None),
             "\
 ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME  NOTE
 1   127.0.0.1:5001  leader       4     1       12      11       9         1h1m    1 entry not applied yet
@@ -359,8 +367,8 @@ ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME
     }
 
     #[test]
-    fn a_node_that_is_no_voter_shows_its_place_in_the_cluster() {
-        let census = Census { nodes: (1..=4).map(|number| node(number, Role::Follower, 4)).collect() };
+    fn a_node_that_is_no_voter_shows_its_membership() {
+        let cluster_status = Census { nodes: (1..=4).map(|number| node(number, Role::Follower, 4)).collect() };
         let member = |number, role| MemberStatus::new(id(number), "h:1".into(), role);
         let listed = vec![member(1, MemberRole::Voter), member(2, MemberRole::Learner), member(3, MemberRole::Joining)];
         let members = {
@@ -368,19 +376,19 @@ ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME
             list.members = listed;
             list
         };
-        let shown = table(&census, Some(&members));
+        let shown = table(&cluster_status, Some(&members));
         for (row, role) in shown.lines().skip(1).zip(["follower", "learner", "joining", "no member"]) {
             assert!(row.contains(role), "{role}: {row}");
         }
-        let json = output::census_json(&census, None, Some(&members));
+        let json = output::cluster_status_json(&cluster_status, None, Some(&members));
         let roles: Vec<&str> =
             json["nodes"].as_array().unwrap().iter().filter_map(|node| node["member"].as_str()).collect();
         assert_eq!(roles, ["voter", "learner", "joining", "none"]);
-        assert!(output::census_json(&census, None, None)["nodes"][0]["member"].is_null());
+        assert!(output::cluster_status_json(&cluster_status, None, None)["nodes"][0]["member"].is_null());
     }
 
     #[test]
-    fn a_leader_of_an_older_term_or_one_that_is_only_named_is_none() {
+    fn a_deposed_or_merely_named_leader_does_not_count() {
         let deposed = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Candidate, 5)] };
         assert!(deposed.leader().is_none());
         let named = Census { nodes: vec![node(2, Role::Follower, 4)] };

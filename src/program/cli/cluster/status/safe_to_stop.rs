@@ -104,8 +104,8 @@ mod tests {
 
     /// Voters with these last log entries.
     fn list(matched: &[u64]) -> MemberList {
-        let member = |(place, matched): (usize, &u64)| {
-            let id = node(place as u32 + 1);
+        let member = |(position, matched): (usize, &u64)| {
+            let id = node(position as u32 + 1);
             let mut member = MemberStatus::new(id, format!("h:{id}").into(), MemberRole::Voter);
             member.matched = LogIndex(*matched);
             member

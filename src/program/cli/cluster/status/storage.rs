@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::leadership;
 use crate::output::complain;
-use crate::output::table::{aligned, brief_span};
+use crate::output::table::{aligned, brief_duration};
 use crate::output::utc::Utc;
 
 /// An intact service lags less, even after the loss of its node.
@@ -19,22 +19,22 @@ const BACKUP_LAG_WARNING: Duration = Duration::from_secs(10);
 
 const GIB: u64 = 1024 * 1024 * 1024;
 
-/// The nodes of a census, and their storage.
+/// The nodes of a cluster status, and their storage.
 pub struct Stored<'a> {
     pub nodes: Vec<(&'a Seen, Option<StoredData>)>,
     /// The user lacks the role monitor. The nodes have then left some parts of their status empty, too.
     pub is_denied: bool,
 }
 
-/// Asks all nodes that answered the census, at the same time. Nodes of older versions don't know these figures, so they are
+/// Asks all nodes that answered the cluster status, at the same time. Nodes of older versions don't know these figures, so they are
 /// shown without them. The same holds for nodes that don't answer in time.
-pub fn ask<'a>(client: &Client, census: &'a Census) -> Stored<'a> {
+pub fn ask<'a>(client: &Client, cluster_status: &'a Census) -> Stored<'a> {
     std::thread::scope(|scope| {
         let ask = |seen: &'a Seen| {
             let is_reached = seen.status.is_ok();
             is_reached.then(|| scope.spawn(move || client.storage(&seen.address)))
         };
-        let asked: Vec<_> = census.nodes.iter().map(|seen| (seen, ask(seen))).collect();
+        let asked: Vec<_> = cluster_status.nodes.iter().map(|seen| (seen, ask(seen))).collect();
         let answers = asked.into_iter().map(|(seen, thread)| {
             (seen, thread.map(|thread| thread.join().expect("asking for the storage does not panic")))
         });
@@ -96,11 +96,14 @@ impl Stored<'_> {
         };
         let continuous = match self.continuous_backup() {
             Some((_, backup)) if backup.is_running() && backup.lag >= BACKUP_LAG_WARNING => {
-                format!("running, lag {}; it is behind or has lost its files, so read its log", brief_span(backup.lag))
+                format!(
+                    "running, lag {}; it is behind or has lost its files, so read its log",
+                    brief_duration(backup.lag)
+                )
             }
-            Some((_, backup)) if backup.is_running() => format!("running, lag {}", brief_span(backup.lag)),
+            Some((_, backup)) if backup.is_running() => format!("running, lag {}", brief_duration(backup.lag)),
             Some((_, ContinuousBackup { since_poll, lag, .. })) => {
-                format!("not running, last seen {} ago, lag {}", brief_span(since_poll), brief_span(lag))
+                format!("not running, last seen {} ago, lag {}", brief_duration(since_poll), brief_duration(lag))
             }
             None => "none that these nodes know of".to_string(),
         };
@@ -118,9 +121,9 @@ impl Stored<'_> {
         format!("\n{}\ncontinuous backup: {continuous}\nlast backup: {backup}\n{notes}", aligned(&rows))
     }
 
-    /// Adds the same facts to the JSON of the census.
-    pub fn add_to(&self, census: &mut Value) {
-        let nodes = census["nodes"].as_array_mut().into_iter().flatten();
+    /// Adds the same facts to the JSON of the cluster status.
+    pub fn add_to(&self, cluster_status: &mut Value) {
+        let nodes = cluster_status["nodes"].as_array_mut().into_iter().flatten();
         for (node, (_, storage)) in nodes.zip(&self.nodes) {
             if self.is_denied {
                 mark_withheld(node);
@@ -134,13 +137,13 @@ impl Stored<'_> {
             last["node"] = json!(node.map(NodeId::get));
             last
         });
-        census["last_backup"] = json!(last);
+        cluster_status["last_backup"] = json!(last);
         let continuous = self.continuous_backup().map(|(node, backup)| {
             let mut continuous = continuous_backup_json(&backup);
             continuous["node"] = json!(node.map(NodeId::get));
             continuous
         });
-        census["continuous_backup"] = json!(continuous);
+        cluster_status["continuous_backup"] = json!(continuous);
     }
 }
 
@@ -174,7 +177,7 @@ fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 7] {
 /// The clocks of the node and of this machine may differ, so a time in the future counts as now.
 pub fn ago(then_ms: u64, now: SystemTime) -> String {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-    format!("{} ago", brief_span(now.saturating_sub(Duration::from_millis(then_ms))))
+    format!("{} ago", brief_duration(now.saturating_sub(Duration::from_millis(then_ms))))
 }
 
 /// In GiB from 10 GiB on, else in MiB. Rounded down, like [`mebibytes`].
@@ -230,10 +233,10 @@ mod tests {
         let stored = Stored { nodes, is_denied: false };
         let lines = stored.lines(at_ms(0));
         assert!(lines.ends_with("none\nin progress on node 2: snapshot 0 %, defragmentation 75 %\n"), "{lines}");
-        let mut census = json!({ "nodes": [{}, {}] });
-        stored.add_to(&mut census);
+        let mut cluster_status = json!({ "nodes": [{}, {}] });
+        stored.add_to(&mut cluster_status);
         let progress = json!({ "snapshot": 0, "backup": null, "install": null, "defragmentation": 75 });
-        assert_eq!(census["nodes"][1]["storage"]["progress"], progress);
+        assert_eq!(cluster_status["nodes"][1]["storage"]["progress"], progress);
     }
 
     #[test]
@@ -260,12 +263,15 @@ continuous backup: none that these nodes know of
 last backup: 12s ago, revision 1500, from node 2
 "
         );
-        let mut census = json!({ "leader": null, "nodes": [{ "id": 1 }, { "id": 2 }, { "id": 3 }] });
-        stored.add_to(&mut census);
-        assert_eq!(census["last_backup"], json!({ "node": 2, "index": 12, "revision": 1500, "ended_ms": 1_500_000 }));
-        assert_eq!(census["nodes"][0]["storage"]["snapshot"]["taken_ms"], 1_000_000);
-        assert_eq!(census["nodes"][1]["storage"]["data_bytes_max"], Value::Null);
-        assert_eq!(census["nodes"][2], json!({ "id": 3, "storage": null, "leadership": null }));
+        let mut cluster_status = json!({ "leader": null, "nodes": [{ "id": 1 }, { "id": 2 }, { "id": 3 }] });
+        stored.add_to(&mut cluster_status);
+        assert_eq!(
+            cluster_status["last_backup"],
+            json!({ "node": 2, "index": 12, "revision": 1500, "ended_ms": 1_500_000 })
+        );
+        assert_eq!(cluster_status["nodes"][0]["storage"]["snapshot"]["taken_ms"], 1_000_000);
+        assert_eq!(cluster_status["nodes"][1]["storage"]["data_bytes_max"], Value::Null);
+        assert_eq!(cluster_status["nodes"][2], json!({ "id": 3, "storage": null, "leadership": null }));
     }
 
     #[test]

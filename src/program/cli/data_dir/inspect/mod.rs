@@ -190,11 +190,11 @@ fn log_text(found: &Inspection) -> String {
 }
 
 fn mark_text(mark: &Mark) -> String {
-    let places = mark.places.iter().map(|place| format!("{} from byte {}", place.file, place.offset));
-    let mut places: Vec<String> = places.collect();
-    places.extend(mark.more.then(|| "more places".to_string()));
+    let locations = mark.places.iter().map(|location| format!("{} from byte {}", location.file, location.offset));
+    let mut locations: Vec<String> = locations.collect();
+    locations.extend(mark.more.then(|| "more places".to_string()));
     let end = if mark.end_uncertain { ", and may have lost its end" } else { "" };
-    format!("the log was damaged{end}: {}; the node removes this mark when nothing is missing", places.join(", "))
+    format!("the log was damaged{end}: {}; the node removes this mark when nothing is missing", locations.join(", "))
 }
 
 pub fn members_text(members: &Members) -> String {
@@ -320,10 +320,10 @@ fn damage_json(damage: &Damage) -> Value {
 }
 
 fn mark_json(mark: &Mark) -> Value {
-    let places = mark.places.iter();
+    let locations = mark.places.iter();
     json!({
         "end_uncertain": mark.end_uncertain,
-        "places": places.map(|place| json!({ "file": place.file, "byte": place.offset, "bytes": place.bytes }))
+        "places": locations.map(|location| json!({ "file": location.file, "byte": location.offset, "bytes": location.bytes }))
             .collect::<Vec<_>>(),
         "more": mark.more,
     })

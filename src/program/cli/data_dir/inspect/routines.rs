@@ -11,8 +11,8 @@ fn bounds(KeyRange { start, end }: &KeyRange) -> String {
     format!("{} {}", word(start), end.as_deref().map_or("(no end)".to_string(), word))
 }
 
-fn lifetime(end: Expiry) -> String {
-    match end {
+fn lifetime(expiry: Expiry) -> String {
+    match expiry {
         Expiry::Never => "(permanent)".to_string(),
         Expiry::Kept => "(same lifetime)".to_string(),
         Expiry::AfterMs(ms) => format!("(for {ms} ms)"),

@@ -13,7 +13,7 @@ use super::initial::{InitialCluster, are_same_urls};
 
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// The asked members may get the entry of an addition a moment after the operator has got the answer.
-const JOIN_PATIENCE: Duration = Duration::from_secs(1);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
 pub struct RunningCluster {
@@ -40,7 +40,7 @@ impl RunningCluster {
                     answers.push(RunningCluster { name: cluster_name, members, level, index });
                 }
                 Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
-                // etcd takes the question for an incomplete request in HTTP.
+                // etcd takes the query for an incomplete request in HTTP.
                 Err(QueryError::Unanswered(error)) if error.kind() == std::io::ErrorKind::TimedOut => failures.push(
                     format!("{url}: it does not answer; etcd may run there, and raftkv can't join members of etcd"),
                 ),
@@ -120,7 +120,7 @@ pub fn find_added_member(
     initial: &InitialCluster<'_>,
     instance: Option<InstanceId>,
 ) -> Result<(NodeId, RunningCluster), String> {
-    let deadline = Instant::now() + JOIN_PATIENCE;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let is_last_attempt = Instant::now() >= deadline;
         let running = RunningCluster::ask(query, &initial.other_urls());

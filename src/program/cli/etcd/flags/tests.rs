@@ -102,7 +102,7 @@ fn each_feature_gate_gets_its_line() {
 }
 
 #[test]
-fn a_variable_sets_its_flag_and_an_unknown_one_only_warns() {
+fn a_variable_sets_its_flag_and_an_unknown_variable_only_warns() {
     let variables = [("ETCD_NAME", "a"), ("ETCD_DEBUG", ""), ("ETCD_ROOT_PASSWORD", "secret"), ("ETCD_VERSION", "3")];
     let flags = with_variables("", &variables).unwrap();
     assert_eq!(flags.text("initial-cluster"), "a=http://localhost:2380");

@@ -31,7 +31,7 @@ struct SideFlags {
     own: [&'static str; 2],
     dialing: [&'static str; 2],
     automatic: &'static str,
-    /// The place of the self-signed certificate in the data directory.
+    /// The location of the self-signed certificate in the data directory.
     folder: &'static str,
     authority: &'static str,
     authenticates: &'static str,
@@ -66,7 +66,7 @@ const PEER_FLAGS: SideFlags = SideFlags {
     allowed_common_names: "peer-cert-allowed-cn",
 };
 
-/// The place of a certificate that `--auto-tls` or `--peer-auto-tls` has to make.
+/// The destination of a certificate that `--auto-tls` or `--peer-auto-tls` has to make.
 #[derive(Clone, Copy)]
 enum NewCertificates {
     InDataDirectory,
@@ -82,11 +82,12 @@ pub fn load_without_writing(flags: &Flags, data_dir: &Path) -> Result<EtcdTls, S
     load_with(flags, data_dir, NewCertificates::InMemory)
 }
 
-fn load_with(flags: &Flags, data_dir: &Path, place: NewCertificates) -> Result<EtcdTls, String> {
+fn load_with(flags: &Flags, data_dir: &Path, new_certificates: NewCertificates) -> Result<EtcdTls, String> {
     let protocols = ciphers::protocols(flags)?;
     let (clients, peers) = (client_rules(flags)?, peer_rules(flags)?);
     let load = |side: &SideFlags, (counterpart, mode)| {
-        side.load(flags, data_dir, place, counterpart, &protocols).map(|certificates| NodeTls { certificates, mode })
+        side.load(flags, data_dir, new_certificates, counterpart, &protocols)
+            .map(|certificates| NodeTls { certificates, mode })
     };
     Ok(EtcdTls {
         clients: clients.map(|rules| load(&CLIENT_FLAGS, rules)).transpose()?,
@@ -264,7 +265,7 @@ impl SideFlags {
         &self,
         flags: &Flags,
         data_dir: &Path,
-        place: NewCertificates,
+        new_certificates: NewCertificates,
         counterpart: Counterpart,
         protocols: &Protocols,
     ) -> Result<Certificates, String> {
@@ -278,7 +279,7 @@ impl SideFlags {
         }
         let mut files = match given {
             Some((certificate, key)) => TlsFiles::new(certificate, key, ""),
-            None => self.self_signed(flags, data_dir, place)?,
+            None => self.self_signed(flags, data_dir, new_certificates)?,
         };
         files.authority = path(self.authority).unwrap_or_default();
         files.revocations = path(self.revocations);
@@ -286,7 +287,12 @@ impl SideFlags {
     }
 
     /// An existing certificate stays, also one that etcd has made, because clients may trust exactly that certificate.
-    fn self_signed(&self, flags: &Flags, data_dir: &Path, place: NewCertificates) -> Result<TlsFiles, String> {
+    fn self_signed(
+        &self,
+        flags: &Flags,
+        data_dir: &Path,
+        new_certificates: NewCertificates,
+    ) -> Result<TlsFiles, String> {
         let years = flags.number("self-signed-cert-validity").unsigned_abs();
         if !(1..=VALIDITY_YEARS_MAX).contains(&years) {
             return Err(format!("--self-signed-cert-validity is {years}; use 1 to {VALIDITY_YEARS_MAX} years"));
@@ -300,7 +306,7 @@ impl SideFlags {
         let host = |url: Url| if url.scheme.is_unix() { "localhost" } else { url.host() }.to_string();
         let failed = |error| format!("--{} can't make its certificate: {error}", self.automatic);
         let made = SelfSigned::new(urls.map(host).collect(), years * 365).map_err(failed)?;
-        match place {
+        match new_certificates {
             NewCertificates::InMemory => Ok(files.with_unwritten(made.certificate, made.key)),
             NewCertificates::InDataDirectory => {
                 made.write(&certificate, &key).map_err(failed)?;

@@ -182,8 +182,8 @@ struct Import<'a> {
 #[derive(Default)]
 struct Group {
     operations: Vec<Operation>,
-    /// The place of each operation.
-    places: Vec<InputPosition>,
+    /// The input position of each operation.
+    positions: Vec<InputPosition>,
     bytes: usize,
 }
 
@@ -220,7 +220,7 @@ impl Import<'_> {
     /// Stores the records. None of them waits for more input.
     fn store(&mut self, mut records: Records, size: u64, mut progress: Option<Progress>) -> Result<(), ImportError> {
         loop {
-            let wait = if self.group.places.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
+            let wait = if self.group.positions.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
             match records.next(wait) {
                 Ok(Next::Put(put)) if put.may_be_cut => self.take_doubtful(put)?,
                 Ok(Next::Put(put)) => self.take(put)?,
@@ -249,7 +249,7 @@ impl Import<'_> {
         if stored.is_some_and(|stored| stored.value.len() > value.len() && stored.value.starts_with(value)) {
             let why = "the last line has no line end, and its value is the beginning of the stored value, so the input \
                        was probably cut; export or copy it again, or add a line end if the text is complete";
-            return Err(ImportError::at(put.place.line, wrong(why)));
+            return Err(ImportError::at(put.position.line, wrong(why)));
         }
         Ok(())
     }
@@ -257,31 +257,31 @@ impl Import<'_> {
     fn take_doubtful(&mut self, put: Put) -> Result<(), ImportError> {
         self.send()?;
         self.refuse_shortening(&put)?;
-        let line = put.place.line;
+        let line = put.position.line;
         complain(&format!(
             "line {line} has no line end; if the input is a cut export, its value is cut, and keys are missing"
         ));
         self.take(put)
     }
 
-    fn take(&mut self, Put { place, operation, .. }: Put) -> Result<(), ImportError> {
+    fn take(&mut self, Put { position, operation, .. }: Put) -> Result<(), ImportError> {
         let bytes = operation.cost_bytes();
         if self.group.bytes + bytes > self.writes.bytes_max() {
             self.send()?;
         }
         self.group.operations.push(operation);
-        self.group.places.push(place);
+        self.group.positions.push(position);
         self.group.bytes += bytes;
-        if self.group.places.len() == WRITES_MAX { self.send() } else { Ok(()) }
+        if self.group.positions.len() == WRITES_MAX { self.send() } else { Ok(()) }
     }
 
     /// Sends the group, and waits for its answers.
     fn send(&mut self) -> Result<(), ImportError> {
-        let Group { operations, places, .. } = std::mem::take(&mut self.group);
+        let Group { operations, positions, .. } = std::mem::take(&mut self.group);
         let mut answered = 0;
-        let _waiting = (self.keys == 0 && !places.is_empty()).then(|| Waiting::of(&self.client));
+        let _waiting = (self.keys == 0 && !positions.is_empty()).then(|| Waiting::of(&self.client));
         self.writes.send(&mut self.client, &operations, |answer| {
-            let InputPosition { line, skip } = places[answered];
+            let InputPosition { line, skip } = positions[answered];
             match answer {
                 Ok(outcome) => {
                     if let Outcome::Put { revision } = outcome {
@@ -294,7 +294,7 @@ impl Import<'_> {
                 }
                 Err(error) => {
                     if error.applied() == Applied::Maybe {
-                        self.uncertain = (places.len() - answered) as u64;
+                        self.uncertain = (positions.len() - answered) as u64;
                     }
                     Err(ImportError { line: Some(line), error })
                 }

@@ -35,7 +35,7 @@ const CONSUL_FIELDS: [&str; 5] = ["key", "flags", "value", "namespace", "partiti
 const NAMES_SHOWN_MAX: usize = 8;
 const NAME_SHOWN_BYTES_MAX: usize = 16;
 
-/// The place of an object.
+/// The container of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Within {
     Nothing,
@@ -213,7 +213,7 @@ fn shown(name: &str) -> &str {
     if is_word { name } else { "..." }
 }
 
-/// The parser's message without the place. It would mislead, because the parser sees only a part of the text.
+/// The parser's message without the position. It would mislead, because the parser sees only a part of the text.
 pub fn why(error: &serde_json::Error) -> String {
     error.to_string().split(" at line ").next().unwrap_or_default().to_string()
 }

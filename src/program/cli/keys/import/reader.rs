@@ -124,8 +124,8 @@ impl Reader<'_> {
         self.shape.add_put(line, &key, &value);
         let operation = self.rules.operation(key, value).map_err(|error| self.input.stop(error))?;
         self.pass_on_valueless()?;
-        let place = InputPosition { line: number, skip: number };
-        self.input.push(Put { place, operation, may_be_cut: verdict == InputCompleteness::PerhapsCut })
+        let position = InputPosition { line: number, skip: number };
+        self.input.push(Put { position, operation, may_be_cut: verdict == InputCompleteness::PerhapsCut })
     }
 
     /// Most objects fill one line, and need no scanner.
@@ -213,18 +213,18 @@ impl Reader<'_> {
     }
 
     /// Takes an object that is in no array.
-    fn take_single(&mut self, object: &Object<'_>, place: InputPosition) -> Result<(), ImportError> {
+    fn take_single(&mut self, object: &Object<'_>, position: InputPosition) -> Result<(), ImportError> {
         self.shape.add_other();
         self.is_after_header = object.is_etcd_header();
-        if self.is_after_header { Ok(()) } else { self.take(object, Within::Nothing, place) }
+        if self.is_after_header { Ok(()) } else { self.take(object, Within::Nothing, position) }
     }
 
-    fn take(&mut self, object: &Object<'_>, within: Within, place: InputPosition) -> Result<(), ImportError> {
-        let stop = |error| ImportError::at(place.line, error);
+    fn take(&mut self, object: &Object<'_>, within: Within, position: InputPosition) -> Result<(), ImportError> {
+        let stop = |error| ImportError::at(position.line, error);
         let Entry { key, value } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
         let has_value = value.is_some();
         let operation = self.rules.operation(key, value.unwrap_or_default()).map_err(stop)?;
-        let put = Put { place, operation, may_be_cut: false };
+        let put = Put { position, operation, may_be_cut: false };
         if !has_value && let Some(held) = &mut self.valueless {
             held.push(put);
             return if held.len() > VALUELESS_MAX { self.input.refuse(KEYS_ONLY) } else { Ok(()) };

@@ -16,14 +16,14 @@ use super::{ImportError, wrong};
 use crate::input::lines;
 use crate::input::lines::{Ending, Lines, Wait};
 
-/// Longest command or object: the largest key and value with every byte as `\u00XX`, and room for other fields.
+/// Longest command or object: the largest key and value with every byte as `\u00XX`, and headroom for other fields.
 pub const RECORD_BYTES_MAX: usize = 6 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) + 64 * 1024;
 /// The thread passes on its writes when they have this size, or when no other line is ready.
 const BATCH_BYTES: usize = 64 * 1024;
 /// Most batches that wait for the import.
 const BATCHES_MAX: usize = 16;
 
-/// The place of a write in the input.
+/// The position of a write in the input.
 #[derive(Clone, Copy, Debug)]
 pub struct InputPosition {
     pub line: u64,
@@ -32,7 +32,7 @@ pub struct InputPosition {
 }
 
 pub struct Put {
-    pub place: InputPosition,
+    pub position: InputPosition,
     pub operation: Operation,
     /// The input ends with this value, and may have been cut within it.
     pub may_be_cut: bool,

@@ -123,8 +123,8 @@ fn an_array_may_be_longer_than_any_line_and_is_never_skipped_in_part() {
     let count = 2 * RECORD_BYTES_MAX / element.len();
     let text = format!("PUT a 1\n[{}]\nPUT b 2\n", vec![element; count].join(","));
     let found = puts(text.as_bytes(), Rules::default()).unwrap();
-    let places: Vec<_> = found.iter().map(|put| (put.place.line, put.place.skip)).collect();
-    assert_eq!(places, [vec![(1, 1)], vec![(2, 1); count], vec![(3, 3)]].concat());
+    let positions: Vec<_> = found.iter().map(|put| (put.position.line, put.position.skip)).collect();
+    assert_eq!(positions, [vec![(1, 1)], vec![(2, 1); count], vec![(3, 3)]].concat());
     assert_eq!(puts(text.as_bytes(), Rules { skip: 2, ..Rules::default() }).unwrap().len(), 1);
     for start in ["PUT k ", "{\"key\":\"", "[{\"key\":\""] {
         assert!(refused(&format!("{start}{}", "x".repeat(RECORD_BYTES_MAX + 1))).starts_with("line_too_long"));

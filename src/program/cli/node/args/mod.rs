@@ -43,7 +43,7 @@ const LOG_MEMORY_MIB: RangeInclusive<u64> = 1..=1024 * 1024;
 pub(super) const CONNECTIONS: RangeInclusive<u64> = 1..=1_000_000;
 const TXN_OPERATIONS: RangeInclusive<u64> = 1..=limits::TRANSACTION_KEYS_MAX as u64;
 const REQUESTS: RangeInclusive<u64> = 1..=10_000_000;
-/// The minimum has room for one connection with the largest frame and its answer.
+/// The minimum has capacity for one connection with the largest frame and its answer.
 const BUFFERED_MIB: RangeInclusive<u64> = limits::CONNECTION_BUFFERED_BYTES_MAX as u64 * 2 / MIB..=1024 * 1024;
 
 /// Runs one node of a cluster until a signal stops it.

@@ -83,7 +83,7 @@ fn a_loopback_listen_with_peers_elsewhere_is_refused_by_the_options_name() {
 }
 
 #[test]
-fn a_node_that_joins_must_be_reachable_like_one_with_peers() {
+fn a_node_that_joins_must_be_reachable_like_a_node_with_peers() {
     let refused = refusal("--id 4 --join 10.0.0.1:5001");
     assert!(refused.contains("--join 10.0.0.1:5001 is on another machine"), "{refused}");
     assert!(refusal("--id 4 --listen 0.0.0.0:5001 --join 10.0.0.1:5001").contains("--advertise HOST:5001"));
@@ -148,7 +148,7 @@ fn a_leader_priority_is_a_whole_number_and_zero_by_default() {
 }
 
 #[test]
-fn what_is_no_number_is_told_the_range() {
+fn the_error_for_a_text_that_is_no_number_names_the_range() {
     let numbers = ["segment-mib", "heartbeat-ms", "connections-max", "scrub-hours", "buffered-mib"];
     for (option, range) in numbers.iter().zip(["4 to 1024", "1 to 30000", "1 to 1000000", "0 to 8760", "48 to "]) {
         for wrong in ["x", "1.5", "99999999999999999999", ""] {

@@ -1,6 +1,6 @@
 //! Writes the audit log: one line of JSON for each event. A thread of its own writes the file, so a slow disk stalls no request.
 //!
-//! The events wait in a queue of bounded memory. The lines that find no room there, or on the disk, are counted, and a later line
+//! The events wait in a queue of bounded memory. The lines that find no space there, or on the disk, are counted, and a later line
 //! tells their number. The thread also opens the file, so a pipe or a disk that hangs can't block the node's start.
 
 mod file;
@@ -110,13 +110,13 @@ fn await_file(path: &Path, report: &Sender<io::Result<LogIndex>>, counts: &Arc<C
 
 impl AuditSink for AuditLog {
     fn record(&self, mut events: Vec<AuditEvent>) {
-        let room_bytes = QUEUED_BYTES_MAX.saturating_sub(self.counts.queued_bytes.load(Relaxed));
+        let free_bytes = QUEUED_BYTES_MAX.saturating_sub(self.counts.queued_bytes.load(Relaxed));
         let (count, mut held_bytes) = (events.len(), 0);
         events.retain(|event| {
-            // A flood of refusals or writes must leave room for the rare events.
+            // A flood of refusals or writes must leave capacity for the rare events.
             let is_frequent = matches!(event.event, "refusal" | "would_refuse" | "login" | "write");
             let reserved_bytes = if is_frequent { QUEUED_BYTES_MAX / 8 } else { 0 };
-            let fits = held_bytes + event.held_bytes() + reserved_bytes <= room_bytes;
+            let fits = held_bytes + event.held_bytes() + reserved_bytes <= free_bytes;
             held_bytes += if fits { event.held_bytes() } else { 0 };
             fits
         });
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_printable_and_does_not_continue_a_torn_one() {
+    fn a_line_is_printable_and_does_not_continue_a_torn_line() {
         let folder = tempfile::tempdir().unwrap();
         let (path, hidden) = (folder.path().join("audit"), "\u{9b}2J\u{7f}\u{85}\u{2028}\u{202e}");
         std::fs::write(&path, "{}").unwrap();
@@ -322,7 +322,7 @@ mod tests {
 
     /// A pipe that nobody reads stands for a disk that hangs.
     #[test]
-    fn a_hanging_disk_bounds_the_queue_and_keeps_room_for_changes_of_users() {
+    fn a_hanging_disk_bounds_the_queue_and_keeps_capacity_for_changes_of_users() {
         const WRITES: u64 = 8192;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("pipe");

@@ -28,16 +28,16 @@ pub fn read(path: &Path) -> Result<Sources, String> {
 /// Relative paths in `content` start at the folder of `path`.
 pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
     let text = decode_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
-    let place = |offset: usize| {
+    let location = |offset: usize| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
-        format!("{}: this is not TOML: {}", place(offset), cause(&text, offset, error.message()))
+        format!("{}: this is not TOML: {}", location(offset), cause(&text, offset, error.message()))
     })?;
     let (command, mut sources) = (partial(), Sources::default());
     for (key, value) in table {
-        let (source, name) = (place(key.span().start), key.get_ref().to_lowercase().replace('_', "-"));
+        let (source, name) = (location(key.span().start), key.get_ref().to_lowercase().replace('_', "-"));
         let option = options(&command).find(|(known, _)| *known == name && name != "config");
         let Some((_, option)) = option else {
             let why = format::foreign(&text, key.span().start)

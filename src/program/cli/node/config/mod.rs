@@ -119,7 +119,7 @@ impl Sourced {
         Ok(self)
     }
 
-    /// Refuses a new path that would put the data in a wrong place. Other values only get a warning, because a cluster
+    /// Refuses a new path that would put the data in a wrong folder. Other values only get a warning, because a cluster
     /// may have run with them: it then has that name, or its data in that folder.
     fn check_syntax(&self, name: &str) -> Result<(), String> {
         let Some(syntax) = self.syntax else { return Ok(()) };
@@ -191,9 +191,9 @@ impl Sources {
     /// Adds the options of a source that counts less than all earlier ones.
     fn add(&mut self, weaker: Sources) -> Result<(), String> {
         for (name, sourced) in weaker.0 {
-            if let Entry::Vacant(place) = self.0.entry(name) {
-                let sourced = sourced.checked(place.key())?;
-                place.insert(sourced);
+            if let Entry::Vacant(vacant) = self.0.entry(name) {
+                let sourced = sourced.checked(vacant.key())?;
+                vacant.insert(sourced);
             }
         }
         Ok(())

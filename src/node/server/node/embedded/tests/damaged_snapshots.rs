@@ -52,7 +52,7 @@ impl Rig {
         }
     }
 
-    /// The number of damaged places that one pass finds.
+    /// The number of damaged locations that one pass finds.
     fn scrub(&self) -> u64 {
         self.pass().0
     }
@@ -76,7 +76,7 @@ impl Rig {
     }
 }
 
-/// The places in a snapshot file, each with its name and its offset. The file has `length` bytes.
+/// The parts of a snapshot file, each with its name and its offset. The file has `length` bytes.
 fn chunks(length: usize) -> [(&'static str, usize); 3] {
     [
         ("the first chunk", 2 * BLOCK + 20),
@@ -95,45 +95,45 @@ fn a_damaged_newest_snapshot_is_replaced_at_once() {
     let mut rig = Rig::start();
     let [older, newer] = &rig.snapshots()[..] else { panic!("{:?}", rig.snapshots()) };
     let (older, newer) = (older.clone(), newer.clone());
-    for (place, offset) in chunks(rig.disk.contents(&newer).unwrap().len()) {
+    for (part, offset) in chunks(rig.disk.contents(&newer).unwrap().len()) {
         damage(&rig.disk, &newer, offset);
-        assert_eq!(rig.scrub(), 1, "{place}");
+        assert_eq!(rig.scrub(), 1, "{part}");
         rig.wait_for("a replacement", |status| status.problems.is_empty());
-        assert_eq!(rig.snapshots(), [older.clone(), newer.clone()], "{place}: nothing has changed since");
-        assert_eq!(rig.scrub(), 0, "{place}");
+        assert_eq!(rig.snapshots(), [older.clone(), newer.clone()], "{part}: nothing has changed since");
+        assert_eq!(rig.scrub(), 0, "{part}");
     }
     rig.check("the newest one");
 }
 
 #[test]
-fn a_client_that_asks_for_a_snapshot_gets_an_intact_one_though_nothing_has_changed() {
+fn a_requested_snapshot_is_intact_though_nothing_has_changed() {
     let mut rig = Rig::start();
     let newest = rig.snapshots()[1].clone();
-    for (place, offset) in chunks(rig.disk.contents(&newest).unwrap().len()) {
+    for (part, offset) in chunks(rig.disk.contents(&newest).unwrap().len()) {
         damage(&rig.disk, &newest, offset);
-        assert_eq!(rig.cluster.snapshot(rig.node, MINUTE).map(|taken| taken.keys), Ok(rig.puts), "{place}");
-        assert_eq!(rig.scrub(), 0, "{place}");
+        assert_eq!(rig.cluster.snapshot(rig.node, MINUTE).map(|taken| taken.keys), Ok(rig.puts), "{part}");
+        assert_eq!(rig.scrub(), 0, "{part}");
     }
     rig.check("the newest one");
 }
 
 #[test]
-fn a_damaged_older_snapshot_goes_after_the_next_one() {
+fn a_damaged_older_snapshot_is_removed_after_the_next_snapshot() {
     let length = |rig: &Rig| rig.disk.contents(&rig.snapshots()[0]).unwrap().len();
     let mut rig = Rig::start();
     for case in 0..3 {
         // A start adds an entry to the log. Without this snapshot, the node could replace the damaged one before it is asked.
-        rig.cluster.snapshot(rig.node, MINUTE).expect("the disk has room");
+        rig.cluster.snapshot(rig.node, MINUTE).expect("the disk has space");
         rig.wait_for("the end of the oldest snapshot", |_| rig.snapshots().len() == 2);
-        let (place, offset) = chunks(length(&rig))[case];
+        let (part, offset) = chunks(length(&rig))[case];
         damage(&rig.disk, &rig.snapshots()[0], offset);
         let (found, status) = rig.pass();
-        assert_eq!(found, 1, "{place}");
-        let [problem] = &status.problems[..] else { panic!("{place}: {status:?}") };
-        assert!(problem.contains("30 s after the next write"), "{place}: {problem}");
-        assert_eq!(rig.scrub(), 0, "{place}: it is known");
+        assert_eq!(found, 1, "{part}");
+        let [problem] = &status.problems[..] else { panic!("{part}: {status:?}") };
+        assert!(problem.contains("30 s after the next write"), "{part}: {problem}");
+        assert_eq!(rig.scrub(), 0, "{part}: it is known");
         rig.change();
-        rig.check(place);
+        rig.check(part);
     }
 }
 
@@ -151,7 +151,7 @@ fn a_damaged_head_is_written_again() {
 }
 
 #[test]
-fn two_damaged_snapshots_and_one_that_is_gone_are_replaced() {
+fn two_damaged_snapshots_and_a_missing_snapshot_are_replaced() {
     let mut rig = Rig::start();
     for name in rig.snapshots() {
         damage(&rig.disk, &name, 2 * BLOCK + 20);

@@ -116,7 +116,7 @@ fn a_volatile_node_that_was_killed_counts_in_no_majority_any_more() {
 }
 
 #[test]
-fn a_client_of_any_node_reads_what_it_wrote_through_it() {
+fn a_client_of_any_node_reads_its_own_writes() {
     let cluster = started(3, disks(3), Tuning::default());
     cluster.wait_for_leader(Duration::from_secs(60)).unwrap();
     for id in cluster.ids() {
@@ -181,16 +181,16 @@ fn a_connection_closes_when_its_node_is_killed_and_a_client_of_one_node_waits() 
 fn requests_of_one_channel_take_effect_in_their_order() {
     let cluster = started(3, Storage::Volatile, Tuning::default());
     let leader = cluster.wait_for_leader(Duration::from_secs(60)).unwrap();
-    let patience = Patience::until(Instant::now() + Duration::from_secs(60));
+    let deadline = Patience::until(Instant::now() + Duration::from_secs(60));
     let dialer = EmbeddedDialer { routes: cluster.routes.clone(), spin: cluster.spin };
     for id in cluster.ids() {
-        let mut channel = dialer.dial(&address_of(id), patience).unwrap();
+        let mut channel = dialer.dial(&address_of(id), deadline).unwrap();
         let value = Bytes::from(format!("through {id}"));
         let put = Request::Write(Operation::Put { key: "k".into(), value: value.clone() });
         let get = Request::Get { key: "k".into(), revision: None };
         let asked = [put, get].map(|request| channel.queue(&request, IfNotLeading::Forward));
-        channel.flush(patience).unwrap();
-        let answers = asked.map(|_| channel.receive(patience).unwrap());
+        channel.flush(deadline).unwrap();
+        let answers = asked.map(|_| channel.receive(deadline).unwrap());
         assert_eq!(answers.each_ref().map(|(id, _)| *id), asked);
         let Ok(Outcome::Value { found: Some(found), .. }) = &answers[1].1.result else {
             panic!("{answers:?} through {id}, while {leader} led");
@@ -199,7 +199,7 @@ fn requests_of_one_channel_take_effect_in_their_order() {
         assert!(channel.is_quiet());
     }
     for nobody in ["embedded:4", "embedded:0", "embedded:", "127.0.0.1:1"] {
-        assert_eq!(dialer.dial(nobody, patience).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+        assert_eq!(dialer.dial(nobody, deadline).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     }
 }
 
@@ -254,7 +254,7 @@ fn a_snapshot_on_request_is_taken_again_only_after_a_change() {
 }
 
 #[test]
-fn a_node_without_a_disk_or_without_room_says_why_it_takes_no_snapshot() {
+fn a_node_without_a_disk_or_without_space_says_why_it_takes_no_snapshot() {
     let minute = Duration::from_secs(60);
     let refusal = |cluster: &EmbeddedCluster| {
         let leader = cluster.wait_for_leader(minute).unwrap();
@@ -274,7 +274,7 @@ fn a_node_without_a_disk_or_without_room_says_why_it_takes_no_snapshot() {
     let full = refusal(&cluster);
     assert!(full.code == ErrorCode::NoSpace && full.message.contains("make room"), "{full}");
     disk.set_capacity(u64::MAX);
-    assert_eq!(cluster.snapshot(leader, minute).map(|taken| taken.keys), Ok(1), "there is room again");
+    assert_eq!(cluster.snapshot(leader, minute).map(|taken| taken.keys), Ok(1), "there is space again");
 }
 
 /// The node continues with its snapshot after the answer, and the client asks again.
