@@ -7,11 +7,13 @@
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
 //! | `named_member` | the start of a node that has a name and URLs |
+//! | `announcement` | the first lines of the log |
 //! | `progress` | the lines of the log about a start that takes long |
 //! | `warnings` | the warnings about options that contradict the log |
 //! | `descriptors` | the limit on open files |
 //! | `loops` | the event loops, and the way from consensus to them |
 
+mod announcement;
 pub(crate) mod certificate_reload;
 pub mod descriptors;
 pub(crate) mod joining;
@@ -29,6 +31,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use announcement::{first_line, log_start};
 use certificate_reload::CertificateReloader;
 use joining::JoinThread;
 use loops::{Mailboxes, PortLoops};
@@ -45,7 +48,6 @@ use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_redis::SharedRedis;
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_threads::InboxSender;
-use raftkv_threads::wake_cost::SpinDecision;
 use raftkv_tls::Certificates;
 use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
@@ -202,7 +204,7 @@ impl Node {
         let bootstrap = bootstrap(settings, more, joins)?;
         let seed = draw("a seed")? as u64;
         let flags = peers_of(settings, &bootstrap);
-        let opening = RecoveryProgress::new(name(settings, more, address, &limits, instance));
+        let opening = RecoveryProgress::new(first_line(settings, more, address, &limits, instance));
         let more = memory::with_limits(more);
         let parts = CoreParts {
             tuning: settings.tuning.clone(),
@@ -478,83 +480,4 @@ fn me(
         member.take_listed_address(&mut me);
     }
     me
-}
-
-fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls: Option<&NodeTls>) {
-    for warning in warnings {
-        log::warn!("{warning}");
-    }
-    log::info!("log: {}", opened.report());
-    log::info!("{}", memory::describe(more));
-    let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
-    log::info!("TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
-    log::info!("{}", describe_spin(opened.wakes, more.option_names));
-    if more.net_threads > 1 {
-        log::info!("{} threads serve the clients of each port", more.net_threads);
-    }
-}
-
-/// Says how long the threads poll before they sleep, and why.
-fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
-    let why = match decision {
-        SpinDecision::Set(_) => format!("as {} says", names.of(NodeOption::SpinUs)),
-        SpinDecision::OneCore => "this process has one core at most".to_string(),
-        SpinDecision::Measured { wake } => format!("waking a thread takes {} us here", wake.as_micros()),
-        SpinDecision::Busy => "this machine is too busy to measure how long a wake takes".to_string(),
-    };
-    let spin = decision.spin();
-    if spin.is_off() {
-        format!("{why}: threads sleep as soon as there is nothing to do")
-    } else {
-        format!("{why}: threads stay awake for {} us after an event", spin.at_most().as_micros())
-    }
-}
-
-/// The first line of the log.
-fn name(
-    settings: &Settings,
-    more: &MoreSettings,
-    address: SocketAddr,
-    limits: &raftkv_net::NetLimits,
-    instance: InstanceId,
-) -> String {
-    let leases = match &settings.tuning.leases {
-        Some(leases) => {
-            let promise = leases.promise(settings.tuning.election_timeout_min);
-            format!("reads by a lease of {} ms less {} %", promise.as_millis(), leases.drift_percent)
-        }
-        None => "every read asks a majority".to_string(),
-    };
-    let Settings { id, cluster_name, advertise, data_dir, tuning, .. } = settings;
-    let listen = listen::shown(&settings.listen, address);
-    // The address of a named member is in its log, which is not open yet.
-    let advertised = if more.named_member.is_some() { String::new() } else { format!(", advertised as {advertise}") };
-    format!(
-        "raftkv {}, node {id} of cluster '{cluster_name}', listening on {listen}{advertised}, data in \
-         {} (instance {instance}); at most {} connections, {} requests and {} MiB buffered; elections after {} to {} \
-         ms, heartbeat {} ms; {leases}",
-        raftkv_base::VERSION,
-        data_dir.display(),
-        limits.connections_max,
-        limits.requests_max,
-        limits.buffered_bytes_max >> 20,
-        tuning.election_timeout_min.as_millis(),
-        tuning.election_timeout_max.as_millis(),
-        tuning.heartbeat.as_millis(),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn the_log_gives_the_measured_wake_time_and_the_chosen_spin_time() {
-        let said = describe_spin(SpinDecision::Measured { wake: Duration::from_micros(40) }, OptionNames::OF_NODE);
-        assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
-        let said = describe_spin(SpinDecision::Set(Duration::ZERO), OptionNames::OF_NODE);
-        assert!(said.contains("--spin-us says: threads sleep"), "{said}");
-    }
 }

@@ -1,0 +1,94 @@
+//! The lines with which a starting node introduces itself in its log.
+
+use std::net::SocketAddr;
+
+use raftkv_base::{InstanceId, NodeOption, OptionNames};
+use raftkv_net::NodeTls;
+use raftkv_threads::wake_cost::SpinDecision;
+
+use super::listen;
+use crate::node::core::OpenedCore;
+use crate::node::settings::{MoreSettings, Settings, memory};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::start";
+
+/// Logs the warnings, and then the state in which the node has found its log, its memory and its machine.
+pub(super) fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls: Option<&NodeTls>) {
+    for warning in warnings {
+        log::warn!(target: LOG_TARGET, "{warning}");
+    }
+    log::info!(target: LOG_TARGET, "log: {}", opened.report());
+    log::info!(target: LOG_TARGET, "{}", memory::describe(more));
+    let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
+    log::info!(target: LOG_TARGET, "TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
+    log::info!(target: LOG_TARGET, "{}", describe_spin(opened.wakes, more.option_names));
+    if more.net_threads > 1 {
+        log::info!(target: LOG_TARGET, "{} threads serve the clients of each port", more.net_threads);
+    }
+}
+
+/// Says how long the threads poll before they sleep, and why.
+fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
+    let why = match decision {
+        SpinDecision::Set(_) => format!("as {} says", names.of(NodeOption::SpinUs)),
+        SpinDecision::OneCore => "this process has one core at most".to_string(),
+        SpinDecision::Measured { wake } => format!("waking a thread takes {} us here", wake.as_micros()),
+        SpinDecision::Busy => "this machine is too busy to measure how long a wake takes".to_string(),
+    };
+    let spin = decision.spin();
+    if spin.is_off() {
+        format!("{why}: threads sleep as soon as there is nothing to do")
+    } else {
+        format!("{why}: threads stay awake for {} us after an event", spin.at_most().as_micros())
+    }
+}
+
+/// Names the node, its addresses and its main limits.
+pub(super) fn first_line(
+    settings: &Settings,
+    more: &MoreSettings,
+    address: SocketAddr,
+    limits: &raftkv_net::NetLimits,
+    instance: InstanceId,
+) -> String {
+    let leases = match &settings.tuning.leases {
+        Some(leases) => {
+            let promise = leases.promise(settings.tuning.election_timeout_min);
+            format!("reads by a lease of {} ms less {} %", promise.as_millis(), leases.drift_percent)
+        }
+        None => "every read asks a majority".to_string(),
+    };
+    let Settings { id, cluster_name, advertise, data_dir, tuning, .. } = settings;
+    let listen = listen::shown(&settings.listen, address);
+    // The address of a named member is in its log, which is not open yet.
+    let advertised = if more.named_member.is_some() { String::new() } else { format!(", advertised as {advertise}") };
+    format!(
+        "raftkv {}, node {id} of cluster '{cluster_name}', listening on {listen}{advertised}, data in \
+         {} (instance {instance}); at most {} connections, {} requests and {} MiB buffered; elections after {} to {} \
+         ms, heartbeat {} ms; {leases}",
+        raftkv_base::VERSION,
+        data_dir.display(),
+        limits.connections_max,
+        limits.requests_max,
+        limits.buffered_bytes_max >> 20,
+        tuning.election_timeout_min.as_millis(),
+        tuning.election_timeout_max.as_millis(),
+        tuning.heartbeat.as_millis(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_log_gives_the_measured_wake_time_and_the_chosen_spin_time() {
+        let said = describe_spin(SpinDecision::Measured { wake: Duration::from_micros(40) }, OptionNames::OF_NODE);
+        assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
+        let said = describe_spin(SpinDecision::Set(Duration::ZERO), OptionNames::OF_NODE);
+        assert!(said.contains("--spin-us says: threads sleep"), "{said}");
+    }
+}
