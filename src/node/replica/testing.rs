@@ -14,7 +14,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, FromNet, Origin, ToNet};
 use raftkv_interthread::watch_index::EngineId;
 use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered, StateDigest};
-use raftkv_watch::{WatchBudget, WatchEngine};
+use raftkv_watch::{WatchBudget, WatchEngine, WatchRoute};
 
 use super::{Effects, Recipient, Replica, ReplicaConfig};
 
@@ -159,11 +159,13 @@ impl Rig {
 
     pub fn on_net(&mut self, event: FromNet) -> Effects {
         let mut passed = Vec::new();
-        match event {
-            FromNet::Request { origin, request, .. } if WatchEngine::takes(&request) => {
-                self.engine.submit(self.now, origin, request, &mut |event| passed.push(event));
+        match WatchRoute::of(event) {
+            WatchRoute::Engine(origin, request) => {
+                self.engine.on_request(self.now, origin, request, &mut |event| passed.push(event));
             }
-            event => return self.turn(|replica, now, effects| replica.on_net(now, event, effects)),
+            WatchRoute::Consensus(event) => {
+                return self.turn(|replica, now, effects| replica.on_net(now, event, effects));
+            }
         }
         let mut effects = self.turn(|_, _, _| {});
         self.run_engine(passed, &mut effects);

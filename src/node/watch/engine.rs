@@ -26,6 +26,7 @@ use raftkv_kv::View;
 
 use crate::connection_sets::{ConnectionSets, Polled, TURN_INDEXED_WATCHES_MAX};
 use crate::polls::{Poll, PollId, PollKind, Polls};
+use crate::route::{EngineRequest, WatchRoute};
 use crate::shared_pages::{SearchedSet, SharedPages};
 use crate::single::SingleWatches;
 use crate::work_queue::WorkQueue;
@@ -111,17 +112,26 @@ impl WatchEngine {
         }
     }
 
-    /// The request gets exactly one answer: from [`WatchEngine::serve`], or from consensus.
+    /// Like [`WatchEngine::on_request`], for a caller that has asked [`WatchEngine::takes`].
     pub fn submit(&mut self, now: Moment, origin: Origin, request: Request, consensus: &mut dyn Deliver) {
+        let if_not_leading = IfNotLeading::Read;
+        match WatchRoute::of(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }) {
+            WatchRoute::Engine(origin, request) => self.on_request(now, origin, request, consensus),
+            WatchRoute::Consensus(event) => consensus.deliver(event),
+        }
+    }
+
+    /// The request gets exactly one answer: from [`WatchEngine::serve`], or from consensus.
+    pub fn on_request(&mut self, now: Moment, origin: Origin, request: EngineRequest, consensus: &mut dyn Deliver) {
         if self.has_stopped {
             return;
         }
         self.is_active = true;
-        if self.shared.served.access_mode() == AccessMode::Trial && request.describe().wait().is_some() {
-            consensus.deliver(FromNet::PollInTrial { origin, request: request.clone() });
+        if self.shared.served.access_mode() == AccessMode::Trial && request.may_wait() {
+            consensus.deliver(FromNet::PollInTrial { origin, request: request.clone().into() });
         }
         match request {
-            Request::Changes(poll) => {
+            EngineRequest::Poll(poll) => {
                 let until = now + poll.wait.min(POLL_WAIT_MAX);
                 if let Some(set) = poll.set {
                     self.polls.add(origin, PollKind::Signal(poll), set, until);
@@ -130,16 +140,15 @@ impl WatchEngine {
                     self.polls.add(origin, PollKind::Single(poll, self.pages.last_number()), set, until);
                 }
             }
-            Request::WatchSet(call) if call.is_poll() && self.may_poll_here(&origin, &call) => {
+            EngineRequest::SetCall(call) if call.is_poll() && self.may_poll_here(&origin, &call) => {
                 self.add_set_poll(now + call.wait.min(POLL_WAIT_MAX), origin, call)
             }
-            Request::WatchSet(call) => {
+            EngineRequest::SetCall(call) => {
                 if call.number == 0 {
                     self.connection_sets.begin(&origin);
                 }
                 self.ask_consensus(origin, Request::WatchSet(call), consensus);
             }
-            _ => unreachable!("the caller has asked `takes`"),
         }
     }
 

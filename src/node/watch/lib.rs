@@ -18,6 +18,7 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `route` | decides whether a request goes to the engine or to consensus |
 //! | `engine` | takes polls and signals, and decides which poll gets an answer |
 //! | `polls` | the table of the polls in one engine, with their deadlines |
 //! | `work_queue` | the fair order of the work that one batch can't finish |
@@ -35,6 +36,7 @@ mod engine;
 mod groups;
 mod limits;
 mod polls;
+mod route;
 mod set;
 mod shared_pages;
 mod single;
@@ -44,4 +46,5 @@ mod work_queue;
 
 pub use engine::{WatchBudget, WatchEngine};
 pub use groups::Searched;
+pub use route::{EngineRequest, WatchRoute};
 pub use set::{SetMember, WatchSet, Watches};

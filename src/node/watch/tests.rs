@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{
-    ChangePage, Command, CommandKind, ErrorCode, Instruction, Operation, Outcome, PageForm, RecordParts, Reply,
-    Request, Routine, Watch, WatchCursor, WatchPoll, WatchSetCall,
+    ChangePage, Command, CommandKind, ErrorCode, IfNotLeading, Instruction, Operation, Outcome, PageForm, RecordParts,
+    Reply, Request, Routine, Watch, WatchCursor, WatchPoll, WatchSetCall,
 };
 use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL, LEAN_STORAGE_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
@@ -17,7 +17,7 @@ use raftkv_kv::{CompressionPolicy, HistoryCompressor, Store, StoreBuilder};
 
 use crate::connection_sets::TURN_INDEXED_WATCHES_MAX;
 use crate::single::IDLE_SETS_MAX;
-use crate::{WatchBudget, WatchEngine};
+use crate::{WatchBudget, WatchEngine, WatchRoute};
 
 const UNLIMITED: WatchBudget = WatchBudget::UNLIMITED;
 
@@ -35,6 +35,11 @@ struct Rig {
 fn origin(client: u32) -> Origin {
     let requester = Requester::new(Default::default(), [127, 0, 0, (client / 1000) as u8].into());
     Origin { requester, ..Origin::single(ConnectionId { slot: client, generation: 0 }, 0) }
+}
+
+fn route(client: u32, request: Request) -> WatchRoute {
+    let if_not_leading = IfNotLeading::Read;
+    WatchRoute::of(FromNet::Request { origin: origin(client), request, if_not_leading, handed_on: Moment::ZERO })
 }
 
 fn page_of(reply: &Reply) -> &ChangePage {
@@ -76,7 +81,8 @@ impl Rig {
     }
 
     fn submit(&mut self, client: u32, request: Request) {
-        self.engine.submit(self.now, origin(client), request, &mut |event| self.to_consensus.push(event));
+        let WatchRoute::Engine(origin, request) = route(client, request) else { panic!("the engine serves it") };
+        self.engine.on_request(self.now, origin, request, &mut |event| self.to_consensus.push(event));
     }
 
     fn watch(&mut self, client: u32, watch: Watch, from: u64, wait: Duration) {
@@ -112,7 +118,8 @@ impl Rig {
 
 #[test]
 fn a_watch_from_now_goes_to_consensus() {
-    assert!(!WatchEngine::takes(&WatchCursor::new(Watch::key("k")).request(POLL_WAIT_MAX)));
+    let request = WatchCursor::new(Watch::key("k")).request(POLL_WAIT_MAX);
+    assert!(matches!(route(0, request), WatchRoute::Consensus(_)));
 }
 
 #[test]

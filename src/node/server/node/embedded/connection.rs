@@ -12,7 +12,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
 use raftkv_interthread::watch_index::EngineId;
 use raftkv_threads::{Gone, Inbox, Spin, inbox};
-use raftkv_watch::{WatchBudget, WatchEngine};
+use raftkv_watch::{WatchBudget, WatchEngine, WatchRoute};
 
 use super::routes::{ReplyChannel, Routes, ToClient};
 
@@ -98,21 +98,23 @@ impl EmbeddedConnection {
         let has_users = self.shared().is_some_and(|shared| shared.served.access_changes() > 0);
         let requester = if has_users { Requester::local(Caller::NODE) } else { Requester::ANONYMOUS };
         let origin = Origin { requester, ..Origin::single(self.id, self.sequence) };
-        if WatchEngine::takes(&request) {
-            let shared = self.shared.as_ref()?;
-            let watches = self
-                .watches
-                .get_or_insert_with(|| Box::new(WatchEngine::new(EngineId(self.id.slot), Arc::clone(shared))));
-            watches.submit(raftkv_clock::now(), origin, request, &mut |event| {
-                _ = self.routes.deliver_to(self.node, event)
-            });
-            self.serve_watches();
-            return Some(self.sequence);
+        match WatchRoute::of(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }) {
+            WatchRoute::Engine(origin, request) => {
+                let shared = self.shared.as_ref()?;
+                let watches = self
+                    .watches
+                    .get_or_insert_with(|| Box::new(WatchEngine::new(EngineId(self.id.slot), Arc::clone(shared))));
+                let mut consensus = |event| _ = self.routes.deliver_to(self.node, event);
+                watches.on_request(raftkv_clock::now(), origin, request, &mut consensus);
+                self.serve_watches();
+                Some(self.sequence)
+            }
+            WatchRoute::Consensus(event) => {
+                let nodes = self.routes.nodes.read();
+                let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(event));
+                is_sent.then_some(self.sequence)
+            }
         }
-        let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-        let nodes = self.routes.nodes.read();
-        let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(request));
-        is_sent.then_some(self.sequence)
     }
 
     /// Returns the next answer with the number of its request, or `None` after `timeout`.

@@ -1,0 +1,62 @@
+//! Decides whether an event from a client goes to the watch engine or to consensus. Runs on the thread that owns the engine, for
+//! every request.
+
+use raftkv_api::{Request, WatchPoll, WatchSetCall};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::{FromNet, Origin};
+
+/// The receiver of an event.
+#[derive(Debug)]
+pub enum WatchRoute {
+    /// Pass the request to [`WatchEngine::on_request`](crate::WatchEngine::on_request).
+    Engine(Origin, EngineRequest),
+    /// Deliver the unchanged event to consensus.
+    Consensus(FromNet),
+}
+
+/// A request that the watch engine serves.
+#[derive(Clone, Debug)]
+pub enum EngineRequest {
+    /// A poll that names its first revision, and may wait for a change.
+    Poll(Box<WatchPoll>),
+    /// A call that polls the watch set of a connection, or that adds and removes its watches.
+    SetCall(Box<WatchSetCall>),
+}
+
+impl WatchRoute {
+    /// A poll that starts "from now", or that must not wait, is a linearizable read. It goes to consensus, because this node's own
+    /// revision may lag.
+    #[inline(always)]
+    pub fn of(event: FromNet) -> WatchRoute {
+        match event {
+            FromNet::Request { origin, request: Request::Changes(poll), .. }
+                if poll.waits() || !holds(Guard::WatchNowConfirmed) =>
+            {
+                WatchRoute::Engine(origin, EngineRequest::Poll(poll))
+            }
+            FromNet::Request { origin, request: Request::WatchSet(call), .. } => {
+                WatchRoute::Engine(origin, EngineRequest::SetCall(call))
+            }
+            event => WatchRoute::Consensus(event),
+        }
+    }
+}
+
+impl EngineRequest {
+    /// Whether the node may delay the answer until a key changes.
+    pub(crate) fn may_wait(&self) -> bool {
+        match self {
+            EngineRequest::Poll(poll) => poll.waits(),
+            EngineRequest::SetCall(call) => call.is_poll(),
+        }
+    }
+}
+
+impl From<EngineRequest> for Request {
+    fn from(request: EngineRequest) -> Request {
+        match request {
+            EngineRequest::Poll(poll) => Request::Changes(poll),
+            EngineRequest::SetCall(call) => Request::WatchSet(call),
+        }
+    }
+}
