@@ -1,6 +1,11 @@
-//! The sets of watches that connections in frames have. `proto/raftkv.proto` has the rules of their calls.
+//! The watch sets of connections in frames. Each connection has at most one set. Runs inside the watch engine.
 //!
-//! A set holds no changes: the history is its only buffer. One search serves all its watches, and its page has each change once.
+//! A client sends calls that add or remove watches, and polls that fetch the events of all its watches.
+//! `proto/raftkv.proto` has the rules of these calls. One search serves the whole set, and its page lists each change
+//! once, with the ids of the watches that cover it.
+//!
+//! A set can have 100,000 watches. So this file adds, checks and frees them a few at a time, and keeps each batch
+//! short. All sets of a node share one memory budget, which the watch index counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +20,15 @@ use raftkv_kv::{KeyChange, RevisionError, View};
 
 use crate::set::{SetMember, WatchSet, Watches, watch_bytes};
 
-/// Most watches that one page judges or ends.
+/// The most watches whose rights one page checks, or that one page cancels.
 const TURN_WATCHES_MAX: usize = 256;
-/// Most watches that one turn adds or frees. A write of another client waits for several turns.
+/// The most watches that one turn of the loop adds or frees. The number is small, because a write of another client
+/// takes several turns, and each of them would be delayed.
 pub(crate) const TURN_INDEXED_WATCHES_MAX: usize = 32;
-/// Most groups of lagging watches in a set. The removal of a watch visits each group.
+/// The most groups of lagging watches in a set. The limit keeps the removal of a watch cheap, which looks into each
+/// group.
 const LAGGING_GROUPS_MAX: usize = 64;
-/// So many bytes of a page count as one visit.
+/// Reading this many bytes of events counts as one visit. So the limit on visits also limits the size of a page.
 const VISIT_BYTES: usize = SCAN_PAGE_BYTES_MAX / SCAN_VISITS_MAX;
 
 const _: () = assert!(TURN_WATCHES_MAX <= WATCH_SET_CALL_WATCHES_MAX);
@@ -29,9 +36,9 @@ const _: () = assert!(TURN_WATCHES_MAX <= WATCH_SET_CALL_WATCHES_MAX);
 #[derive(Debug)]
 pub struct ConnectionSets {
     open: BTreeMap<ReplyAddress, OpenSet>,
-    /// The sets that have ended. Each turn frees some of their watches.
+    /// The sets whose connection has closed or has begun another set. Each turn frees some of their watches.
     closed: Vec<WatchSet<SetWatch>>,
-    /// It counts the memory of the sets in all engines.
+    /// Registers the ranges of the sets, and counts their memory.
     index: WatchIndex,
 }
 
@@ -41,16 +48,25 @@ struct OpenSet {
     /// See [`WatchSetCall::number`].
     number: u64,
     set: WatchSet<SetWatch>,
-    /// The watches of the last change that are not in `set` yet. Their memory is reserved.
+    /// The watches that the last call has added, and that are not in `set` yet. Their memory is already reserved.
     additions: std::vec::IntoIter<(i64, SetWatch)>,
-    /// The number of changes of the users, and the first watch that their rules have not judged yet.
-    judging: (u64, Option<i64>),
-    /// The watches that the history has left behind. They end before the next search.
+    rights_check: RightsCheck,
+    /// The watches that need a revision which the history has dropped. They are canceled before the next search.
     compacted: Vec<i64>,
     /// The last revision that a search has skipped, because the history lacked it or a value was damaged.
     last_skipped: Revision,
-    /// The last page has ended within a revision.
+    /// The last page has stopped in the middle of a revision.
     is_unfinished: bool,
+}
+
+/// After each change of users or roles, the set checks the rights of all its watches again. This can take several
+/// pages.
+#[derive(Debug, Default)]
+struct RightsCheck {
+    /// The number of changes of users and roles at the start of the last check.
+    access_changes: u64,
+    /// The check continues with this watch. It is `None` when the check is complete.
+    next_watch: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -71,10 +87,10 @@ impl SetMember for SetWatch {
 }
 
 /// The result of a poll.
-pub enum Polled {
+pub enum SetPoll {
     Page(WatchSetPage),
-    /// No event up to the present revision. The page is for a poll that must not wait.
-    Nothing(WatchSetPage),
+    /// The set has no event up to the present revision. The page is the answer in case the poll must not wait.
+    Idle(WatchSetPage),
 }
 
 fn no_such_set() -> Error {
@@ -93,7 +109,8 @@ impl ConnectionSets {
         !self.closed.is_empty()
     }
 
-    /// A new set must exist from the arrival of its first request on, so that the end of the connection finds it.
+    /// Replaces the connection's set with an empty one. The engine calls this before consensus has confirmed the first
+    /// call. If it created the set later, the connection could close in between, and nothing would ever free the set.
     pub fn begin(&mut self, origin: &Origin) {
         self.close(origin.address);
         let open = OpenSet {
@@ -101,7 +118,7 @@ impl ConnectionSets {
             number: 0,
             set: WatchSet::new(&self.index),
             additions: Vec::new().into_iter(),
-            judging: (0, None),
+            rights_check: RightsCheck::default(),
             compacted: Vec::new(),
             last_skipped: Revision::ZERO,
             is_unfinished: false,
@@ -117,6 +134,7 @@ impl ConnectionSets {
         }
     }
 
+    /// Frees some watches of a closed set.
     pub fn free_some(&mut self) {
         let Some(set) = self.closed.last_mut() else { return };
         let bytes_before = set.bytes();
@@ -129,19 +147,20 @@ impl ConnectionSets {
         }
     }
 
-    /// The set of a call with this [number](WatchSetCall::number).
+    /// The set that a call refers to. It fails unless the call has the set's user, and the set's next
+    /// [number](WatchSetCall::number).
     pub fn id_of(&self, origin: &Origin, number: u64) -> Result<SetId, Error> {
         let is_meant = |open: &&OpenSet| open.number == number && open.caller == origin.requester.caller;
         self.open.get(&origin.address).filter(is_meant).map(|open| open.set.id()).ok_or_else(no_such_set)
     }
 
-    /// `None`: the connection has closed, or has begun another set.
+    /// Returns `None` if the connection has closed, or has begun another set.
     fn find(&mut self, address: ReplyAddress, id: SetId) -> Option<&mut OpenSet> {
         self.open.get_mut(&address).filter(|open| open.set.id() == id)
     }
 
-    /// Removes watches, and queues the new ones for [`ConnectionSets::add_some`]. The call is confirmed, and has passed
-    /// [`ConnectionSets::id_of`]. The set's previous change is complete.
+    /// Removes the watches that a confirmed call names, and queues its new watches for [`ConnectionSets::add_some`].
+    /// The call must have passed [`ConnectionSets::id_of`], and the set's previous change must be complete.
     pub fn change(&mut self, origin: &Origin, permit: &Permit<'_, WatchSetCall>) -> Result<(), Error> {
         let (view, call) = (permit.view(), permit.read());
         let open = self.open.get_mut(&origin.address).ok_or_else(no_such_set)?;
@@ -166,6 +185,7 @@ impl ConnectionSets {
             reserved_bytes += watch_bytes(&watch.range);
             open.set.add(id, watch);
         }
+        // A new watch may have replaced an old one with the same id. Release the memory of the replaced watches.
         self.index.lock().release_bytes(reserved_bytes - open.set.bytes());
         if open.additions.len() > 0 {
             return false;
@@ -174,14 +194,14 @@ impl ConnectionSets {
         true
     }
 
-    /// The present watches of this set have no event before `revision`.
+    /// See [`WatchSet::skip_to`].
     pub fn skip_to(&mut self, address: ReplyAddress, id: SetId, revision: Revision) {
         if let Some(open) = self.find(address, id) {
             open.set.skip_to(revision);
         }
     }
 
-    /// Does a bounded part of the search for a poll. The set has had no change after `quiet_after`.
+    /// Does a bounded part of the search for a poll. No key of the set has changed after `quiet_after`.
     pub fn poll(
         &mut self,
         address: ReplyAddress,
@@ -189,7 +209,7 @@ impl ConnectionSets {
         permit: &Permit<'_, WatchSetCall>,
         quiet_after: Revision,
         visits: &mut usize,
-    ) -> Result<Polled, Error> {
+    ) -> Result<SetPoll, Error> {
         let open = self.find(address, id).ok_or_else(no_such_set)?;
         assert_eq!(open.additions.len(), 0, "a search would pass the events of the missing watches");
         if quiet_after <= open.set.complete_revision() {
@@ -202,7 +222,7 @@ impl ConnectionSets {
         polled
     }
 
-    /// The poll of this connection gets a page.
+    /// Counts a page as a successful call, so that the set expects the next [number](WatchSetCall::number).
     pub fn count_page(&mut self, address: ReplyAddress) {
         if let Some(open) = self.open.get_mut(&address) {
             open.number += 1;
@@ -246,7 +266,8 @@ impl OpenSet {
             self.set.remove(id.cast_signed());
         }
         if self.set.watches().is_empty() {
-            self.judging = (view.access().changes(), None);
+            // The call's new watches have just passed the present rules, and no older watch is left to check.
+            self.rights_check = RightsCheck { access_changes: view.access().changes(), next_watch: None };
         }
         self.set.restart_if_empty(view.revision());
         let additions = call.add.iter().map(|(id, watch)| {
@@ -256,48 +277,61 @@ impl OpenSet {
         self.additions = Vec::from_iter(additions).into_iter();
     }
 
-    fn poll(&mut self, view: View<'_>, visits: &mut usize) -> Result<Polled, Error> {
-        // A snapshot replaces the state, or has replaced it with an older one. A search could then repeat events.
+    fn poll(&mut self, view: View<'_>, visits: &mut usize) -> Result<SetPoll, Error> {
+        // A snapshot has taken the node back to an older revision, or is being installed. A search could then repeat
+        // events, so the client must begin a new set.
         if view.revision() < self.set.complete_revision() {
             return Err(no_such_set());
         }
         let mut page = WatchSetPage { is_unfinished: self.is_unfinished, ..WatchSetPage::default() };
-        if self.judge_some(view, &mut page) || self.end_some_compacted(view, &mut page) {
+        if self.recheck_some_rights(view, &mut page) || self.cancel_some_compacted(view, &mut page) {
             *visits += SCAN_VISITS_MAX;
-            return Ok(Polled::Page(page));
+            return Ok(SetPoll::Page(page));
         }
-        // The oldest revision lacks its previous values.
-        let first = view.oldest_revision().next();
+        let was_unfinished = self.is_unfinished;
+        self.search(view, &mut page, visits);
+        let all_watches_are_current = self.set.lagging_groups() == 0 && self.compacted.is_empty();
+        if all_watches_are_current && !page.is_unfinished {
+            page.complete = self.set.complete_revision();
+        }
+        // After an unfinished page, the client needs the next page at once: it learns there that the revision is
+        // complete.
+        let is_idle = page.events.is_empty()
+            && !was_unfinished
+            && all_watches_are_current
+            && self.set.complete_revision() >= view.revision();
+        Ok(if is_idle { SetPoll::Idle(page) } else { SetPoll::Page(page) })
+    }
+
+    /// Adds the events of one search to `page`, and notes the watches that can't continue.
+    fn search(&mut self, view: View<'_>, page: &mut WatchSetPage, visits: &mut usize) {
+        // An event may need the value that its change has replaced. The history lacks these values for its oldest
+        // revision.
+        let first_readable = view.oldest_revision().next();
         let mut damaged = BTreeMap::new();
-        let found = self.set.search(view, first, visits, |watches, change, ids| {
-            add_event(&mut page, &mut damaged, view, watches, change, ids)
+        let found = self.set.search(view, first_readable, visits, |watches, change, ids| {
+            add_event(page, &mut damaged, view, watches, change, ids)
         });
         let found = found.unwrap_or_default();
         self.compacted = found.compacted;
         if !self.compacted.is_empty() {
-            // A refill may lower the oldest revision before these watches end.
-            self.last_skipped = self.last_skipped.max(first.prev());
+            // Remember the gap. A repair may bring the lost revisions back before the next page cancels these watches,
+            // but the search has already passed them.
+            self.last_skipped = self.last_skipped.max(first_readable.prev());
         }
         if !damaged.is_empty() {
-            self.end_damaged(damaged, &mut page);
+            self.mark_damaged(damaged, page);
         }
-        // The client must drop the unfinished revision of a compacted watch, so the end of that watch comes first.
+        // A compacted watch may have got only a part of the unfinished revision, and the client must drop that part. So
+        // the revision counts as unfinished until a page has canceled the watch.
         page.is_unfinished = found.is_unfinished || (self.is_unfinished && !self.compacted.is_empty());
-        let was_unfinished = std::mem::replace(&mut self.is_unfinished, page.is_unfinished);
-        if self.set.lagging_groups() == 0 && self.compacted.is_empty() && !page.is_unfinished {
-            page.complete = self.set.complete_revision();
-        }
-        let is_at_rest = page.events.is_empty()
-            && !was_unfinished
-            && self.set.lagging_groups() == 0
-            && self.compacted.is_empty()
-            && self.set.complete_revision() >= view.revision();
-        Ok(if is_at_rest { Polled::Nothing(page) } else { Polled::Page(page) })
+        self.is_unfinished = page.is_unfinished;
     }
 
-    /// Treats the watches that have missed an event as compacted. They get no event of this page, so that no client sees a gap.
+    /// A damaged value has cost these watches an event, so they are canceled like compacted watches. They also lose
+    /// their other events in this page, because a client must never see the events after a gap.
     #[cold]
-    fn end_damaged(&mut self, damaged: BTreeMap<u64, Revision>, page: &mut WatchSetPage) {
+    fn mark_damaged(&mut self, damaged: BTreeMap<u64, Revision>, page: &mut WatchSetPage) {
         page.events.retain_mut(|(_, ids)| {
             ids.retain(|id| !damaged.contains_key(id));
             !ids.is_empty()
@@ -308,32 +342,33 @@ impl OpenSet {
         }
     }
 
-    /// Ends some watches that new rules refuse. Returns whether there was work.
-    fn judge_some(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
-        if self.judging.0 != view.access().changes() {
-            self.judging = (view.access().changes(), Some(i64::MIN));
+    /// Checks some watches against changed access rules, and cancels the refused ones. Returns whether it has done any
+    /// work.
+    fn recheck_some_rights(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
+        if self.rights_check.access_changes != view.access().changes() {
+            self.rights_check = RightsCheck { access_changes: view.access().changes(), next_watch: Some(i64::MIN) };
         }
-        let Some(first) = self.judging.1 else { return false };
-        let (authorizer, mut watches) = (view.authorizer(self.caller), self.set.watches().range(first..));
+        let Some(first) = self.rights_check.next_watch else { return false };
+        let authorizer = view.authorizer(self.caller);
+        let mut watches = self.set.watches().range(first..);
         for (id, watch) in watches.by_ref().take(TURN_WATCHES_MAX) {
-            page.ended
-                .extend(authorizer.enforce(&Need::watch(&watch.range)).err().map(|error| (id.cast_unsigned(), error)));
+            if let Err(refusal) = authorizer.enforce(&Need::watch(&watch.range)) {
+                page.ended.push((id.cast_unsigned(), refusal));
+            }
         }
-        self.judging.1 = watches.next().map(|(id, _)| *id);
+        self.rights_check.next_watch = watches.next().map(|(id, _)| *id);
         for (id, _) in &page.ended {
             self.set.remove(id.cast_signed());
         }
         true
     }
 
-    /// Returns whether there was work.
-    fn end_some_compacted(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
-        let (ids, first) = (
-            self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX)),
-            view.oldest_revision().max(self.last_skipped).next(),
-        );
+    /// Cancels some of the compacted watches. Returns whether it has done any work.
+    fn cancel_some_compacted(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
+        let ids = self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX));
+        let first = view.oldest_revision().max(self.last_skipped).next();
         for &id in &ids {
-            // The client may have replaced the watch meanwhile.
+            // Since the search, the client may have removed the watch, or replaced it with one that starts late enough.
             if let Some(asked) = self.set.watches().get(&id).map(|watch| watch.from).filter(|from| *from < first) {
                 page.ended.push((id.cast_unsigned(), revision_error(RevisionError::ChangesCompacted { asked, first })));
                 self.set.remove(id);
@@ -343,8 +378,9 @@ impl OpenSet {
     }
 }
 
-/// Adds `change` to the page, for those of the watches `ids` that have begun. Returns its work as a number of visits.
-/// If a value is damaged, these watches go into `damaged` instead.
+/// Adds `change` to the page, and returns the cost as a number of visits. `ids` are the watches that cover its key, but
+/// a watch that starts at a later revision does not get the event. If a value is damaged, the receivers go into
+/// `damaged` instead.
 fn add_event(
     page: &mut WatchSetPage,
     damaged: &mut BTreeMap<u64, Revision>,
@@ -354,22 +390,22 @@ fn add_event(
     ids: &[i64],
 ) -> usize {
     let KeyChange { revision, key, previous, .. } = change;
-    let mut begun = Vec::with_capacity(ids.len());
+    let mut receivers = Vec::with_capacity(ids.len());
     let mut with_previous = false;
     for (id, watch) in ids.iter().map(|id| (id, &watches[id])).filter(|(_, watch)| watch.from <= revision) {
-        begun.push(id.cast_unsigned());
+        receivers.push(id.cast_unsigned());
         with_previous |= watch.with_previous;
     }
-    if begun.is_empty() {
+    if receivers.is_empty() {
         return 0;
     }
     let mut visits = 0;
     match view.read_change(revision, key, previous.filter(|_| with_previous), &mut visits) {
         Ok(change) => {
             visits += change.cost_bytes() / VISIT_BYTES;
-            page.events.push((change, begun));
+            page.events.push((change, receivers));
         }
-        Err(_) => damaged.extend(begun.into_iter().map(|id| (id, revision))),
+        Err(_) => damaged.extend(receivers.into_iter().map(|id| (id, revision))),
     }
     visits
 }

@@ -1,20 +1,22 @@
-//! The watch engine of one event loop, or of one embedded client. It holds a read lock of the state for one bounded batch.
+//! The watch engine. It takes polls and signals, and answers the polls in bounded batches. Runs on an event loop, or on
+//! the thread of an embedded client. Each batch holds the read lock of the state, so consensus waits for it.
 //!
-//! The engine passes these requests on to consensus:
+//! The engine passes three kinds of requests on to consensus:
 //!
 //! | request | reason |
 //! |---|---|
-//! | a change of a connection's set | it is confirmed like a read; the engine applies it afterwards |
-//! | a poll that the applied rules refuse | a right that this node lacks yet counts after a confirmation; the audit log names each refusal |
-//! | a poll that this node's state can't serve | consensus knows the reason and the way out |
+//! | a call that adds or removes watches | Consensus confirms the call like a read. The engine then changes the set. |
+//! | a poll without the right to read | This node may only lack a recent grant. Consensus also writes the audit log. |
+//! | a poll that this node's state can't serve | Consensus knows the cause, and words the error. |
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::AccessMode;
-use raftkv_api::{CapacityLimit, ChangePage, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, WatchSetCall};
+use raftkv_api::{
+    Answer, CapacityLimit, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, WatchPoll, WatchSetCall,
+};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision};
@@ -24,24 +26,23 @@ use raftkv_interthread::reads::Permit;
 use raftkv_interthread::watch_index::{EngineId, WatchMode, WatchStatus};
 use raftkv_kv::View;
 
-use crate::connection_sets::{ConnectionSets, Polled, TURN_INDEXED_WATCHES_MAX};
-use crate::polls::{Poll, PollId, PollKind, Polls};
+use crate::connection_sets::ConnectionSets;
+use crate::polls::{DuePoll, Poll, PollId, PollKind, Polls};
 use crate::route::{EngineRequest, WatchRoute};
-use crate::shared_pages::{SearchedSet, SharedPages};
+use crate::search::{PollSearch, Verdict};
+use crate::set_changes::SetChanges;
+use crate::shared_pages::SharedPages;
 use crate::single::SingleWatches;
-use crate::work_queue::WorkQueue;
 
-/// In the fair shares, the work for a poll, for a visit and for a changed watch counts as this many bytes of a page.
+/// The fair queue measures all work in bytes. A poll costs the bytes of its page, plus this overhead.
 const POLL_COST_BYTES: usize = 1024;
+/// The cost of visiting one change in the history.
 const VISIT_COST_BYTES: usize = 16;
-const WATCH_COST_BYTES: usize = 1024;
-/// Each change of a set takes a batch of its own.
-const CHANGE_COST_BYTES: usize = TURN_INDEXED_WATCHES_MAX * WATCH_COST_BYTES;
 
-/// The pause before the engine looks again at a state that it could not read.
+/// If the state is unreadable, the engine tries again after this pause.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 
-/// The work of one [`WatchEngine::serve`]. A batch also ends after [`SCAN_VISITS_MAX`] visits, because consensus waits for it.
+/// Limits one batch of [`WatchEngine::serve`]. A batch also ends after it has visited [`SCAN_VISITS_MAX`] changes.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchBudget {
     pub polls_max: usize,
@@ -54,13 +55,28 @@ impl WatchBudget {
     pub const UNLIMITED: WatchBudget = WatchBudget { polls_max: usize::MAX, bytes_max: usize::MAX };
 }
 
-/// The result of one search for a poll.
-enum Verdict {
-    Answer(Result<Outcome, Error>),
-    Park,
-    AskConsensus,
-}
-
+/// Serves the watches of one event loop, or of one embedded client.
+///
+/// The engine does no input or output, and works only when its owner calls it. The owner's duties:
+///
+/// 1. Pass each request of a client through [`WatchRoute::of`]. Give the requests for the engine to
+///    [`on_request`](Self::on_request). Each gets exactly one answer, from step 6 or from consensus.
+/// 2. Show each reply of consensus to [`takes_reply`](Self::takes_reply) first. If the engine takes the reply, drop it:
+///    the client gets its answer from step 6.
+/// 3. Call [`on_signal`](Self::on_signal) for each `ToNet::WatchSignal` of consensus.
+/// 4. Call [`end_wait`](Self::end_wait) when a client needs the answer to its waiting poll now, for example because it
+///    has sent a further request.
+/// 5. Call [`close`](Self::close) when a connection closes. `end_wait` is enough if the connection has never begun a
+///    set.
+/// 6. Call [`serve`](Self::serve) while [`has_work`](Self::has_work) is true, and at the [`deadline`](Self::deadline).
+///    Steps 1 to 5 only note work, so check again after them. Don't hold the lock of the state: `serve` takes it.
+/// 7. Encode the answers of a batch before the next `serve`. Equal pages share one encoding, and `serve` may free it. A
+///    late answer is still correct, but is encoded anew.
+/// 8. When consensus has ended, call [`stop`](Self::stop), and `serve` until no work is left. The open polls then get
+///    their last answer. The engine ignores later requests, so the owner must refuse them.
+///
+/// The owner may skip step 6 while [`is_active`](Self::is_active) is false. A loop without watchers then pays one
+/// check.
 pub struct WatchEngine {
     id: EngineId,
     shared: Arc<SharedState>,
@@ -68,15 +84,12 @@ pub struct WatchEngine {
     singles: SingleWatches,
     pages: SharedPages,
     connection_sets: ConnectionSets,
-    /// The calls of sets that consensus has, by their address and sequence.
-    unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
-    /// The changes of sets that consensus has confirmed.
-    confirmed: WorkQueue<(Origin, Box<WatchSetCall>)>,
-    /// The change that still adds its watches, with its answer.
-    changing: Option<(Origin, Result<Outcome, Error>)>,
+    set_changes: SetChanges,
+    /// The polls that name a set which does not exist. The next batch sends these errors.
     refused: Vec<(Origin, Error)>,
+    /// The watch index holds signals that the engine has not taken yet.
     has_signals: bool,
-    /// The state could not be read. All work waits until this time.
+    /// The last batch could not read the state. The next batch waits until this time.
     retry_at: Option<Moment>,
     is_active: bool,
     has_stopped: bool,
@@ -91,9 +104,7 @@ impl WatchEngine {
             polls: Polls::default(),
             singles: SingleWatches::default(),
             pages: SharedPages::default(),
-            unconfirmed: BTreeMap::new(),
-            confirmed: WorkQueue::default(),
-            changing: None,
+            set_changes: SetChanges::default(),
             refused: Vec::new(),
             has_signals: false,
             retry_at: None,
@@ -121,30 +132,25 @@ impl WatchEngine {
         }
     }
 
-    /// The request gets exactly one answer: from [`WatchEngine::serve`], or from consensus.
+    /// Accepts a poll, or a call that changes a connection's set.
     pub fn on_request(&mut self, now: Moment, origin: Origin, request: EngineRequest, consensus: &mut dyn Deliver) {
         if self.has_stopped {
             return;
         }
         self.is_active = true;
+        // A trial of the access rules serves each poll, but consensus must report the polls that the rules would
+        // refuse.
         if self.shared.served.access_mode() == AccessMode::Trial && request.may_wait() {
             consensus.deliver(FromNet::PollInTrial { origin, request: request.clone().into() });
         }
         match request {
-            EngineRequest::Poll(poll) => {
-                let until = now + poll.wait.min(POLL_WAIT_MAX);
-                if let Some(set) = poll.set {
-                    self.polls.add(origin, PollKind::Signal(poll), set, until);
-                } else {
-                    let set = self.singles.join(&poll.watch.range, &self.shared.watch_index);
-                    self.polls.add(origin, PollKind::Single(poll, self.pages.last_number()), set, until);
-                }
-            }
+            EngineRequest::Poll(poll) => self.add_poll(now + poll.wait.min(POLL_WAIT_MAX), origin, poll),
             EngineRequest::SetCall(call) if call.is_poll() && self.may_poll_here(&origin, &call) => {
                 self.add_set_poll(now + call.wait.min(POLL_WAIT_MAX), origin, call)
             }
             EngineRequest::SetCall(call) => {
-                if call.number == 0 {
+                let begins_set = call.number == 0;
+                if begins_set {
                     self.connection_sets.begin(&origin);
                 }
                 self.ask_consensus(origin, Request::WatchSet(call), consensus);
@@ -152,7 +158,17 @@ impl WatchEngine {
         }
     }
 
-    /// A client without a login must learn of that, and not of its missing set.
+    fn add_poll(&mut self, until: Moment, origin: Origin, request: Box<WatchPoll>) {
+        if let Some(set) = request.set {
+            self.polls.add(origin, PollKind::Signal(request), set, until);
+        } else {
+            let set = self.singles.join(&request.watch.range, &self.shared.watch_index);
+            self.polls.add(origin, PollKind::Single { request, arrival: self.pages.last_number() }, set, until);
+        }
+    }
+
+    /// Whether the engine may answer this poll of a set without consensus. A client that has lost its login has also
+    /// lost its set. The engine would only report the missing set, so consensus must tell that client to log in.
     fn may_poll_here(&self, origin: &Origin, call: &WatchSetCall) -> bool {
         self.connection_sets.id_of(origin, call.number).is_ok()
             || self.shared.served.enforce(origin.requester.caller, call).is_ok()
@@ -167,73 +183,74 @@ impl WatchEngine {
 
     fn ask_consensus(&mut self, origin: Origin, request: Request, consensus: &mut dyn Deliver) {
         if let Request::WatchSet(call) = &request {
-            self.unconfirmed.insert((origin.address, origin.sequence), call.clone());
+            self.set_changes.await_confirmation(&origin, call.clone());
         }
         let if_not_leading = IfNotLeading::Read;
         consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
     }
 
-    /// Each reply of consensus must pass here. Returns whether it only confirms the call of a set. The client then gets its answer
-    /// from [`WatchEngine::serve`] instead.
+    /// Returns true if the reply confirms the call of a set. The engine then continues that call, and answers it later.
     #[inline]
     pub fn takes_reply(&mut self, origin: &Origin, reply: &Reply) -> bool {
-        !self.unconfirmed.is_empty() && self.on_confirmation(origin, reply)
+        self.set_changes.has_unconfirmed() && self.on_reply(origin, reply)
     }
 
-    fn on_confirmation(&mut self, origin: &Origin, reply: &Reply) -> bool {
-        let call = self.unconfirmed.remove(&(origin.address, origin.sequence));
-        let Some(call) = call.filter(|_| reply.result.is_ok()) else { return false };
+    fn on_reply(&mut self, origin: &Origin, reply: &Reply) -> bool {
+        let Some(call) = self.set_changes.take_unconfirmed(origin) else { return false };
+        if reply.result.is_err() {
+            return false;
+        }
         self.is_active = true;
         if call.is_poll() {
-            // Its wait may have ended meanwhile, so it must not begin one.
+            // The owner may have called `end_wait` while consensus had the poll. So the poll gets a deadline in the
+            // past.
             self.add_set_poll(Moment::ZERO, *origin, call);
         } else {
-            self.confirmed.push((*origin, call));
+            self.set_changes.push_confirmed(*origin, call);
         }
         true
     }
 
-    /// Consensus has sent a `ToNet::WatchSignal`.
+    /// Notes that the watch index has new signals for this engine.
     pub fn on_signal(&mut self) {
         self.is_active = true;
         self.has_signals = true;
         self.retry_at = None;
     }
 
-    /// The waiting poll of this address needs its answer now: the client has left, or has sent a further request.
+    /// Makes the waiting poll of this address due, so that it gets an answer even without an event.
     pub fn end_wait(&mut self, address: ReplyAddress) {
         self.polls.end_wait(address);
     }
 
-    /// Consensus has ended, and the caller refuses all new polls itself. The open polls get their last answer.
+    /// Ends the wait of all polls, and ignores all later requests.
     pub fn stop(&mut self) {
         self.has_stopped = true;
         self.polls.end_all_waits();
         self.retry_at = None;
     }
 
-    /// The connection at this address has closed.
+    /// Ends the wait of the connection's poll, and drops the connection's set.
     pub fn close(&mut self, address: ReplyAddress) {
         self.polls.end_wait(address);
         self.connection_sets.close(address);
         self.is_active |= self.connection_sets.has_closed();
     }
 
-    /// Whether the engine may have work or a deadline. A loop without watchers asks nothing else.
+    /// Whether the engine may have work or a deadline.
     #[inline]
     pub fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// Whether [`WatchEngine::serve`] has work before the [deadline](WatchEngine::deadline).
+    /// Whether [`WatchEngine::serve`] has work now.
     #[inline]
     pub fn has_work(&self) -> bool {
         self.is_active && self.retry_at.is_none() && (self.needs_state() || self.has_memory_to_free())
     }
 
     fn needs_state(&self) -> bool {
-        let has_changes = !self.confirmed.is_empty() || self.changing.is_some();
-        self.has_signals || self.polls.has_due() || has_changes || !self.refused.is_empty()
+        self.has_signals || self.polls.has_due() || self.set_changes.has_work() || !self.refused.is_empty()
     }
 
     fn has_memory_to_free(&self) -> bool {
@@ -245,7 +262,7 @@ impl WatchEngine {
         self.retry_at.or_else(|| self.polls.deadline().into_iter().chain(self.singles.deadline()).min())
     }
 
-    /// Does one batch of work, and appends its answers. Encode them before the next call, which may free their shared encodings.
+    /// Does one batch of work, and appends its answers to `answers`.
     pub fn serve(
         &mut self,
         now: Moment,
@@ -262,8 +279,9 @@ impl WatchEngine {
         if self.needs_state() {
             let shared = Arc::clone(&self.shared);
             let store = shared.served.store();
+            // An unsettled store has applied only a part of a long command, and must not be read.
             if store.is_settled() {
-                self.serve_from(now, store.view(), budget, answers, consensus);
+                self.serve_batch(now, store.view(), budget, answers, consensus);
             } else {
                 self.retry_at = Some(now + RETRY_PAUSE);
             }
@@ -280,7 +298,7 @@ impl WatchEngine {
         self.connection_sets.free_some();
     }
 
-    fn serve_from(
+    fn serve_batch(
         &mut self,
         now: Moment,
         view: View<'_>,
@@ -291,18 +309,20 @@ impl WatchEngine {
         let WatchStatus { mode, leader, .. } = self.take_signals();
         let mut answer = |origin, result| answers.push((origin, Reply { result, leader: leader.clone() }));
         self.refused.drain(..).for_each(|(origin, error)| answer(origin, Err(error)));
-        if let Some((origin, result)) = self.advance_change(view) {
+        if let Some((origin, result)) = self.advance_set_change(view) {
             answer(origin, result);
         }
         if mode == WatchMode::CatchingUp {
             return self.postpone_polls(now, consensus);
         }
-        let (mut visits, mut bytes) = (0, 0);
+        let mut visits = 0;
+        let mut answered_bytes = 0;
         let mut charged_bytes = 0;
         self.polls.begin_batch(budget.polls_max, view);
         for _ in 0..budget.polls_max {
-            let Some((id, was_parked)) = self.polls.next_due() else { return };
+            let Some(DuePoll { id, was_parked }) = self.polls.next_due() else { return };
             if was_parked {
+                // The poll's wait has ended without a signal, so its keys are unchanged up to the present revision.
                 skip_to(self.polls.get_mut(id), view.revision().next(), &mut self.connection_sets);
             }
             match self.search(id, view, mode, &mut visits) {
@@ -310,7 +330,7 @@ impl WatchEngine {
                 Verdict::Answer(result) => {
                     let poll = self.polls.remove(id);
                     self.leave_set(now, &poll);
-                    bytes += result_cost_bytes(&result);
+                    answered_bytes += result_cost_bytes(&result);
                     answer(poll.origin, result);
                 }
                 Verdict::AskConsensus => {
@@ -318,36 +338,40 @@ impl WatchEngine {
                     self.pass_to_consensus(now, poll, consensus);
                 }
             }
-            let cost_bytes = bytes + visits * VISIT_COST_BYTES;
-            self.polls.charge(POLL_COST_BYTES + cost_bytes - charged_bytes);
-            charged_bytes = cost_bytes;
-            if visits >= SCAN_VISITS_MAX || bytes >= budget.bytes_max {
+            let batch_cost_bytes = answered_bytes + visits * VISIT_COST_BYTES;
+            self.polls.charge(POLL_COST_BYTES + batch_cost_bytes - charged_bytes);
+            charged_bytes = batch_cost_bytes;
+            if visits >= SCAN_VISITS_MAX || answered_bytes >= budget.bytes_max {
                 return;
             }
         }
     }
 
-    /// The caller holds the lock of the state. Until it lets go, the set of each parked poll has had no change.
+    /// Wakes the polls whose sets have changed. The caller holds the lock of the state, so consensus can apply nothing
+    /// meanwhile. Each poll that is still parked afterwards has therefore missed no change up to the present revision.
     fn take_signals(&mut self) -> WatchStatus {
         self.has_signals = false;
         let mut index = self.shared.watch_index.lock();
         let signals = index.take_signals(self.id);
         let status = index.status().clone();
         drop(index);
-        for (set, first) in signals.changed {
-            self.polls.wake(set, |poll| skip_to(poll, first, &mut self.connection_sets));
+        for (set, first_change) in signals.changed {
+            self.polls.wake(set, |poll| skip_to(poll, first_change, &mut self.connection_sets));
         }
         if signals.ends_all_waits {
-            // A snapshot may have replaced the state.
+            // A snapshot may have replaced the state from which the shared pages were read.
             self.pages.clear();
             self.polls.end_all_waits();
         }
         status
     }
 
-    /// Consensus refuses the polls whose wait is over. The others stay due until this node has caught up.
+    /// The node has not caught up since its start, so its access rules may be out of date, and it must show no event.
+    /// Polls that may still wait stay due. The other polls go to consensus, which refuses them.
     fn postpone_polls(&mut self, now: Moment, consensus: &mut dyn Deliver) {
-        self.polls.take_ended().into_iter().for_each(|poll| self.pass_to_consensus(now, poll, consensus));
+        for poll in self.polls.take_ended() {
+            self.pass_to_consensus(now, poll, consensus);
+        }
         self.retry_at = self.polls.has_due().then(|| now + RETRY_PAUSE);
     }
 
@@ -357,28 +381,28 @@ impl WatchEngine {
     }
 
     fn leave_set(&mut self, now: Moment, poll: &Poll) {
-        if let PollKind::Single(..) = poll.kind {
+        if let PollKind::Single { .. } = poll.kind {
             self.singles.leave(now, poll.set);
         }
     }
 
-    /// Does a bounded part of the next change of a set. Returns the answer of a complete change.
-    fn advance_change(&mut self, view: View<'_>) -> Option<(Origin, Result<Outcome, Error>)> {
-        if self.changing.is_none() && !self.confirmed.is_empty() {
-            self.confirmed.begin_batch(1, view, |(origin, _)| origin.requester);
-            let (origin, call) = self.confirmed.pop()?;
-            self.confirmed.charge(CHANGE_COST_BYTES + (call.add.len() + call.remove.len()) * WATCH_COST_BYTES);
-            self.changing = Some((origin, self.change_set(&origin, &call, view)));
+    /// Does a bounded part of one call that changes a set. Returns the call's answer once the change is complete.
+    fn advance_set_change(&mut self, view: View<'_>) -> Option<(Origin, Answer)> {
+        if let Some((origin, call)) = self.set_changes.pop_confirmed(view) {
+            let answer = self.change_set(&origin, &call, view);
+            self.set_changes.begin(origin, answer);
         }
-        self.changing.take_if(|(origin, _)| self.connection_sets.add_some(origin.address, TURN_INDEXED_WATCHES_MAX))
+        self.set_changes.advance(&mut self.connection_sets)
     }
 
-    fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Result<Outcome, Error> {
-        // A parked poll would miss the changes of the new watches. It skips first, because an older watch must not skip with it.
+    fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Answer {
+        // End the wait of the set's poll. A parked poll would miss the past events of the new watches.
         self.polls.end_wait(origin.address);
         let set = self.connection_sets.id_of(origin, call.number)?;
+        // Advance the existing watches before adding new ones. A new watch may start at an older revision, and would
+        // otherwise lose those events.
         self.polls.wake(set, |poll| skip_to(poll, view.revision().next(), &mut self.connection_sets));
-        // The rules may have changed since the confirmation.
+        // Check the caller's rights again, because the rules may have changed since consensus confirmed the call.
         let permit = Permit::new(view, origin.requester.caller, call)?;
         self.connection_sets.change(origin, &permit).inspect_err(|error| {
             if matches!(error.code, ErrorCode::Busy | ErrorCode::TooManyKeys) {
@@ -389,72 +413,46 @@ impl WatchEngine {
     }
 
     fn search(&mut self, id: PollId, view: View<'_>, mode: WatchMode, visits: &mut usize) -> Verdict {
-        let poll = self.polls.get_mut(id);
+        let poll = &*self.polls.get_mut(id);
+        // A closed node expects no further change. It gives a last page to the polls that have waited, and takes no new
+        // ones.
         if mode == WatchMode::Unreadable || (mode == WatchMode::Closed && !poll.has_waited()) {
             return Verdict::AskConsensus;
         }
-        if self.changing.is_some() {
-            // The client may poll without awaiting the answer to its change. The search must see the whole change.
+        if self.set_changes.is_in_progress() {
+            // A client may poll before it has the answer to its change. Add all its remaining watches now, or the
+            // search would pass their events.
             self.connection_sets.add_some(poll.origin.address, usize::MAX);
         }
-        let (caller, present) = (poll.origin.requester.caller, view.revision());
-        let quiet_after = self.shared.watch_index.lock().follow(poll.set, present, self.id);
-        let may_park = poll.may_wait() && quiet_after.is_some();
-        let quiet_after = quiet_after.unwrap_or(present);
-        let result = match &poll.kind {
-            PollKind::Single(asked, arrival) => {
-                let Ok(permit) = Permit::new(view, caller, &**asked) else { return Verdict::AskConsensus };
-                // A client's compaction refuses a new poll even if the index knows that it misses nothing.
-                let is_compacted = !poll.has_waited() && asked.watch.from < view.compacted();
-                let quiet_after = if is_compacted { present } else { quiet_after };
-                let set =
-                    SearchedSet { id: poll.set, quiet_after, has_other_polls: self.singles.polls_of(poll.set) > 1 };
-                match self.pages.page(&permit, *arrival, set, visits) {
-                    Ok((_, page)) if may_park && page.changes.is_empty() && page.next > present => {
-                        return Verdict::Park;
-                    }
-                    read => read.map(|(revision, page)| Outcome::Changes { revision, page: Box::new(page) }),
-                }
-            }
-            PollKind::ConnectionSet(call) => {
-                let Ok(permit) = Permit::new(view, caller, &**call) else { return Verdict::AskConsensus };
-                match self.connection_sets.poll(poll.origin.address, poll.set, &permit, quiet_after, visits) {
-                    Ok(Polled::Nothing(_)) if may_park => return Verdict::Park,
-                    Ok(Polled::Nothing(page) | Polled::Page(page)) => {
-                        self.connection_sets.count_page(poll.origin.address);
-                        Ok(Outcome::WatchSet { revision: present, page: Box::new(page) })
-                    }
-                    Err(error) => Err(error),
-                }
-            }
-            PollKind::Signal(asked) => {
-                let Ok(_) = Permit::new(view, caller, &**asked) else { return Verdict::AskConsensus };
-                let from = asked.watch.from.expect("a poll for a signal has a revision");
-                let is_quiet = from > quiet_after;
-                if is_quiet && may_park {
-                    return Verdict::Park;
-                }
-                let next = if is_quiet { from.max(present.next()) } else { from };
-                Ok(Outcome::Changes {
-                    revision: present,
-                    page: Box::new(ChangePage::new(Vec::new(), next, Bytes::new())),
-                })
-            }
+        let quiet_after = self.shared.watch_index.lock().follow(poll.set, view.revision(), self.id);
+        let set_exists = quiet_after.is_some();
+        let search = PollSearch {
+            poll,
+            view,
+            quiet_after: quiet_after.unwrap_or(view.revision()),
+            may_park: poll.may_wait() && set_exists,
         };
-        Verdict::Answer(result)
+        match &poll.kind {
+            PollKind::Single { request, arrival } => {
+                search.for_single_watch(request, *arrival, &self.singles, &mut self.pages, visits)
+            }
+            PollKind::ConnectionSet(call) => search.for_connection_set(call, &mut self.connection_sets, visits),
+            PollKind::Signal(request) => search.for_signal(request),
+        }
     }
 }
 
-/// The set of a parked poll has had no change before `revision`. The history may be trimmed up to there.
+/// Moves the start of a parked poll forward to `revision`, because none of its keys has changed before. Otherwise the
+/// poll would fail as soon as the node trims the changes of other keys from the history.
 fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut ConnectionSets) {
     if !holds(Guard::PollFollowsRevision) {
         return;
     }
     match &mut poll.kind {
-        PollKind::Single(asked, _) | PollKind::Signal(asked) => {
-            if asked.watch.from < Some(revision) {
-                asked.watch.from = Some(revision);
-                asked.from_key = Bytes::new();
+        PollKind::Single { request, .. } | PollKind::Signal(request) => {
+            if request.watch.from < Some(revision) {
+                request.watch.from = Some(revision);
+                request.from_key = Bytes::new();
             }
         }
         PollKind::ConnectionSet(_) => connection_sets.skip_to(poll.origin.address, poll.set, revision),

@@ -1,8 +1,12 @@
-//! Finds the revisions at which each watch of a set has events. Pure.
+//! Tracks how far the watches of one set have come in the history, and finds their next events. Runs on the thread that
+//! owns the set.
 //!
-//! The watches of a *group* share one place in the history, and one search. The first group follows the node's revision. Watches
-//! that begin earlier form further groups, which join the first one when they reach it. So the cost of a change depends on the
-//! number of watches that it concerns, and an old watch delays no current one.
+//! The watches of a *group* are at the same position in the history, so one search serves them all. The *current* group
+//! follows the node's revision. A watch that starts at an older revision goes into a *lagging* group, which merges into
+//! the current group when it has caught up. Searches alternate between the current group and the lagging groups, so an
+//! old watch never holds up a current one.
+//!
+//! Each group has an index of its ranges. So a change costs work only for the watches that cover its key.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,7 +24,7 @@ type OnChange<'a, W> = dyn FnMut(&mut Watches<W>, KeyChange<'_>, &[i64]) -> usiz
 /// The arguments of [`WatchSet::search`](crate::WatchSet::search).
 pub struct Search<'a, W> {
     pub watches: &'a mut Watches<W>,
-    pub first: Revision,
+    pub first_readable: Revision,
     pub on_change: &'a mut OnChange<'a, W>,
 }
 
@@ -28,35 +32,53 @@ pub struct Search<'a, W> {
 pub struct Groups {
     current: Group,
     lagging: VecDeque<Group>,
-    /// Whether the next search is that of a lagging group.
-    is_laggards_turn: bool,
-    /// A range around those of all watches. It shrinks only with the last watch.
+    /// Flips with each search, so that the current group and the lagging groups alternate.
+    prefers_lagging: bool,
+    /// One range that covers the ranges of all watches. Removing a watch does not shrink it.
     hull: Option<KeyRange>,
 }
 
 #[derive(Debug, Default)]
 struct Group {
-    /// The next search begins with this key of this revision.
-    next: (Revision, Bytes),
-    /// Whether a search has moved `next`.
+    /// The next search begins here.
+    next: Position,
+    /// A group that has searched takes no further lagging watch, because its position must not move back.
     has_searched: bool,
     ids: BTreeSet<i64>,
     index: RangeIndex<i64>,
 }
 
+/// A position in the history, which orders its changes by revision, and then by key.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    revision: Revision,
+    /// Empty at the start of the revision.
+    key: Bytes,
+}
+
+impl Position {
+    fn start_of(revision: Revision) -> Position {
+        Position { revision, key: Bytes::new() }
+    }
+
+    fn is_within_revision(&self) -> bool {
+        !self.key.is_empty()
+    }
+}
+
 /// The result of one search.
 #[derive(Debug, Default)]
-pub struct Searched {
-    /// The searched group has all its changes up to this revision.
+pub struct SearchResult {
+    /// The watches of the searched group have now seen all their changes up to this revision.
     pub complete: Revision,
-    /// The search has ended within a revision. The next search goes on with the same group.
+    /// The search has stopped in the middle of a revision. The next search continues with the same group.
     pub is_unfinished: bool,
     /// The watches that need a revision which the history has dropped.
     pub compacted: Vec<i64>,
 }
 
 impl Groups {
-    /// No watch needs a change up to `revision` yet.
+    /// Makes empty groups whose first search begins after `revision`.
     pub fn after(revision: Revision) -> Groups {
         Groups { current: Group::at(revision.next()), ..Groups::default() }
     }
@@ -69,14 +91,14 @@ impl Groups {
                 end: end.zip(range.end.clone()).map(|(one, other)| one.max(other)),
             },
         });
-        if (from, Bytes::new()) >= self.current.next {
+        if Position::start_of(from) >= self.current.next {
             return self.current.add(id, range);
         }
         if self.lagging.back().is_none_or(|last| last.has_searched) {
             self.lagging.push_back(Group::at(from));
         }
         let last = self.lagging.back_mut().expect("there is one now");
-        last.next.0 = last.next.0.min(from);
+        last.next.revision = last.next.revision.min(from);
         last.add(id, range);
     }
 
@@ -93,56 +115,72 @@ impl Groups {
         self.hull.clone().unwrap_or_else(|| KeyRange::between("", ""))
     }
 
-    /// The last revision that the first group has searched completely.
+    /// The last revision that the current group has searched completely.
     pub fn complete_revision(&self) -> Revision {
-        self.current.next.0.prev()
+        self.current.next.revision.prev()
     }
 
     pub fn lagging_groups(&self) -> usize {
         self.lagging.len()
     }
 
-    /// No watch has an event before `revision`. The lagging groups keep their places.
+    /// Moves the current group forward to `revision`. The lagging groups keep their positions.
     pub fn skip_to(&mut self, revision: Revision) {
-        if revision > self.current.next.0 {
-            self.current.next = (revision, Bytes::new());
+        if revision > self.current.next.revision {
+            self.current.next = Position::start_of(revision);
         }
     }
 
-    /// Searches a bounded part of the history for one group. `None`: all groups have reached the revision of the node.
+    /// Searches a bounded part of the history for one group. Returns `None` if all groups have reached the node's
+    /// revision.
     pub fn search(
         &mut self,
         view: View<'_>,
         search: &mut Search<'_, impl SetMember>,
         visits: &mut usize,
-    ) -> Option<Searched> {
-        let has_news = self.current.next.0 <= view.revision();
-        let is_unfinished = self.lagging.front().is_some_and(|group| !group.next.1.is_empty());
-        self.is_laggards_turn = !self.is_laggards_turn || is_unfinished;
-        // A lagging group can join only between two revisions.
-        let may_join = self.current.next.1.is_empty();
-        let laggard = if may_join && (self.is_laggards_turn || !has_news) { self.lagging.pop_front() } else { None };
-        let Some(mut group) = laggard else {
-            return has_news.then(|| self.current.search(view, view.revision(), search, visits));
-        };
-        // After a snapshot from another node, the revision of this node can be below that of the first group.
+    ) -> Option<SearchResult> {
+        let has_new_revisions = self.current.next.revision <= view.revision();
+        // A group that has stopped in the middle of a revision finishes it before any other group searches.
+        let lagging_is_unfinished = self.lagging.front().is_some_and(|group| group.next.is_within_revision());
+        let current_is_unfinished = self.current.next.is_within_revision();
+        self.prefers_lagging = !self.prefers_lagging || lagging_is_unfinished;
+        if !current_is_unfinished
+            && (self.prefers_lagging || !has_new_revisions)
+            && let Some(group) = self.lagging.pop_front()
+        {
+            return Some(self.search_lagging(group, view, search, visits));
+        }
+        has_new_revisions.then(|| self.current.search(view, view.revision(), search, visits))
+    }
+
+    /// Searches for a lagging `group`. Afterwards it merges the group into the current one, or queues it again. The
+    /// current group must be between two revisions, or the merged watches would miss the first part of a revision.
+    fn search_lagging(
+        &mut self,
+        mut group: Group,
+        view: View<'_>,
+        search: &mut Search<'_, impl SetMember>,
+        visits: &mut usize,
+    ) -> SearchResult {
+        // A snapshot from another node can take this node back to a revision below that of the current group.
         let until = self.complete_revision().min(view.revision());
         let found = group.search(view, until, search, visits);
-        if group.next.0 > until {
+        let has_caught_up = group.next.revision > until;
+        if has_caught_up {
             group.ids.iter().for_each(|id| self.current.add(*id, search.watches[id].range()));
-            self.current.next.0 = self.current.next.0.min(group.next.0.max(until.next()));
+            self.current.next.revision = self.current.next.revision.min(group.next.revision);
         } else if found.is_unfinished {
             self.lagging.push_front(group);
         } else {
             self.lagging.push_back(group);
         }
-        Some(found)
+        found
     }
 }
 
 impl Group {
     fn at(revision: Revision) -> Group {
-        Group { next: (revision, Bytes::new()), ..Group::default() }
+        Group { next: Position::start_of(revision), ..Group::default() }
     }
 
     fn add(&mut self, id: i64, range: &KeyRange) {
@@ -150,32 +188,31 @@ impl Group {
         self.index.add(range, id);
     }
 
+    /// Reports the changes up to the revision `until`, or fewer if the search uses up its visits.
     fn search(
         &mut self,
         view: View<'_>,
         until: Revision,
         search: &mut Search<'_, impl SetMember>,
         visits: &mut usize,
-    ) -> Searched {
+    ) -> SearchResult {
         self.has_searched = true;
         *visits += 1;
-        let first = search.first;
-        if self.next.0 < first {
-            self.next = (first, Bytes::new());
-            let has_gap = |id: &i64| {
-                let from = search.watches[id].from();
-                from < first && !view.is_unchanged_key(search.watches[id].range(), from)
-            };
-            let compacted = self.ids.iter().copied().filter(has_gap).collect();
-            return Searched { compacted, ..Searched::default() };
+        if self.next.revision < search.first_readable {
+            return self.skip_compacted(view, search);
         }
-        let (revision, key) = std::mem::replace(&mut self.next, (until.next(), Bytes::new()));
-        let (visits_before, mut last, mut ids) = (*visits, revision, Vec::new());
-        for change in view.changes_from(revision, &key).take_while(|change| change.revision <= until) {
-            // A search ends within a revision only if that is large, because the other groups wait for its end.
-            let is_first = std::mem::replace(&mut last, change.revision) != change.revision;
-            if *visits - visits_before >= if is_first { SCAN_VISITS_MAX } else { 2 * SCAN_VISITS_MAX } {
-                self.next = (change.revision, if is_first { Bytes::new() } else { Bytes::copy_from_slice(change.key) });
+        let start = std::mem::replace(&mut self.next, Position::start_of(until.next()));
+        let visits_before = *visits;
+        let mut last_revision = start.revision;
+        let mut ids = Vec::new();
+        for change in view.changes_from(start.revision, &start.key).take_while(|change| change.revision <= until) {
+            let begins_revision = change.revision != last_revision;
+            last_revision = change.revision;
+            // Prefer to stop between two revisions, because an unfinished revision makes all other groups wait.
+            let visits_max = if begins_revision { SCAN_VISITS_MAX } else { 2 * SCAN_VISITS_MAX };
+            if *visits - visits_before >= visits_max {
+                let key = if begins_revision { Bytes::new() } else { Bytes::copy_from_slice(change.key) };
+                self.next = Position { revision: change.revision, key };
                 break;
             }
             ids.clear();
@@ -185,6 +222,18 @@ impl Group {
                 *visits += (search.on_change)(search.watches, change, &ids);
             }
         }
-        Searched { complete: self.next.0.prev(), is_unfinished: !self.next.1.is_empty(), compacted: Vec::new() }
+        let complete = self.next.revision.prev();
+        SearchResult { complete, is_unfinished: self.next.is_within_revision(), compacted: Vec::new() }
+    }
+
+    /// The history has dropped the group's position. Moves the group to the first readable revision, and reports the
+    /// watches that may have missed an event. The watch of a single key has missed nothing if that key is unchanged.
+    fn skip_compacted(&mut self, view: View<'_>, search: &Search<'_, impl SetMember>) -> SearchResult {
+        self.next = Position::start_of(search.first_readable);
+        let has_gap = |id: &i64| {
+            let watch = &search.watches[id];
+            watch.from() < search.first_readable && !view.is_unchanged_key(watch.range(), watch.from())
+        };
+        SearchResult { compacted: self.ids.iter().copied().filter(has_gap).collect(), ..SearchResult::default() }
     }
 }

@@ -1,7 +1,11 @@
-//! The watch engine: it serves the watches of all protocols. Pure: the caller brings the clock.
+//! The watch engine, which serves the watches of all protocols. Each event loop has one engine, and so has each
+//! embedded client that watches. The crate is pure: the caller passes the time in.
 //!
-//! A watcher sends a *poll*, which waits for a change in a *set* of ranges. A single watch is a set of one. The history is the
-//! only buffer of events, so a slow watcher costs no memory.
+//! A watch is a series of long polls. Each *poll* names a revision, waits for a change from that revision on, and gets
+//! a *page* of events. The page names the revision at which the next poll starts. Events come straight from the store's
+//! history and have no other buffer, so a slow watcher costs no memory.
+//!
+//! A poll always waits for a *set* of key ranges. A single watch is a set with one range.
 //!
 //! ```text
 //!      event loop                       WatchIndex                      consensus
@@ -10,24 +14,27 @@
 //!  5. reads the history  <------------   signals  - - - - - - -  4. wakes the loop
 //! ```
 //!
-//! A signal names the set's first new change, and the index knows its last one. So a search skips the changes of other keys
-//! before and after them, and a trim of those changes ends no watch.
+//! A *signal* names the first new change in a set's ranges, and the index remembers the last one. So a search reads
+//! only the revisions between these two. It never needs the changes of other keys before and after them, and a watch
+//! survives when the node trims those from the history.
 //!
-//! A waiting poll needs no leader: every applied change is committed, and all nodes apply the same changes in the same order.
-//! A poll without a wait is a linearizable read, and does not come here.
+//! A waiting poll needs no leader. Every applied change is committed, and all nodes apply the same changes in the same
+//! order.
 //!
 //! | file | content |
 //! |---|---|
 //! | `route` | decides whether a request goes to the engine or to consensus |
-//! | `engine` | takes polls and signals, and decides which poll gets an answer |
-//! | `polls` | the table of the polls in one engine, with their deadlines |
-//! | `work_queue` | the fair order of the work that one batch can't finish |
-//! | `single` | sets of one, for single watches in lines, frames and HTTP |
-//! | `shared_pages` | the pages of single watches; equal polls share one |
+//! | `engine` | the calling contract; takes requests and signals, and serves the polls in batches |
+//! | `polls` | the table of the open polls, with their deadlines |
+//! | `search` | searches the history for one poll |
+//! | `work_queue` | shares the engine's time fairly among clients |
+//! | `single` | the sets of single watches, which the line protocol, frames and HTTP use |
+//! | `shared_pages` | lets equal polls of single watches share one page |
 //! | `set`, `groups` | a set of many watches, and its search of the history |
-//! | `connection_sets` | the set of a connection in frames, and its pages |
+//! | `connection_sets`, `set_changes` | the set of a connection in frames; the calls that change it |
 //!
-//! A stream of etcd owns its [`WatchSet`], because it encodes events straight from the history. Its polls get only the signal.
+//! A Watch stream of etcd owns its [`WatchSet`] and reads the history itself, because it encodes events without copying
+//! them first. Its polls only ask the engine to wake it.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -37,7 +44,9 @@ mod groups;
 mod limits;
 mod polls;
 mod route;
+mod search;
 mod set;
+mod set_changes;
 mod shared_pages;
 mod single;
 #[cfg(test)]
@@ -45,6 +54,6 @@ mod tests;
 mod work_queue;
 
 pub use engine::{WatchBudget, WatchEngine};
-pub use groups::Searched;
+pub use groups::SearchResult;
 pub use route::{EngineRequest, WatchRoute};
 pub use set::{SetMember, WatchSet, Watches};

@@ -1,14 +1,20 @@
-//! The table of the polls in one engine. Each address has at most one poll that may wait.
+//! The table of the open polls in one engine. Runs inside the watch engine.
+//!
+//! A *due* poll waits in the fair queue for its next search. A *parked* poll waits for a signal, or for the end of its
+//! wait.
 //!
 //! | poll | event | next state |
 //! |---|---|---|
 //! | new | | due |
-//! | due | the history has an answer, or the wait is over | removed |
-//! | due | the history has no change for it | parked |
+//! | due | the search finds events, or the wait is over | removed, and answered |
+//! | due | the search finds no event | parked |
 //! | parked | its set gets a signal | due |
-//! | parked | its wait is over | parked and due |
+//! | parked | its wait is over | both parked and due |
 //!
-//! A poll whose wait is over stays parked until its search. So it still learns up to which revision its set has had no change.
+//! In the last row, the poll stays parked so that it still gets signals until its search. If no signal has come by
+//! then, the engine knows that the poll has missed nothing, and moves it to the present revision.
+//!
+//! Each address has at most one poll that may wait. A new poll ends the wait of the earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,23 +26,23 @@ use raftkv_kv::View;
 use crate::shared_pages::PageNumber;
 use crate::work_queue::WorkQueue;
 
-/// A place in the table.
+/// The number of a slot in the table.
 pub type PollId = u32;
 
 #[derive(Debug)]
 pub enum PollKind {
-    /// For a single watch, with the number of the last shared page at its arrival.
-    Single(Box<WatchPoll>, PageNumber),
-    /// For the set of its connection.
+    /// The poll of a single watch. `arrival` is the number of the newest shared page at the time when the poll arrived.
+    Single { request: Box<WatchPoll>, arrival: PageNumber },
+    /// The poll of a connection's set.
     ConnectionSet(Box<WatchSetCall>),
-    /// For a set whose owner reads the history itself.
+    /// The poll of a Watch stream of etcd. It only waits for a change, because the stream reads the history itself.
     Signal(Box<WatchPoll>),
 }
 
 impl PollKind {
     pub fn into_request(self) -> Request {
         match self {
-            PollKind::Single(poll, _) | PollKind::Signal(poll) => Request::Changes(poll),
+            PollKind::Single { request, .. } | PollKind::Signal(request) => Request::Changes(request),
             PollKind::ConnectionSet(call) => Request::WatchSet(call),
         }
     }
@@ -47,10 +53,23 @@ pub struct Poll {
     pub origin: Origin,
     pub kind: PollKind,
     pub set: SetId,
-    /// `None`: the wait is over.
+    /// The deadline of the wait. It is `None` once the wait is over.
     until: Option<Moment>,
-    is_parked: bool,
-    has_waited: bool,
+    parking: Parking,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Parking {
+    NeverParked,
+    Parked,
+    Woken,
+}
+
+/// A poll that [`Polls::next_due`] has taken from the fair queue.
+pub struct DuePoll {
+    pub id: PollId,
+    /// The poll was parked until now, so its set has got no signal.
+    pub was_parked: bool,
 }
 
 impl Poll {
@@ -59,24 +78,25 @@ impl Poll {
     }
 
     pub fn has_waited(&self) -> bool {
-        self.has_waited
+        self.parking != Parking::NeverParked
     }
 }
 
 #[derive(Debug, Default)]
 pub struct Polls {
-    places: Vec<Option<Poll>>,
-    free: Vec<PollId>,
+    slots: Vec<Option<Poll>>,
+    free_slots: Vec<PollId>,
     due: WorkQueue<PollId>,
     parked: BTreeSet<(SetId, PollId)>,
-    /// The polls that may wait, by their address and by their deadline.
+    /// The polls whose wait is not over, by their address.
     waiting: BTreeMap<ReplyAddress, PollId>,
+    /// The same polls, by their deadline.
     deadlines: BTreeSet<(Moment, PollId)>,
 }
 
 impl Polls {
     pub fn is_empty(&self) -> bool {
-        self.free.len() == self.places.len()
+        self.free_slots.len() == self.slots.len()
     }
 
     #[inline]
@@ -89,17 +109,17 @@ impl Polls {
     }
 
     pub fn get_mut(&mut self, id: PollId) -> &mut Poll {
-        self.places[id as usize].as_mut().expect("no list names a removed poll")
+        self.slots[id as usize].as_mut().expect("no list names a removed poll")
     }
 
-    /// Ends the wait of an earlier poll with the same address.
+    /// Adds a due poll, and ends the wait of an earlier poll with the same address.
     pub fn add(&mut self, origin: Origin, kind: PollKind, set: SetId, until: Moment) {
-        let id = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            (self.places.len() - 1) as PollId
+        let id = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            (self.slots.len() - 1) as PollId
         });
-        let poll = Poll { origin, kind, set, until: Some(until), is_parked: false, has_waited: false };
-        self.places[id as usize] = Some(poll);
+        let poll = Poll { origin, kind, set, until: Some(until), parking: Parking::NeverParked };
+        self.slots[id as usize] = Some(poll);
         if let Some(earlier) = self.waiting.insert(origin.address, id) {
             self.end(earlier);
         }
@@ -107,10 +127,10 @@ impl Polls {
         self.due.push(id);
     }
 
-    /// The poll is neither due nor parked.
+    /// Removes a poll that [`Polls::next_due`] has returned.
     pub fn remove(&mut self, id: PollId) -> Poll {
-        let poll = self.places[id as usize].take().expect("a poll is removed once");
-        self.free.push(id);
+        let poll = self.slots[id as usize].take().expect("a poll is removed once");
+        self.free_slots.push(id);
         if let Some(until) = poll.until {
             self.waiting.remove(&poll.origin.address);
             self.deadlines.remove(&(until, id));
@@ -121,32 +141,33 @@ impl Polls {
     /// See [`WorkQueue::begin_batch`].
     pub fn begin_batch(&mut self, polls_max: usize, view: View<'_>) {
         self.due.begin_batch(polls_max, view, |id| {
-            self.places[*id as usize].as_ref().expect("no list names a removed poll").origin.requester
+            self.slots[*id as usize].as_ref().expect("no list names a removed poll").origin.requester
         });
     }
 
-    /// Counts the cost of the poll that [`Polls::next_due`] has just returned.
+    /// Charges the client of the poll that [`Polls::next_due`] has just returned.
     pub fn charge(&mut self, cost_bytes: usize) {
         self.due.charge(cost_bytes);
     }
 
-    /// Returns the next due poll, and whether it was still parked. The caller parks or removes it.
-    pub fn next_due(&mut self) -> Option<(PollId, bool)> {
+    /// Takes the next poll from the fair queue. The caller must then park it or remove it.
+    pub fn next_due(&mut self) -> Option<DuePoll> {
         let id = self.due.pop()?;
         let poll = self.get_mut(id);
-        let set = poll.set;
-        let was_parked = std::mem::take(&mut poll.is_parked);
+        let was_parked = poll.parking == Parking::Parked;
         if was_parked {
+            poll.parking = Parking::Woken;
+            let set = poll.set;
             self.parked.remove(&(set, id));
         }
-        Some((id, was_parked))
+        Some(DuePoll { id, was_parked })
     }
 
     /// Removes the due polls whose wait is over. The others keep their order.
     pub fn take_ended(&mut self) -> Vec<Poll> {
         let mut ended = Vec::new();
         for _ in 0..self.due.len() {
-            let (id, _) = self.next_due().expect("the loop has counted them");
+            let DuePoll { id, .. } = self.next_due().expect("the loop has counted them");
             if self.get_mut(id).may_wait() {
                 self.due.push(id);
             } else {
@@ -156,11 +177,10 @@ impl Polls {
         ended
     }
 
-    /// The poll may wait.
+    /// Parks a poll that [`Polls::next_due`] has returned, and whose wait is not over.
     pub fn park(&mut self, id: PollId) {
         let poll = self.get_mut(id);
-        poll.is_parked = true;
-        poll.has_waited = true;
+        poll.parking = Parking::Parked;
         let set = poll.set;
         self.parked.insert((set, id));
     }
@@ -168,8 +188,9 @@ impl Polls {
     /// Makes the parked polls of `set` due, and passes each to `woken`.
     pub fn wake(&mut self, set: SetId, mut woken: impl FnMut(&mut Poll)) {
         for (_, id) in self.parked.extract_if((set, 0)..=(set, PollId::MAX), |_| true) {
-            let poll = self.places[id as usize].as_mut().expect("no list names a removed poll");
-            poll.is_parked = false;
+            let poll = self.slots[id as usize].as_mut().expect("no list names a removed poll");
+            poll.parking = Parking::Woken;
+            // A poll whose wait is over is in the fair queue already.
             if poll.may_wait() {
                 self.due.push(id);
             }
@@ -194,11 +215,11 @@ impl Polls {
         std::mem::take(&mut self.waiting).into_values().for_each(|id| self.end(id));
     }
 
-    /// The caller has removed the poll from `waiting`.
+    /// Ends the wait of a poll that the caller has removed from `waiting`.
     fn end(&mut self, id: PollId) {
         let poll = self.get_mut(id);
         let until = poll.until.take().expect("the poll was waiting");
-        if poll.is_parked {
+        if poll.parking == Parking::Parked {
             self.due.push(id);
         }
         self.deadlines.remove(&(until, id));

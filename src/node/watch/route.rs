@@ -1,5 +1,5 @@
-//! Decides whether an event from a client goes to the watch engine or to consensus. Runs on the thread that owns the engine, for
-//! every request.
+//! Decides whether an event from a client goes to the watch engine or to consensus. Runs on the thread that owns the
+//! engine, for every request.
 
 use raftkv_api::{Request, WatchPoll, WatchSetCall};
 use raftkv_base::guard::{Guard, holds};
@@ -24,8 +24,8 @@ pub enum EngineRequest {
 }
 
 impl WatchRoute {
-    /// A poll that starts "from now", or that must not wait, is a linearizable read. It goes to consensus, because this node's own
-    /// revision may lag.
+    /// A poll that starts "from now", or that must not wait, is a linearizable read. It goes to consensus, because this
+    /// node's own revision may lag.
     #[inline(always)]
     pub fn of(event: FromNet) -> WatchRoute {
         match event {

@@ -1,4 +1,8 @@
-//! A set of watches that share one wait and one search: those of a stream of etcd, or of a connection in frames.
+//! A set of watches that share one poll and one search of the history. A Watch stream of etcd has such a set, and so
+//! can a connection in frames. Runs on the thread of that stream or connection.
+//!
+//! The set stores the watches, and registers their ranges in the node's watch index. `groups` tracks how far each watch
+//! has come in the history.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +11,14 @@ use raftkv_base::Revision;
 use raftkv_interthread::watch_index::{RegisteredSet, WatchIndex};
 use raftkv_kv::{KeyChange, View};
 
-use crate::groups::{Groups, Search, Searched};
+use crate::groups::{Groups, Search, SearchResult};
 
-/// Estimates of the memory of a watch, without its keys. Other ranges than keys and prefixes need more room in two indexes.
+/// The estimated memory of a watch of one key or prefix, without the bytes of its keys.
 const WATCH_BYTES: usize = 512;
+/// The same for any other range. Such a range takes more memory, both in the set's index and in the node's index.
 const RANGE_WATCH_BYTES: usize = 1024;
 
-/// The memory that a watch of `range` counts as.
+/// The estimated memory of a watch of `range`.
 pub(crate) fn watch_bytes(range: &KeyRange) -> usize {
     let is_simple = range.only_key().is_some() || range.is_prefix();
     range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
@@ -23,11 +28,12 @@ pub(crate) fn watch_bytes(range: &KeyRange) -> usize {
 pub trait SetMember {
     /// The range must not change while the watch is in a set.
     fn range(&self) -> &KeyRange;
-    /// No search needs to look at an earlier revision for this watch.
+    /// The first revision whose events the watch may still need.
     fn from(&self) -> Revision;
 }
 
-/// Ascending ids leave the nodes of the map half empty. With a box, an empty place is small.
+/// The watches by their ids. Clients choose ascending ids, which leave the nodes of a B-tree half empty. The box keeps
+/// each empty slot small.
 pub type Watches<W> = BTreeMap<i64, Box<W>>;
 
 #[derive(Debug)]
@@ -64,14 +70,14 @@ impl<W: SetMember> WatchSet<W> {
         self.bytes
     }
 
-    /// Moves a set without watches to the `present` revision.
+    /// Moves an empty set to the `present` revision, so that its next search does not walk through old changes.
     pub fn restart_if_empty(&mut self, present: Revision) {
         if self.watches.is_empty() {
             self.groups = Groups::after(present);
         }
     }
 
-    /// Replaces a watch with the same id.
+    /// Adds a watch. It replaces an existing watch with the same id.
     pub fn add(&mut self, id: i64, watch: W) {
         self.remove(id);
         self.bytes += watch_bytes(watch.range());
@@ -89,12 +95,13 @@ impl<W: SetMember> WatchSet<W> {
         true
     }
 
-    /// A range around those of all watches.
+    /// One range that covers the ranges of all watches.
     pub fn hull(&self) -> KeyRange {
         self.groups.hull()
     }
 
-    /// The last revision that the searches have covered for all watches that do not lag.
+    /// The searches have found all events up to this revision, except for the watches that still catch up with older
+    /// ones.
     pub fn complete_revision(&self) -> Revision {
         self.groups.complete_revision()
     }
@@ -103,21 +110,28 @@ impl<W: SetMember> WatchSet<W> {
         self.groups.lagging_groups()
     }
 
-    /// No watch has an event between [`WatchSet::complete_revision`] and `revision`.
+    /// Lets the next search begin at `revision`. The caller knows that no watch has an event between
+    /// [`WatchSet::complete_revision`] and `revision`.
     pub fn skip_to(&mut self, revision: Revision) {
         self.groups.skip_to(revision);
     }
 
-    /// Searches a bounded part of the history, which can deliver the revisions from `first` on. `on_change` gets each change with
-    /// the ids of its watches, and returns its own work as a number of visits. `None`: all watches have reached the node's revision.
+    /// Searches a bounded part of the history. Returns `None` if all watches have reached the node's revision.
+    ///
+    /// `first_readable` is the oldest revision whose events the caller can deliver. `on_change` gets each change with
+    /// the ids of the watches that cover its key, and returns the cost of its own work as a number of visits.
     pub fn search(
         &mut self,
         view: View<'_>,
-        first: Revision,
+        first_readable: Revision,
         visits: &mut usize,
         mut on_change: impl FnMut(&mut Watches<W>, KeyChange<'_>, &[i64]) -> usize,
-    ) -> Option<Searched> {
-        self.groups.search(view, &mut Search { watches: &mut self.watches, first, on_change: &mut on_change }, visits)
+    ) -> Option<SearchResult> {
+        self.groups.search(
+            view,
+            &mut Search { watches: &mut self.watches, first_readable, on_change: &mut on_change },
+            visits,
+        )
     }
 }
 

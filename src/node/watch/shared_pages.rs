@@ -1,8 +1,15 @@
-//! Lets equal polls share one search of the history, its page, and the encodings of that page.
+//! Lets equal polls of single watches share one search of the history, its page, and the encodings of that page.
+//! Without this, a write to a key with a thousand watchers would be read and encoded a thousand times. Runs inside the
+//! watch engine.
 //!
-//! A page stays correct while the state moves on, but it may lack the latest changes. So a poll that arrives after a search
-//! shares the page only if a new search would find no more. The watchers of a shared page go on from the same revision, and so
-//! share their next page too.
+//! A stored page stays correct while the store changes, but it may lack the latest events. A poll gets a copy in three
+//! cases:
+//!
+//! - The page is full, so a new search would return the same events.
+//! - The watched keys have not changed since the search.
+//! - The poll arrived before the search, so the page has all events that existed at the poll's arrival.
+//!
+//! Watchers that share a page continue from the same revision, and so they share their next page too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +25,20 @@ use crate::limits::SHARED_PAGES_BYTES_MAX;
 /// The memory of a page without its changes.
 const PAGE_OVERHEAD_BYTES: usize = 1024;
 
-/// Counts the kept pages. It orders the arrival of a poll among the searches.
+/// The engine numbers the pages that it stores. A poll notes the latest number at its arrival, so each page with a
+/// higher number was read after the poll arrived.
 pub type PageNumber = u64;
 
 /// The facts about a poll's set at the time of its search.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchedSet {
     pub id: SetId,
-    /// The set has had no change after this revision.
+    /// No key of the set has changed after this revision.
     pub quiet_after: Revision,
     pub has_other_polls: bool,
 }
 
-/// Polls with equal selections get equal changes.
+/// The fields of a poll that determine its page. Polls with equal selections get equal events.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PollSelection {
     set: SetId,
@@ -56,18 +64,22 @@ struct SharedPage {
     quiet_after: Revision,
     revision: Revision,
     page: ChangePage,
-    /// The copies of the page hold only a weak reference.
+    /// Keeps the cached encodings alive. The copies of the page hold only a weak reference to them.
     _encodings: Arc<PageEncodings>,
 }
 
 impl SharedPage {
+    /// Returns the page for a further poll, with the revision of its answer. Returns `None` if that poll needs a new
+    /// search.
     fn copy(&self, arrival: PageNumber, set: SearchedSet, present: Revision) -> Option<(Revision, ChangePage)> {
         let is_full = self.page.next <= self.revision;
         let is_current = self.quiet_after == set.quiet_after;
         if is_current && !is_full && self.page.changes.is_empty() {
+            // The keys are still unchanged, so the poll may skip to the present revision.
             return Some((present, ChangePage::new(Vec::new(), present.next(), Bytes::new())));
         }
-        (is_full || is_current || arrival < self.number).then(|| (self.revision, self.page.clone()))
+        let was_read_after_arrival = arrival < self.number;
+        (is_full || is_current || was_read_after_arrival).then(|| (self.revision, self.page.clone()))
     }
 }
 
@@ -97,7 +109,8 @@ impl SharedPages {
         self.last_number
     }
 
-    /// Returns the poll's page, and the revision at which it was read. `arrival`: the last number when the poll arrived.
+    /// Returns the poll's page, and the revision at which the page was read. It searches the history unless a stored
+    /// page fits. `arrival` is the value that [`SharedPages::last_number`] had when the poll arrived.
     pub fn page(
         &mut self,
         permit: &Permit<'_, WatchPoll>,
@@ -113,6 +126,7 @@ impl SharedPages {
         }
         let visits_before = *visits;
         let mut page = view.changes_up_to(poll, set.quiet_after, visits).map_err(revision_error)?;
+        // Store the page only if another poll may want it, and if the search has cost anything.
         if set.has_other_polls && *visits > visits_before {
             self.last_number += 1;
             self.bytes += PAGE_OVERHEAD_BYTES + poll.from_key.len();

@@ -1,4 +1,7 @@
-//! Single watches, as sets of one. All polls for the same range share one set.
+//! Registers the ranges of single watches in the watch index. Runs inside the watch engine.
+//!
+//! The index knows only sets, so each watched range becomes a set with one range. All polls for the same range share
+//! that set. A set without polls is *idle*. It stays registered for a moment, because its watcher usually polls again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,28 +11,29 @@ use raftkv_api::{KeyRange, SetId};
 use raftkv_base::Moment;
 use raftkv_interthread::watch_index::{RegisteredSet, WatchIndex};
 
-/// A set stays in the index for up to this time after its last poll, because the watcher usually polls again.
+/// The longest time for which an idle set stays registered.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// Reached: the oldest idle set leaves the index, and the next poll for its range registers it again.
+/// Above this number, the oldest idle set is dropped. The next poll for its range registers the range again.
 pub const IDLE_SETS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub struct SingleWatches {
     ids: BTreeMap<KeyRange, SetId>,
-    sets: BTreeMap<SetId, SetOfOne>,
-    /// The sets that have lost their last poll, each with the time of its check. A set may have got a new poll since.
+    sets: BTreeMap<SetId, SingleSet>,
+    /// The sets that have become idle, each with the time at which to drop it. A set that has a poll again by then
+    /// stays.
     idle: VecDeque<(Moment, SetId)>,
 }
 
 #[derive(Debug)]
-struct SetOfOne {
+struct SingleSet {
     range: KeyRange,
     registered: RegisteredSet,
     polls: usize,
     is_listed_as_idle: bool,
 }
 
-impl Drop for SetOfOne {
+impl Drop for SingleSet {
     fn drop(&mut self) {
         self.registered.remove(&self.range);
     }
@@ -40,28 +44,29 @@ impl SingleWatches {
         self.sets.is_empty()
     }
 
-    /// Returns the set for a new poll of `range`.
+    /// Counts a new poll of `range`, and returns its set.
     pub fn join(&mut self, range: &KeyRange, index: &WatchIndex) -> SetId {
         if let Some(&id) = self.ids.get(range) {
             self.sets.get_mut(&id).expect("both maps have the same sets").polls += 1;
             return id;
         }
-        // The copy lets the client's input buffer go.
+        // Copy the keys. They point into the client's input buffer, which the set would otherwise keep alive.
         let end = range.end.as_deref().map(Bytes::copy_from_slice);
         let range = KeyRange { start: Bytes::copy_from_slice(&range.start), end };
         let mut registered = index.register();
         registered.add(&range);
         let id = registered.id();
         self.ids.insert(range.clone(), id);
-        self.sets.insert(id, SetOfOne { range, registered, polls: 1, is_listed_as_idle: false });
+        self.sets.insert(id, SingleSet { range, registered, polls: 1, is_listed_as_idle: false });
         id
     }
 
-    /// A poll of this set has left the engine.
+    /// Notes that a poll of this set has left the engine.
     pub fn leave(&mut self, now: Moment, id: SetId) {
         let set = self.sets.get_mut(&id).expect("a set outlives its polls");
         set.polls -= 1;
-        if set.polls == 0 && !std::mem::replace(&mut set.is_listed_as_idle, true) {
+        if set.polls == 0 && !set.is_listed_as_idle {
+            set.is_listed_as_idle = true;
             self.idle.push_back((now + IDLE_TIME, id));
             self.free_idle(now);
         }
@@ -72,6 +77,7 @@ impl SingleWatches {
         self.idle.front().map(|(at, _)| *at)
     }
 
+    /// Drops the idle sets whose time is over, and those above [`IDLE_SETS_MAX`].
     pub fn free_idle(&mut self, now: Moment) {
         while let Some(&(_, id)) = self.idle.front().filter(|(at, _)| *at <= now || self.idle.len() > IDLE_SETS_MAX) {
             self.idle.pop_front();

@@ -199,7 +199,7 @@ fn a_poll_whose_wait_is_over_loses_neither_its_progress_nor_a_change() {
 }
 
 #[test]
-fn the_next_poll_of_a_connection_ends_its_earlier_one() {
+fn the_next_poll_of_a_connection_ends_its_earlier_poll() {
     let mut rig = Rig::with_watchers(1);
     rig.poll(0, "l", 2);
     assert_eq!(rig.pages(), [(0, vec![], 2)]);
@@ -219,7 +219,7 @@ fn an_error_reaches_only_the_watcher_that_it_concerns() {
 }
 
 #[test]
-fn a_node_without_further_changes_gives_waiting_polls_their_progress_and_passes_new_ones_on() {
+fn a_node_without_further_changes_gives_waiting_polls_their_progress_and_passes_new_polls_on() {
     let mut rig = Rig::with_watchers(2);
     rig.put("other");
     rig.set_mode(WatchMode::Closed);

@@ -1,8 +1,10 @@
-//! Orders the due polls, or the confirmed changes of sets. Pure.
+//! Shares the engine's time fairly among clients. The engine has one such queue for the due polls, and one for the
+//! calls that change sets. Runs inside the watch engine.
 //!
-//! Items keep the order of their arrival while each batch serves them all. Otherwise they form a *backlog*, in which clients take turns
-//! by user and address. The items of one client keep their order. A turn covers many of them, so a large fan-out seldom touches the
-//! [`FairQueue`].
+//! While each batch can serve all items, they leave in the order of their arrival. Otherwise the items move into a
+//! *backlog*, with one list for each client. A [`FairQueue`] then picks the next client by its user and address, and
+//! the queue serves that client for one *quantum* of work. A quantum covers many items, so a write that wakes thousands
+//! of watchers seldom touches the fair queue. The items of one client always keep their order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,26 +13,27 @@ use raftkv_interthread::events::Requester;
 use raftkv_interthread::fair_queue::{FairQueue, Flow};
 use raftkv_kv::View;
 
-/// A turn pays this cost in advance. It covers one small page.
+/// The fair queue charges this cost before a quantum begins. It covers one small page. The rest is charged afterwards.
 const ESTIMATED_COST_BYTES: usize = 2 * 1024;
-/// A turn ends with this cost if another client waits.
+/// A quantum ends at this cost if another client waits.
 const QUANTUM_BYTES: usize = 32 * 1024;
 
 #[derive(Debug)]
 pub struct WorkQueue<T> {
     len: usize,
-    /// The number of items that have waited since the start of the last batch.
+    /// The number of items that were here at the start of the last batch, and that the batch has not served.
     left_over: usize,
-    /// They have arrived after the whole backlog.
+    /// The items that are newer than the whole backlog, in the order of their arrival.
     arrivals: VecDeque<T>,
-    /// Each of these clients has one place in `turns`.
+    /// The items of each waiting client. Each of these clients has one entry in `clients`.
     backlog: BTreeMap<Requester, VecDeque<T>>,
-    turns: FairQueue<Requester>,
-    current: Option<ClientTurn<T>>,
+    clients: FairQueue<Requester>,
+    current: Option<Quantum<T>>,
 }
 
+/// The client that is being served, with its remaining items and the cost of its served items.
 #[derive(Debug)]
-struct ClientTurn<T> {
+struct Quantum<T> {
     requester: Requester,
     flow: Flow,
     items: VecDeque<T>,
@@ -44,7 +47,7 @@ impl<T> Default for WorkQueue<T> {
             left_over: 0,
             arrivals: VecDeque::new(),
             backlog: BTreeMap::new(),
-            turns: FairQueue::default(),
+            clients: FairQueue::default(),
             current: None,
         }
     }
@@ -65,9 +68,10 @@ impl<T> WorkQueue<T> {
         self.arrivals.push_back(item);
     }
 
-    /// The batch takes `items_max` items at most. `view` knows the users.
+    /// Prepares a batch of at most `items_max` items. If the engine can't keep up, the arrivals move into the backlog.
+    /// The queue looks up the user of each client in `view`.
     pub fn begin_batch(&mut self, items_max: usize, view: View<'_>, requester_of: impl Fn(&T) -> Requester) {
-        self.end_turn();
+        self.end_quantum();
         if self.left_over > 0 || self.len > items_max {
             while let Some(requester) = self.arrivals.front().map(&requester_of) {
                 let count = self.arrivals.iter().take_while(|item| requester_of(item) == requester).count();
@@ -77,54 +81,56 @@ impl<T> WorkQueue<T> {
         self.left_over = self.len;
     }
 
-    /// The first `count` arrivals belong to `requester`.
+    /// Moves the first `count` arrivals, which all belong to `requester`, into the backlog.
     fn add_to_backlog(&mut self, requester: Requester, count: usize, view: View<'_>) {
         let items = self.backlog.entry(requester).or_default();
         if items.is_empty() {
             let user = view.access().rights_of(requester.caller).map_or(UserId::NOBODY, |rights| rights.id);
-            self.turns.push(Flow::new(user, requester.address(), 0), ESTIMATED_COST_BYTES as u64, requester);
+            self.clients.push(Flow::new(user, requester.address(), 0), ESTIMATED_COST_BYTES as u64, requester);
         }
         items.extend(self.arrivals.drain(..count));
     }
 
     #[inline]
     pub fn pop(&mut self) -> Option<T> {
-        let item = if self.len > self.arrivals.len() { self.pop_from_backlog() } else { self.arrivals.pop_front() }?;
+        let has_backlog = self.len > self.arrivals.len();
+        let item = if has_backlog { self.pop_from_backlog() } else { self.arrivals.pop_front() }?;
         self.len -= 1;
         self.left_over = self.left_over.saturating_sub(1);
         Some(item)
     }
 
     fn pop_from_backlog(&mut self) -> Option<T> {
-        if let Some(turn) = &mut self.current
-            && (turn.cost_bytes < QUANTUM_BYTES || self.turns.is_empty())
-            && let Some(item) = turn.items.pop_front()
+        if let Some(quantum) = &mut self.current
+            && (quantum.cost_bytes < QUANTUM_BYTES || self.clients.is_empty())
+            && let Some(item) = quantum.items.pop_front()
         {
             return Some(item);
         }
-        self.end_turn();
-        let (flow, requester) = self.turns.pop()?;
-        let items = self.backlog.remove(&requester).expect("only a client with items has a turn");
-        self.current.insert(ClientTurn { requester, flow, items, cost_bytes: 0 }).items.pop_front()
+        self.end_quantum();
+        let (flow, requester) = self.clients.pop()?;
+        let items = self.backlog.remove(&requester).expect("only a client with items is in the fair queue");
+        self.current.insert(Quantum { requester, flow, items, cost_bytes: 0 }).items.pop_front()
     }
 
-    /// Counts the cost of the item that [`WorkQueue::pop`] has just returned.
+    /// Charges the client of the item that [`WorkQueue::pop`] has just returned.
     #[inline]
     pub fn charge(&mut self, cost_bytes: usize) {
-        if let Some(turn) = &mut self.current {
-            turn.cost_bytes += cost_bytes;
+        if let Some(quantum) = &mut self.current {
+            quantum.cost_bytes += cost_bytes;
         }
     }
 
-    /// The last turn of a backlog is free, because it has taken nobody's share.
-    fn end_turn(&mut self) {
-        let Some(ClientTurn { requester, flow, items, cost_bytes }) = self.current.take() else { return };
+    /// Returns the client's remaining items to the backlog, and charges the rest of its cost. If no client waits any
+    /// more, the work has delayed no other client, and stays free.
+    fn end_quantum(&mut self) {
+        let Some(Quantum { requester, flow, items, cost_bytes }) = self.current.take() else { return };
         if !items.is_empty() {
-            self.turns.push(flow, ESTIMATED_COST_BYTES as u64, requester);
+            self.clients.push(flow, ESTIMATED_COST_BYTES as u64, requester);
             self.backlog.insert(requester, items);
         }
-        if cost_bytes > ESTIMATED_COST_BYTES && !self.turns.is_empty() {
-            self.turns.charge(flow, (cost_bytes - ESTIMATED_COST_BYTES) as u64);
+        if cost_bytes > ESTIMATED_COST_BYTES && !self.clients.is_empty() {
+            self.clients.charge(flow, (cost_bytes - ESTIMATED_COST_BYTES) as u64);
         }
     }
 }

@@ -1,0 +1,96 @@
+//! Searches the history for one due poll, and decides whether the poll gets an answer or keeps waiting. Runs inside the
+//! watch engine, under the read lock of the state.
+//!
+//! Each kind of poll has one function here. Each function first checks the caller's rights. It passes a refused poll to
+//! consensus, because this node may only lack a recent grant.
+
+use bytes::Bytes;
+use raftkv_api::{Answer, ChangePage, Outcome, WatchPoll, WatchSetCall};
+use raftkv_base::Revision;
+use raftkv_interthread::reads::Permit;
+use raftkv_kv::View;
+
+use crate::connection_sets::{ConnectionSets, SetPoll};
+use crate::polls::Poll;
+use crate::shared_pages::{PageNumber, SearchedSet, SharedPages};
+use crate::single::SingleWatches;
+
+/// The result of one search.
+pub enum Verdict {
+    Answer(Answer),
+    /// The history has no event for the poll. The poll waits for a signal or for its deadline.
+    Park,
+    AskConsensus,
+}
+
+/// One search for one poll.
+pub struct PollSearch<'a> {
+    pub poll: &'a Poll,
+    pub view: View<'a>,
+    /// The watch index knows that no key of the poll's set has changed after this revision.
+    pub quiet_after: Revision,
+    /// The poll's wait is not over, and its set still exists.
+    pub may_park: bool,
+}
+
+impl PollSearch<'_> {
+    /// Reads the next page of a single watch. Equal polls share that page.
+    #[inline]
+    pub fn for_single_watch(
+        &self,
+        request: &WatchPoll,
+        arrival: PageNumber,
+        singles: &SingleWatches,
+        pages: &mut SharedPages,
+        visits: &mut usize,
+    ) -> Verdict {
+        let PollSearch { poll, view, .. } = *self;
+        let Ok(permit) = Permit::new(view, poll.origin.requester.caller, request) else { return Verdict::AskConsensus };
+        let present = view.revision();
+        // Clients expect an error for a new poll that starts before a compaction, even if its keys have not changed
+        // since. So such a poll ignores the index, and the search of the history reports the error.
+        let is_compacted = !poll.has_waited() && request.watch.from < view.compacted();
+        let quiet_after = if is_compacted { present } else { self.quiet_after };
+        let set = SearchedSet { id: poll.set, quiet_after, has_other_polls: singles.polls_of(poll.set) > 1 };
+        match pages.page(&permit, arrival, set, visits) {
+            Ok((_, page)) if self.may_park && page.changes.is_empty() && page.next > present => Verdict::Park,
+            Ok((revision, page)) => Verdict::Answer(Ok(Outcome::Changes { revision, page: Box::new(page) })),
+            Err(error) => Verdict::Answer(Err(error)),
+        }
+    }
+
+    /// Reads the next page of a connection's set.
+    #[inline]
+    pub fn for_connection_set(&self, call: &WatchSetCall, sets: &mut ConnectionSets, visits: &mut usize) -> Verdict {
+        let PollSearch { poll, view, .. } = *self;
+        let Ok(permit) = Permit::new(view, poll.origin.requester.caller, call) else { return Verdict::AskConsensus };
+        let address = poll.origin.address;
+        match sets.poll(address, poll.set, &permit, self.quiet_after, visits) {
+            Ok(SetPoll::Idle(_)) if self.may_park => Verdict::Park,
+            Ok(SetPoll::Idle(page) | SetPoll::Page(page)) => {
+                sets.count_page(address);
+                Verdict::Answer(Ok(Outcome::WatchSet { revision: view.revision(), page: Box::new(page) }))
+            }
+            Err(error) => Verdict::Answer(Err(error)),
+        }
+    }
+
+    /// Answers with an empty page, which names the revision at which the poller must continue. The poller then reads
+    /// the history itself.
+    #[inline]
+    pub fn for_signal(&self, request: &WatchPoll) -> Verdict {
+        let PollSearch { poll, view, .. } = *self;
+        if Permit::new(view, poll.origin.requester.caller, request).is_err() {
+            return Verdict::AskConsensus;
+        }
+        let from = request.watch.from.expect("a poll for a signal has a revision");
+        let is_quiet = from > self.quiet_after;
+        if is_quiet && self.may_park {
+            return Verdict::Park;
+        }
+        let present = view.revision();
+        let next = if is_quiet { from.max(present.next()) } else { from };
+        let page = Box::new(ChangePage::new(Vec::new(), next, Bytes::new()));
+        Verdict::Answer(Ok(Outcome::Changes { revision: present, page }))
+    }
+}
