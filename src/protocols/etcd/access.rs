@@ -1,4 +1,8 @@
-//! Finds the user of a call, and names the rights that its reads need.
+//! Finds the user of a call, and checks the rights of reads that bypass consensus. Runs on an event loop of the HTTP
+//! port.
+//!
+//! The checks use the users and rules that this node has applied, which may lag behind the leader's. So the node
+//! catches up before it refuses a token. A read that the local rules refuse goes to consensus, which has the last word.
 
 use bytes::Bytes;
 use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
@@ -6,19 +10,19 @@ use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
 
 use crate::host::CallHost;
-use crate::state::confirmation;
+use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{CallIo, Context, Continuation, StepResult, ask, run};
+use crate::step::{CallIo, Context, Continuation, StepResult, ask, run_routine};
 
-/// The rights for one read of the node's own state. The handler must read nothing else.
+/// The rights that one read of the node's own state needs. The handler must read only the data that it names here.
 #[derive(Clone, Debug)]
 pub enum ReadNeeds {
-    /// Revisions and members, but no key.
+    /// Any user may read revisions and members. This covers no key.
     Login,
     Key(Bytes),
     Range(KeyRange),
     Ranges(Vec<KeyRange>),
-    /// The text names the operation in the error message.
+    /// A privilege, with the name of the operation for the error message.
     Privilege(&'static str, Privilege),
 }
 
@@ -33,23 +37,25 @@ impl Needs for ReadNeeds {
             ReadNeeds::Key(key) => meet(Need { operation: "read", right: Right::Key(Permission::Read, key) }),
             ReadNeeds::Range(range) => meet(need_to_read(range)),
             ReadNeeds::Ranges(ranges) => ranges.iter().try_for_each(|range| meet(need_to_read(range))),
-            ReadNeeds::Privilege(operation, power) => meet(Need { operation, right: Right::Privilege(*power) }),
+            ReadNeeds::Privilege(operation, privilege) => meet(Need { operation, right: Right::Privilege(*privilege) }),
         }
     }
 }
 
-/// Sets the user of the call: that of its token, or else that of its certificate.
+/// Sets the call's user, and calls `then`. The user comes from the call's token, or else from the connection's
+/// certificate.
 pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let Some(token) = cx.call.token.take() else { return identify_by_certificate(cx, then) };
     cx.call.identity = cx.node.user_of_token(&token);
     if cx.call.identity.is_some() {
         return then((), cx);
     }
-    if !token.expose().starts_with(TOKEN_STEM.as_bytes()) {
+    let is_from_raftkv = token.expose().starts_with(TOKEN_STEM.as_bytes());
+    if !is_from_raftkv {
         return on_unknown_token(cx, then);
     }
-    // Another node may have signed the token for a user that this node has not applied yet.
-    confirmation(move |answer, cx| {
+    // Another node may have signed the token for a user that this node has not applied yet. Catch up, and look again.
+    request_confirmation(move |answer, cx| {
         cx.call.identity = cx.node.user_of_token(&token);
         if cx.call.identity.is_some() {
             return then((), cx);
@@ -59,6 +65,7 @@ pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Ste
     })
 }
 
+/// Refuses the call, unless logins make no difference in this cluster.
 fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if cx.node.ignores_logins() {
         return identify_by_certificate(cx, then);
@@ -73,7 +80,9 @@ fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) ->
     then((), cx)
 }
 
-/// Tells a client that lacks a login whether to log in again, or to try again.
+/// Refines the error `login_required`. If the call had a user, that login has become invalid, and the client must log
+/// in again. If this node may only lack the user of the client's certificate, the client must try again. Other errors
+/// stay unchanged.
 pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallHost) -> CallError {
     if !status.requires_login() || status.code == Code::Unauthenticated {
         return status;
@@ -84,17 +93,20 @@ pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallH
     node.doubt_about_certificate().map_or(status, CallError::from)
 }
 
-/// Whether consensus must see a read with these `needs` first. It counts the user's rate, and reports refusals, also those of a trial.
-pub(crate) fn needs_verdict(needs: impl FnOnce() -> ReadNeeds, cx: &Context<'_>) -> bool {
+/// Whether consensus must authorize a read first. That is the case if the user has a rate limit, which consensus
+/// counts. It is also the case if the user lacks a right, because consensus reports each refusal, even during a trial
+/// of the rules.
+pub(crate) fn needs_consensus_check(needs: impl FnOnce() -> ReadNeeds, cx: &Context<'_>) -> bool {
     cx.has_users() && !cx.node.may_bypass_consensus(cx.caller(), &needs())
 }
 
-/// Asks consensus whether the caller may read `range`. Goes on with a confirmed revision.
-pub(crate) fn ask_verdict(range: KeyRange, then: impl Continuation<Revision>) -> StepResult {
-    run(Instruction::RequireRead(range), |result, cx| then(result.revision, cx))
+/// Asks consensus whether the call's user may read `range`. If so, it calls `then` with a confirmed revision.
+pub(crate) fn authorize_by_consensus(range: KeyRange, then: impl Continuation<Revision>) -> StepResult {
+    run_routine(Instruction::RequireRead(range), |result, cx| then(result.revision, cx))
 }
 
-/// Goes on if the caller has a user, or needs none. The node answers a request for its status without a leader.
+/// Calls `then` if the call has a user, or needs none. In doubt, it sends a request for the node's status, which
+/// consensus refuses without a login. That request needs no leader.
 pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Login) {
         return then((), cx);
@@ -105,7 +117,7 @@ pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -
     })
 }
 
-/// By the rules that this node has applied.
+/// Fails unless the call's user is root, according to the rules that this node has applied.
 pub(crate) fn require_root(operation: &'static str, cx: &Context<'_>) -> Result<(), CallError> {
     cx.enforce(&ReadNeeds::Privilege(operation, Privilege::Root))
 }

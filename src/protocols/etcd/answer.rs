@@ -1,7 +1,10 @@
-//! Gathers the keys of an answer, and writes a large message in pieces.
+//! Builds responses that may hold many key-value pairs, and writes them in pieces. Runs on an event loop of the HTTP
+//! port.
 //!
-//! The length comes first, so an answer must be complete before its first byte. It therefore holds one reference for each key,
-//! and copies or decompresses a value only when the client can take it.
+//! A message of gRPC begins with its length, so a read must find all its pairs before it can send the first byte.
+//! Encoding them all at once could take gigabytes. So [`Pairs`] holds only a reference to each stored record, and adds
+//! up the encoded length. [`ChunkedMessage`] then copies the values into the output as fast as the client reads them,
+//! and decompresses them only then.
 
 use std::collections::VecDeque;
 
@@ -19,9 +22,9 @@ use crate::messages::mvccpb::KeyValue;
 use crate::status::{CallError, Code};
 use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
-/// gRPC's clients take no longer message, and etcd sends none.
+/// The longest message that gRPC's clients accept. etcd has the same limit.
 pub(crate) const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
-/// One step fills the output up to this size, or with one larger pair.
+/// One step fills the output up to this size. Only a single large pair can exceed it.
 const STEP_BYTES_MAX: usize = 2 * OUTPUT_BYTES_TARGET;
 
 pub(crate) fn too_large(bytes: usize) -> CallError {
@@ -31,7 +34,7 @@ pub(crate) fn too_large(bytes: usize) -> CallError {
     )
 }
 
-/// A version that outlives the lock of the state.
+/// One version of a key, with its lease. It stays valid after the lock of the state is released.
 pub(crate) struct LeasedRecord {
     pub record: Record,
     pub lease: LeaseId,
@@ -58,14 +61,15 @@ pub(crate) enum PairContent {
     WithoutValue,
 }
 
-/// The elements of a repeated field.
+/// The key-value pairs of one repeated field, such as the `kvs` of a `RangeResponse`.
 #[derive(Default)]
 pub(crate) struct Pairs {
     pub content: PairContent,
-    /// Each key begins with the home of the caller, which the answer leaves out.
+    /// The length of the user's home. Each key begins with that prefix, and the response leaves it out.
     home_bytes: usize,
     pairs: VecDeque<LeasedRecord>,
-    /// The values that some of the `pairs` still lack, in their order, each with the record of its pair.
+    /// The values that are still compressed, in the order of `pairs`. Each comes with the record of its pair, which has
+    /// the key.
     compressed: VecDeque<(Record, DeltaChain)>,
     encoded_bytes: usize,
 }
@@ -95,14 +99,14 @@ impl Pairs {
         self.pairs.push_back(pair);
     }
 
-    /// Appends a `pair` without a value. `chain` gives its `value_bytes` when the pair is written.
+    /// Appends a `pair` whose value is compressed in `chain`. `value_bytes` is the length after decompression.
     pub fn push_compressed(&mut self, pair: LeasedRecord, value_bytes: usize, chain: DeltaChain) {
         self.encoded_bytes += self.view(&pair).field_bytes_with_value(value_bytes);
         self.compressed.push_back((pair.record.clone(), chain));
         self.pairs.push_back(pair);
     }
 
-    /// Gives the first pair its value, if that is compressed.
+    /// Decompresses the value of the first pair, if it is compressed.
     #[cold]
     fn decompress_front(&mut self) -> Result<(), RevisionError> {
         if let (Some(pair), Some((record, chain))) = (self.pairs.front_mut(), self.compressed.front())
@@ -126,7 +130,7 @@ impl Pairs {
         Some(pair)
     }
 
-    /// Moves pairs to the output until it is full.
+    /// Encodes pairs into `out` until it is full, or until no pair is left.
     fn write_some(&mut self, field: u32, out: &mut BytesMut) -> Result<(), RevisionError> {
         loop {
             if !self.compressed.is_empty() {
@@ -146,27 +150,29 @@ impl Pairs {
     }
 }
 
-/// A message whose pairs are not encoded yet. Add its fields in the order of their numbers.
+/// A protobuf message whose pairs are not encoded yet. Add its fields in the order of their numbers.
 #[derive(Default)]
 pub(crate) struct ChunkedMessage {
-    /// All fields but the pairs.
+    /// The encoding of all fields except the pairs.
     encoded: Vec<u8>,
+    /// The lists of pairs that are not written yet.
     lists: VecDeque<PairList>,
+    /// The encoded length of these lists.
     pairs_bytes: usize,
-    /// The part of `encoded` that is in the output.
+    /// The number of bytes of `encoded` that have gone into the output.
     written_bytes: usize,
 }
 
 struct PairList {
-    /// Its place in [`ChunkedMessage::encoded`].
+    /// The list belongs at this offset of [`ChunkedMessage::encoded`].
     offset: usize,
     field: u32,
     pairs: Pairs,
 }
 
 impl ChunkedMessage {
-    /// The header is the first field of each response.
-    pub fn after(header: ResponseHeader) -> ChunkedMessage {
+    /// Begins a response. The header is field 1 in all of them.
+    pub fn with_header(header: ResponseHeader) -> ChunkedMessage {
         let mut encoded = Vec::with_capacity(64);
         Append(&mut encoded).message(1, &header);
         ChunkedMessage { encoded, ..ChunkedMessage::default() }
@@ -199,13 +205,14 @@ impl ChunkedMessage {
         self
     }
 
-    /// Adds a message that has only `inner`, as its field `choice`.
+    /// Adds a nested message that consists of one `oneof`. `choice` is the number of the chosen field, and `inner` is
+    /// its value.
     pub fn with_oneof(mut self, field: u32, choice: u32, inner: ChunkedMessage) -> ChunkedMessage {
         put_nested(field, nested_bytes(choice, inner.bytes()), &mut Append(&mut self.encoded));
         self.with_nested(choice, inner)
     }
 
-    /// Returns whether the message is complete.
+    /// Writes the next piece of the message. Returns whether the message is complete.
     fn write_some(&mut self, out: &mut BytesMut) -> Result<bool, RevisionError> {
         let left_bytes = self.bytes() - self.written_bytes;
         out.reserve(left_bytes.min(STEP_BYTES_MAX.saturating_sub(out.len())));
@@ -224,11 +231,12 @@ impl ChunkedMessage {
         Ok(true)
     }
 
-    /// Sends the last message of a call.
+    /// Sends the message, and ends the call.
     pub fn finish(self, cx: &mut Context<'_>) -> StepResult {
         self.send(cx, |_| Ok(HandlerStep::Done))
     }
 
+    /// Sends the message, over several turns of the loop if it is large, and then calls `then`.
     pub fn send(
         self,
         cx: &mut Context<'_>,
@@ -239,9 +247,11 @@ impl ChunkedMessage {
             return Err(too_large(bytes));
         }
         if cx.is_gateway() && bytes > STEP_BYTES_MAX {
-            // The gateway may first wait for the memory of the whole text. Meanwhile the call must hold no copy of a value.
+            // Write only the length for now. The gateway reads it, and may have to wait for memory for the whole JSON
+            // text. A waiting call must hold no copies of values, because they would use up the memory that it waits
+            // for.
             put_prefix(bytes, 0, &mut cx.call.out);
-            return wait(WakeOn::Turn, |cx| self.send_rest(cx, then));
+            return wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then));
         }
         put_prefix(bytes, bytes.min(STEP_BYTES_MAX), &mut cx.call.out);
         self.send_rest(cx, then)
@@ -252,7 +262,11 @@ impl ChunkedMessage {
         cx: &mut Context<'_>,
         then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
-        if self.write_some(&mut cx.call.out)? { then(cx) } else { wait(WakeOn::Turn, |cx| self.send_rest(cx, then)) }
+        if self.write_some(&mut cx.call.out)? {
+            then(cx)
+        } else {
+            wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then))
+        }
     }
 }
 

@@ -1,4 +1,8 @@
-//! The service Auth. These are the same users and roles as those of `raftkv user` and `raftkv role`.
+//! The service Auth: logins, and the management of users and roles. These are the same users and roles that
+//! `raftkv user` and `raftkv role` manage. Runs on an event loop of the HTTP port.
+//!
+//! Each change and each query becomes one routine, so consensus checks the caller's rights. This file only translates
+//! the requests, the responses and the refusals.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,14 +16,14 @@ use raftkv_base::Moment;
 
 use crate::messages::authpb;
 use crate::messages::etcdserverpb::*;
-use crate::methods::request;
-use crate::range::selected;
-use crate::state::confirmation;
+use crate::methods::take_request;
+use crate::range::key_range;
+use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, StepResult, WakeOn, ask, run, wait};
+use crate::step::{Answer, Context, Continuation, StepResult, WakeOn, ask, run_routine, wait};
 
 const ROOT: &str = "root";
-/// etcd's least key. As a `range_end`, it stands for no end.
+/// The smallest key in etcd. As a `range_end`, it means that the range has no end.
 const ZERO: &[u8] = &[0];
 
 impl From<AccessRefusal> for CallError {
@@ -46,15 +50,16 @@ impl From<AccessRefusal> for CallError {
 
 // ---- logins ----------------------------------------------------------------------------------------------------
 
-/// Goes on when this node has each acknowledged change of the users.
-fn catch_up(then: impl Continuation<()>) -> StepResult {
-    confirmation(|answer, cx| {
+/// Calls `then` when this node has applied every acknowledged change of users and roles.
+fn await_latest_users(then: impl Continuation<()>) -> StepResult {
+    request_confirmation(|answer, cx| {
         cx.node.check_users_confirmed(answer)?;
         then((), cx)
     })
 }
 
-/// A node without a leader may say that a client needs a login, but not that it needs none.
+/// The method AuthStatus. A node without a leader may report that authentication is on. It must not report that it is
+/// off, because the rest of the cluster may have turned it on meanwhile.
 pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let report = |(), cx: &mut Context<'_>| {
         let (enabled, auth_revision) = (cx.node.access_mode() == AccessMode::On, cx.node.access_changes() + 1);
@@ -63,59 +68,73 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     if cx.node.leaderless_since().is_some() && cx.node.access_mode() == AccessMode::On {
         return report((), cx);
     }
-    catch_up(report)
+    await_latest_users(report)
 }
 
-/// Clients go on without a token after this sentence.
+/// After this exact message, etcd's clients continue without a token.
 fn not_enabled() -> CallError {
     CallError::of_etcd(Code::FailedPrecondition, "authentication is not enabled")
 }
 
+/// The method Authenticate, which exchanges a password for a token.
+///
+/// | step | waits for | next step |
+/// |---|---|---|
+/// | `authenticate` | the latest users, if authentication seems to be off | `log_in` |
+/// | `log_in` | the check of the password | `on_login` |
+/// | `on_login` | | `respond_with_token` |
+/// | `respond_with_token` | the cluster's signing key, if it has none yet | the end |
 pub(crate) fn authenticate(cx: &mut Context<'_>) -> StepResult {
-    let AuthenticateRequest { name, password } = request(cx)?;
+    let AuthenticateRequest { name, password } = take_request(cx)?;
     let credentials = Credentials::password(name, password);
     if cx.node.access_mode() != AccessMode::Off {
         return log_in(credentials);
     }
-    catch_up(|(), cx| if cx.node.ignores_logins() { Err(not_enabled()) } else { log_in(credentials) })
+    await_latest_users(|(), cx| if cx.node.ignores_logins() { Err(not_enabled()) } else { log_in(credentials) })
 }
 
 fn log_in(credentials: Credentials) -> StepResult {
-    ask(Request::Login(Box::new(credentials)), |answer, cx| {
-        let is_verdict = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
-        if is_verdict && cx.node.ignores_logins() {
-            return Err(not_enabled());
-        }
-        let Outcome::LoggedIn(identity) = answer? else { return Err(CallError::unexpected()) };
-        if cx.node.access_mode() == AccessMode::Off && identity.home.is_none() {
-            return Err(not_enabled());
-        }
-        if identity.caller.is_anonymous() {
-            return Err(CallError::of(ErrorCode::LoginFailed, "the name and the password are empty"));
-        }
-        // A token would outlast the rescue, and hold at each node.
-        if identity.caller == Caller::RESCUE {
-            let way = "the rescue password works only with raftkv's own commands; run raftkv user password root";
-            return Err(CallError::new(Code::FailedPrecondition, way));
-        }
-        sign(identity.caller, cx.node.now() + cx.node.answers_within(), cx)
-    })
+    ask(Request::Login(Box::new(credentials)), on_login)
 }
 
-/// The leader proposes the signing key shortly after the first user.
-fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
+fn on_login(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+    // The node may have applied a change during the check that turns authentication off.
+    let has_checked_password = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
+    if has_checked_password && cx.node.ignores_logins() {
+        return Err(not_enabled());
+    }
+    let Outcome::LoggedIn(identity) = answer? else { return Err(CallError::unexpected()) };
+    // While authentication is off, only a user with a home needs a token.
+    if cx.node.access_mode() == AccessMode::Off && identity.home.is_none() {
+        return Err(not_enabled());
+    }
+    if identity.caller.is_anonymous() {
+        return Err(CallError::of(ErrorCode::LoginFailed, "the name and the password are empty"));
+    }
+    // A rescue login gets no token, because a token would stay valid on all nodes after the rescue has ended.
+    if identity.caller == Caller::RESCUE {
+        let message = "the rescue password works only with raftkv's own commands; run raftkv user password root";
+        return Err(CallError::new(Code::FailedPrecondition, message));
+    }
+    respond_with_token(identity.caller, cx.node.now() + cx.node.answers_within(), cx)
+}
+
+/// The leader creates the signing key shortly after the first user. A login in between waits for that key until the
+/// `deadline`.
+fn respond_with_token(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
     match cx.node.sign_login(caller) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
-        None if cx.node.now() < deadline => wait(WakeOn::Pause, move |cx| sign(caller, deadline, cx)),
+        None if cx.node.now() < deadline => wait(WakeOn::Pause, move |cx| respond_with_token(caller, deadline, cx)),
         None => Err(CallError::of(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment")),
     }
 }
 
 // ---- changes ---------------------------------------------------------------------------------------------------
 
-/// The answers to all changes have the same form: only a header.
+/// Makes a change of users or roles. The responses to all changes have only a header, so one message type serves for
+/// all of them.
 fn change(change: AccessChange) -> StepResult {
-    run(change.into(), |result, cx| match result.returned {
+    run_routine(change.into(), |result, cx| match result.returned {
         InstructionResult::Access(report) => Err(refusal_in(*report)),
         _ => cx.finish(&AuthEnableResponse { header: cx.header(result.revision) }),
     })
@@ -125,7 +144,7 @@ fn refusal_in(report: AccessReport) -> CallError {
     if let AccessReport::Refused(refusal) = report { refusal.into() } else { CallError::unexpected() }
 }
 
-/// No user has an invalid name.
+/// Checks the name of an existing user. No user can have an invalid name, so such a name is reported as unknown.
 fn user_named(name: String) -> Result<String, AccessRefusal> {
     check_name("user", &name).map(|()| name).map_err(|_| AccessRefusal::UnknownUser)
 }
@@ -135,16 +154,17 @@ fn role_named(name: String) -> Result<String, AccessRefusal> {
 }
 
 pub(crate) fn enable(cx: &mut Context<'_>) -> StepResult {
-    let AuthEnableRequest {} = request(cx)?;
+    let AuthEnableRequest {} = take_request(cx)?;
     change(AccessChange::SetMode(AccessMode::On))
 }
 
 pub(crate) fn disable(cx: &mut Context<'_>) -> StepResult {
-    let AuthDisableRequest {} = request(cx)?;
+    let AuthDisableRequest {} = take_request(cx)?;
     change(AccessChange::SetMode(AccessMode::Off))
 }
 
-/// Goes on with the hash of `password`. Without a password, the client may bring the hash in base64.
+/// Hashes `password` on a worker thread, and calls `then` with the hash. A client may instead send its own hash, in
+/// base64.
 fn with_hash(
     password: String,
     encoded_hash: &str,
@@ -161,21 +181,21 @@ fn with_hash(
 }
 
 pub(crate) fn add_user(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserAddRequest { name, password, options, hashed_password } = request(cx)?;
+    let AuthUserAddRequest { name, password, options, hashed_password } = take_request(cx)?;
     if name.is_empty() {
         return Err(CallError::of_etcd(Code::InvalidArgument, "user name is empty"));
     }
     let add = |password| change(AccessChange::AddUser(NewUser { name, password, ..NewUser::default() }));
-    // Anyone could log in with an empty password.
+    // Treat an empty password as no password. Otherwise anyone could log in as this user.
     if options.is_some_and(|options| options.no_password) || (password.is_empty() && hashed_password.is_empty()) {
         return add(None);
     }
     with_hash(password, &hashed_password, cx, |hash, _| add(Some(hash)))
 }
 
-/// As in etcd, an empty password leaves the user without one.
+/// As in etcd, an empty password removes the user's password.
 pub(crate) fn change_password(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserChangePasswordRequest { name, password, hashed_password } = request(cx)?;
+    let AuthUserChangePasswordRequest { name, password, hashed_password } = take_request(cx)?;
     let user = user_named(name)?;
     if password.is_empty() && hashed_password.is_empty() {
         return change(AccessChange::SetPassword { user, hash: None });
@@ -184,17 +204,17 @@ pub(crate) fn change_password(cx: &mut Context<'_>) -> StepResult {
 }
 
 pub(crate) fn delete_user(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserDeleteRequest { name } = request(cx)?;
+    let AuthUserDeleteRequest { name } = take_request(cx)?;
     change(AccessChange::RemoveUser { user: user_named(name)? })
 }
 
 pub(crate) fn grant_role(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserGrantRoleRequest { user, role } = request(cx)?;
+    let AuthUserGrantRoleRequest { user, role } = take_request(cx)?;
     change(AccessChange::GrantRole { user: user_named(user)?, role: role_named(role)? })
 }
 
 pub(crate) fn revoke_role(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserRevokeRoleRequest { name, role } = request(cx)?;
+    let AuthUserRevokeRoleRequest { name, role } = take_request(cx)?;
     change(AccessChange::RevokeRole {
         user: user_named(name)?,
         role: role_named(role).or(Err(AccessRefusal::RoleNotHeld))?,
@@ -202,7 +222,7 @@ pub(crate) fn revoke_role(cx: &mut Context<'_>) -> StepResult {
 }
 
 pub(crate) fn add_role(cx: &mut Context<'_>) -> StepResult {
-    let AuthRoleAddRequest { name } = request(cx)?;
+    let AuthRoleAddRequest { name } = take_request(cx)?;
     if name.is_empty() {
         return Err(CallError::of_etcd(Code::InvalidArgument, "role name is empty"));
     }
@@ -210,49 +230,53 @@ pub(crate) fn add_role(cx: &mut Context<'_>) -> StepResult {
 }
 
 pub(crate) fn delete_role(cx: &mut Context<'_>) -> StepResult {
-    let AuthRoleDeleteRequest { role } = request(cx)?;
+    let AuthRoleDeleteRequest { role } = take_request(cx)?;
     change(AccessChange::RemoveRole { role: role_named(role)? })
 }
 
-/// A range from etcd's least key begins at the empty key, as the ranges of the other protocols do. No key is empty.
+/// Converts the range of a permission. etcd's clients write "from the first key" as a zero byte, and raftkv's other
+/// protocols as an empty key. No key is empty, so both mean the same. This function stores raftkv's form, so that all
+/// protocols name the same rule.
 fn range_of_rule(key: &Bytes, range_end: &Bytes) -> KeyRange {
-    let range = selected(key, range_end);
+    let range = key_range(key, range_end);
     if *key == ZERO && !range_end.is_empty() { KeyRange { start: Bytes::new(), ..range } } else { range }
 }
 
+/// Converts a rule back into etcd's form.
 fn permission_of(Rule { permission, range }: Rule) -> authpb::Permission {
     let range_end = if range.only_key().is_some() { Bytes::new() } else { range.end.unwrap_or(ZERO.into()) };
     authpb::Permission { perm_type: permission as i32, key: range.start.max(ZERO.into()), range_end }
 }
 
 pub(crate) fn grant_permission(cx: &mut Context<'_>) -> StepResult {
-    let AuthRoleGrantPermissionRequest { name, perm } = request(cx)?;
-    let asked = perm.ok_or_else(|| CallError::of_etcd(Code::InvalidArgument, "permission not given"))?;
-    let permission = Permission::ALL.into_iter().find(|known| *known as i32 == asked.perm_type);
+    let AuthRoleGrantPermissionRequest { name, perm } = take_request(cx)?;
+    let requested = perm.ok_or_else(|| CallError::of_etcd(Code::InvalidArgument, "permission not given"))?;
+    let permission = Permission::ALL.into_iter().find(|known| *known as i32 == requested.perm_type);
     let permission = permission.ok_or_else(|| CallError::invalid("the permission has an unknown type"))?;
-    let range = range_of_rule(&asked.key, &asked.range_end);
-    if asked.key.is_empty() || !range.contains(&asked.key) {
+    let range = range_of_rule(&requested.key, &requested.range_end);
+    if requested.key.is_empty() || !range.contains(&requested.key) {
         return Err(AccessRefusal::EmptyRange.into());
     }
     change(AccessChange::AddRule { role: role_named(name)?, rule: Rule { permission, range } })
 }
 
 pub(crate) fn revoke_permission(cx: &mut Context<'_>) -> StepResult {
-    let AuthRoleRevokePermissionRequest { role, key, range_end } = request(cx)?;
+    let AuthRoleRevokePermissionRequest { role, key, range_end } = take_request(cx)?;
     change(AccessChange::RemoveRule { role: role_named(role)?, range: range_of_rule(&key, &range_end) })
 }
 
-// ---- questions -------------------------------------------------------------------------------------------------
+// ---- queries ---------------------------------------------------------------------------------------------------
 
+/// Runs a query about users or roles, and calls `then` with its report and with the header for the response.
 fn describe(query: AccessQuery, then: impl Continuation<(AccessReport, Option<ResponseHeader>)>) -> StepResult {
-    run(Instruction::from(query), |result, cx| match result.returned {
+    run_routine(Instruction::from(query), |result, cx| match result.returned {
         InstructionResult::Access(report) => then((*report, cx.header(result.revision)), cx),
         _ => Err(CallError::unexpected()),
     })
 }
 
 pub(crate) fn get_user(cx: &mut Context<'_>) -> StepResult {
-    let AuthUserGetRequest { name } = request(cx)?;
+    let AuthUserGetRequest { name } = take_request(cx)?;
     describe(AccessQuery::User(user_named(name)?), |(report, header), cx| {
         let AccessReport::Users(users) = report else { return Err(refusal_in(report)) };
         cx.finish(&AuthUserGetResponse { header, roles: users.into_iter().flat_map(|user| user.roles).collect() })
@@ -267,7 +291,7 @@ pub(crate) fn list_users(_: &mut Context<'_>) -> StepResult {
 }
 
 pub(crate) fn get_role(cx: &mut Context<'_>) -> StepResult {
-    let AuthRoleGetRequest { role } = request(cx)?;
+    let AuthRoleGetRequest { role } = take_request(cx)?;
     let is_root = role == ROOT;
     describe(AccessQuery::Role(role_named(role)?), move |(report, header), cx| {
         let AccessReport::Roles(roles) = report else { return Err(refusal_in(report)) };

@@ -1,4 +1,9 @@
-//! The service Cluster, and MoveLeader.
+//! The service Cluster, which lists and changes the members, and the method MoveLeader. Runs on an event loop of the
+//! HTTP port.
+//!
+//! A call that names a member takes two steps. It first looks the member up in the leader's list, with [`find_member`].
+//! It then sends its change as a [`ChangeCall`]. The leader decides whether the change is safe, and this file
+//! translates its refusals into etcd's messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +21,24 @@ use crate::messages::etcdserverpb::{
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
     MoveLeaderRequest, MoveLeaderResponse,
 };
-use crate::methods::request;
+use crate::methods::take_request;
 use crate::retries::retry_time;
-use crate::state::confirm;
+use crate::state::confirm_revision;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, wait};
 
+/// Names these calls in the error for a user who is not root.
 const ROOT_OPERATION: &str = "change the members or the leader";
 
-fn member(id: NodeId, address: &str, profile: Option<&MemberProfile>, is_learner: bool, cx: &Context<'_>) -> Member {
+/// Builds etcd's description of a member. A member without a `profile` has no name or URLs from etcd's flags, so it
+/// gets substitutes.
+fn describe_member(
+    id: NodeId,
+    address: &str,
+    profile: Option<&MemberProfile>,
+    is_learner: bool,
+    cx: &Context<'_>,
+) -> Member {
     let client_urls = match profile {
         Some(profile) if profile.lists_client_urls() => url_texts(&profile.client_urls),
         _ => Vec::from_iter(http_url(id, cx)),
@@ -40,26 +54,31 @@ fn member(id: NodeId, address: &str, profile: Option<&MemberProfile>, is_learner
 }
 
 fn http_url(id: NodeId, cx: &Context<'_>) -> Option<String> {
-    // The state knows the port of a member that has been down since this node started.
-    let noted = || {
+    // This node has had no handshake with a member that has been down since this node started. The store still has its
+    // URL.
+    let stored_url = || {
         cx.read(&ReadNeeds::Login, |view| view.url_of(id).map(|url| String::from_utf8_lossy(url).into_owned()))
             .ok()??
     };
-    cx.node.url_of(id).or_else(noted).filter(|url| !url.is_empty())
+    cx.node.url_of(id).or_else(stored_url).filter(|url| !url.is_empty())
 }
 
-/// The members in this node's log.
-fn known_members(cx: &Context<'_>) -> Vec<Member> {
+/// The members according to this node's own log, which may lag.
+fn members_in_own_log(cx: &Context<'_>) -> Vec<Member> {
     let known = cx.node.members();
-    // While the voters change, some members are listed twice.
+    // During a change of the voters, `all` lists some members twice. The map removes the duplicates.
     let addresses: BTreeMap<_, _> = known.all().map(|one| (one.id, &*one.address)).collect();
-    let describe = |(id, address)| member(id, address, known.profiles.get(&id), known.is_listed_as_learner(id), cx);
+    let describe =
+        |(id, address)| describe_member(id, address, known.profiles.get(&id), known.is_listed_as_learner(id), cx);
     addresses.into_iter().map(describe).collect()
 }
 
-/// The members in the leader's answer.
-fn listed_members(list: &MemberList, cx: &Context<'_>) -> Vec<Member> {
-    list.members.iter().map(|one| member(one.id, &one.address, one.profile.as_ref(), is_learner(one), cx)).collect()
+/// The members in an answer of the leader.
+fn members_in_list(list: &MemberList, cx: &Context<'_>) -> Vec<Member> {
+    list.members
+        .iter()
+        .map(|one| describe_member(one.id, &one.address, one.profile.as_ref(), is_learner(one), cx))
+        .collect()
 }
 
 /// See [`raftkv_base::Members::is_listed_as_learner`].
@@ -67,13 +86,13 @@ fn is_learner(member: &MemberStatus) -> bool {
     member.role == MemberRole::Learner || (member.role == MemberRole::Joining && member.profile.is_none())
 }
 
-/// As in etcd, it needs no leader unless the client asks for a linearizable list.
+/// The method MemberList. As in etcd, it needs no leader unless the client asks for a linearizable list.
 pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
-    let MemberListRequest { linearizable } = request(cx)?;
+    let MemberListRequest { linearizable } = take_request(cx)?;
     let answer = |cx: &mut Context<'_>| {
-        cx.finish(&MemberListResponse { header: cx.header(Revision::ZERO), members: known_members(cx) })
+        cx.finish(&MemberListResponse { header: cx.header(Revision::ZERO), members: members_in_own_log(cx) })
     };
-    if linearizable { confirm(move |_, cx| answer(cx)) } else { answer(cx) }
+    if linearizable { confirm_revision(move |_, cx| answer(cx)) } else { answer(cx) }
 }
 
 fn ask_members(then: impl Continuation<MemberList>) -> StepResult {
@@ -83,18 +102,19 @@ fn ask_members(then: impl Continuation<MemberList>) -> StepResult {
     })
 }
 
-/// Goes on with the member of this id, as the leader knows it.
+/// Looks for the member `id` in the leader's list, and calls `then` with the result.
 fn find_member(id: u64, then: impl Continuation<Option<MemberStatus>>) -> StepResult {
     ask_members(move |list, cx| then(list.members.into_iter().find(|member| u64::from(member.id.get()) == id), cx))
 }
 
-/// Ends a call whose change consensus never judges. A missing right is reported first.
+/// Ends a call with an error, without asking consensus. Consensus would check the user's rights first, so this function
+/// does too.
 fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> StepResult {
     require_root(ROOT_OPERATION, cx)?;
     Err(CallError::of_etcd(code, sentence))
 }
 
-/// The leader's refusal, for which etcd has no sentence.
+/// Passes on the leader's own message, for a refusal that has no equivalent in etcd.
 fn with_own_reason(error: Error) -> CallError {
     match error.code {
         ErrorCode::BadArguments => CallError::new(Code::FailedPrecondition, error.message),
@@ -102,7 +122,8 @@ fn with_own_reason(error: Error) -> CallError {
     }
 }
 
-/// Installers compare these sentences, and repeat some calls after them.
+/// Translates the leader's refusal into etcd's message. Installers compare these messages, and repeat the call after
+/// some of them.
 fn refusal_of_change(error: Error) -> CallError {
     let (code, sentence) = match ChangeRefusal::of(&error) {
         Some(ChangeRefusal::UnknownMember) => (Code::NotFound, "member not found"),
@@ -121,15 +142,23 @@ fn refusal_of_change(error: Error) -> CallError {
     CallError { cause: format!("{}: {}", error.code.as_str(), error.message), ..CallError::of_etcd(code, sentence) }
 }
 
-/// Goes on with the members after the change.
-fn change(change: MemberChange, cx: &Context<'_>, then: impl Continuation<Vec<Member>>) -> StepResult {
+/// Makes the change, and calls `then` with the members after it.
+fn change_members(change: MemberChange, cx: &Context<'_>, then: impl Continuation<Vec<Member>>) -> StepResult {
     ChangeCall { change, deadline: cx.node.now() + retry_time(cx.node), then: Box::new(then) }.send()
 }
 
-/// A call that changes the members. etcd's clients repeat no such call, so the node waits for them.
+/// A change of the members in progress. etcd's clients never repeat such a call, so the node hides short obstacles from
+/// them.
+///
+/// | step | waits for | next step |
+/// |---|---|---|
+/// | `send` | the leader's answer | the end; `on_error` |
+/// | `on_error` | a pause | `send_after_other_change`; `check_removal`; fails after the deadline, or for any other error |
+/// | `send_after_other_change` | the leader's list | `send`; `on_error` while another change is in progress |
+/// | `check_removal` | the leader's list, unless this node is removed | the end if the member is gone; else `on_error` |
 struct ChangeCall {
     change: MemberChange,
-    /// The end of the wait for earlier changes, and for the proof of its own outcome.
+    /// After this time, the call stops waiting for other changes, and for the proof of its own removal.
     deadline: Moment,
     then: Then<Vec<Member>>,
 }
@@ -137,7 +166,7 @@ struct ChangeCall {
 impl ChangeCall {
     fn send(self) -> StepResult {
         ask(Request::ChangeMembers { change: self.change.clone(), force: false }, |answer, cx| match answer {
-            Ok(Outcome::Members(list)) => (self.then)(listed_members(&list, cx), cx),
+            Ok(Outcome::Members(list)) => (self.then)(members_in_list(&list, cx), cx),
             Ok(_) => Err(CallError::unexpected()),
             Err(error) => self.on_error(error, cx),
         })
@@ -158,18 +187,20 @@ impl ChangeCall {
         }
     }
 
-    /// It polls the list, because each attempt of the change enters the audit log.
+    /// Polls the list until the other change is complete. Repeating the change instead would fill the audit log with
+    /// its attempts.
     fn send_after_other_change(self, error: Error) -> StepResult {
         ask_members(|list, cx| if list.is_changing { self.on_error(error, cx) } else { self.send() })
     }
 
-    /// The removal of this node or of the leader ends the link on which the answer would arrive.
+    /// Finds out whether a removal with an unknown outcome has succeeded. Removing this node or the leader closes the
+    /// link between them, so the leader's answer often gets lost.
     fn check_removal(self, id: NodeId, error: Error, cx: &mut Context<'_>) -> StepResult {
         let own = cx.node.header().member_id;
         if own != u64::from(id.get()) {
             return ask(Request::Members, move |answer, cx| match answer {
                 Ok(Outcome::Members(list)) if !list.is_changing && list.members.iter().all(|one| one.id != id) => {
-                    (self.then)(listed_members(&list, cx), cx)
+                    (self.then)(members_in_list(&list, cx), cx)
                 }
                 _ => self.on_error(error, cx),
             });
@@ -177,10 +208,12 @@ impl ChangeCall {
         if !cx.node.is_removed() {
             return self.on_error(error, cx);
         }
-        (self.then)(known_members(cx).into_iter().filter(|member| member.id != own).collect(), cx)
+        (self.then)(members_in_own_log(cx).into_iter().filter(|member| member.id != own).collect(), cx)
     }
 }
 
+/// Parses and checks the peer URLs of a request. It checks the user's rights first, so that a missing right is reported
+/// first.
 fn peer_urls(texts: &[String], cx: &Context<'_>) -> Result<Arc<[Url]>, CallError> {
     require_root(ROOT_OPERATION, cx)?;
     let invalid =
@@ -193,60 +226,68 @@ fn peer_urls(texts: &[String], cx: &Context<'_>) -> Result<Arc<[Url]>, CallError
 }
 
 pub(crate) fn add(cx: &mut Context<'_>) -> StepResult {
-    let MemberAddRequest { peer_ur_ls, is_learner } = request(cx)?;
+    let MemberAddRequest { peer_ur_ls, is_learner } = take_request(cx)?;
     let peer_urls = peer_urls(&peer_ur_ls, cx)?;
-    // With the time, a member that returns at the same URL gets another id.
+    // The id is a hash of the URLs and the time. So a member that is added again with the same URLs gets a new id.
     let id = hashed_id(&peer_urls, &format!("{} {}", cx.node.unix_ms(), cx.node.sample_clock().0));
-    let added = member(id, "", Some(&MemberProfile::unstarted(peer_urls.to_vec())), is_learner, cx);
-    change(MemberChange::AddByUrls { id, peer_urls, stays_learner: is_learner }, cx, |members, cx| {
+    let added = describe_member(id, "", Some(&MemberProfile::unstarted(peer_urls.to_vec())), is_learner, cx);
+    change_members(MemberChange::AddByUrls { id, peer_urls, stays_learner: is_learner }, cx, |members, cx| {
         cx.finish(&MemberAddResponse { header: cx.header(Revision::ZERO), member: Some(added), members })
     })
 }
 
 pub(crate) fn update(cx: &mut Context<'_>) -> StepResult {
-    let MemberUpdateRequest { id, peer_ur_ls } = request(cx)?;
-    find_member(id, move |found, cx| {
-        let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
-        let peer_urls = peer_urls(&peer_ur_ls, cx)?;
-        change(MemberChange::SetPeerUrls { id: member.id, peer_urls }, cx, |members, cx| {
-            cx.finish(&MemberUpdateResponse { header: cx.header(Revision::ZERO), members })
-        })
+    let MemberUpdateRequest { id, peer_ur_ls } = take_request(cx)?;
+    find_member(id, move |found, cx| update_found(found, &peer_ur_ls, cx))
+}
+
+fn update_found(found: Option<MemberStatus>, urls: &[String], cx: &mut Context<'_>) -> StepResult {
+    let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
+    let peer_urls = peer_urls(urls, cx)?;
+    change_members(MemberChange::SetPeerUrls { id: member.id, peer_urls }, cx, |members, cx| {
+        cx.finish(&MemberUpdateResponse { header: cx.header(Revision::ZERO), members })
     })
 }
 
 pub(crate) fn remove(cx: &mut Context<'_>) -> StepResult {
-    let MemberRemoveRequest { id } = request(cx)?;
-    find_member(id, |found, cx| {
-        let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
-        change(MemberChange::Remove { id: member.id }, cx, |members, cx| {
-            cx.finish(&MemberRemoveResponse { header: cx.header(Revision::ZERO), members })
-        })
+    let MemberRemoveRequest { id } = take_request(cx)?;
+    find_member(id, remove_found)
+}
+
+fn remove_found(found: Option<MemberStatus>, cx: &mut Context<'_>) -> StepResult {
+    let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
+    change_members(MemberChange::Remove { id: member.id }, cx, |members, cx| {
+        cx.finish(&MemberRemoveResponse { header: cx.header(Revision::ZERO), members })
     })
 }
 
 pub(crate) fn promote(cx: &mut Context<'_>) -> StepResult {
-    let MemberPromoteRequest { id } = request(cx)?;
-    find_member(id, |found, cx| {
-        let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
-        if !is_learner(&member) {
-            return refuse(Code::FailedPrecondition, "can only promote a learner member", cx);
-        }
-        change(MemberChange::Promote { id: member.id }, cx, |members, cx| {
-            cx.finish(&MemberPromoteResponse { header: cx.header(Revision::ZERO), members })
-        })
+    let MemberPromoteRequest { id } = take_request(cx)?;
+    find_member(id, promote_found)
+}
+
+fn promote_found(found: Option<MemberStatus>, cx: &mut Context<'_>) -> StepResult {
+    let Some(member) = found else { return refuse(Code::NotFound, "member not found", cx) };
+    if !is_learner(&member) {
+        return refuse(Code::FailedPrecondition, "can only promote a learner member", cx);
+    }
+    change_members(MemberChange::Promote { id: member.id }, cx, |members, cx| {
+        cx.finish(&MemberPromoteResponse { header: cx.header(Revision::ZERO), members })
     })
 }
 
-/// Any node takes it, while etcd wants it at the leader.
+/// The method MoveLeader. etcd accepts it only at the leader, but any node of raftkv does.
 pub(crate) fn move_leader(cx: &mut Context<'_>) -> StepResult {
-    let MoveLeaderRequest { target_id } = request(cx)?;
-    find_member(target_id, |found, cx| {
-        let Some(member) = found.filter(|member| member.role == MemberRole::Voter) else {
-            return refuse(Code::FailedPrecondition, "bad leader transferee", cx);
-        };
-        ask(Request::Transfer { to: Some(member.id) }, |answer, cx| {
-            answer.map_err(with_own_reason)?;
-            cx.finish(&MoveLeaderResponse { header: None })
-        })
+    let MoveLeaderRequest { target_id } = take_request(cx)?;
+    find_member(target_id, move_leader_to_found)
+}
+
+fn move_leader_to_found(found: Option<MemberStatus>, cx: &mut Context<'_>) -> StepResult {
+    let Some(member) = found.filter(|member| member.role == MemberRole::Voter) else {
+        return refuse(Code::FailedPrecondition, "bad leader transferee", cx);
+    };
+    ask(Request::Transfer { to: Some(member.id) }, |answer, cx| {
+        answer.map_err(with_own_reason)?;
+        cx.finish(&MoveLeaderResponse { header: None })
     })
 }

@@ -1,44 +1,48 @@
-//! The method Compact.
+//! The method Compact, which drops the history before a revision. Runs on an event loop of the HTTP port.
 //!
-//! In etcd, a watch can begin at the compacted revision. Here, a watch needs the revision before its first one. So a compaction
-//! keeps that revision too, and only hides it from etcd's clients.
+//! The call first marks the revision as compacted, which hides all earlier revisions from etcd's clients. It then trims
+//! the history with a series of writes. Each write drops a bounded part, so that other requests can run in between.
+//!
+//! etcd lets a watch begin at the compacted revision. In raftkv, a watch also needs the revision before its first one.
+//! So the trim keeps that one further revision.
 
 use raftkv_api::{ErrorCode, Instruction, RoutineResult};
 use raftkv_base::Revision;
 use raftkv_kv::RevisionError;
 
 use crate::messages::etcdserverpb::{CompactionRequest, CompactionResponse};
-use crate::methods::request;
+use crate::methods::take_request;
 use crate::status::CallError;
-use crate::step::{Context, StepResult, ask, routine_result, run};
+use crate::step::{Context, StepResult, ask, routine_result, run_routine};
 
 pub(crate) fn compact(cx: &mut Context<'_>) -> StepResult {
-    let asked: CompactionRequest = request(cx)?;
+    let request: CompactionRequest = take_request(cx)?;
     let negative = |_| CallError::of(ErrorCode::RevisionCompacted, "no revision is negative");
-    let wanted = Revision(asked.revision.try_into().map_err(negative)?);
+    let wanted = Revision(request.revision.try_into().map_err(negative)?);
     ask(Instruction::Compact(wanted).into(), move |answer, cx| match answer {
         Err(error) if error.code == ErrorCode::UpgradeNeeded => compact_without_mark(wanted),
         answer => trim(wanted.prev(), routine_result(answer)?, cx),
     })
 }
 
-/// A cluster with older members can only trim its history.
+/// Members of an older version don't know the mark. So the call reads the bounds of the history with an empty routine,
+/// checks the revision itself, and only trims.
 fn compact_without_mark(asked: Revision) -> StepResult {
-    run(Instruction::nothing(), move |now, cx| {
-        if asked > now.revision {
-            return Err(RevisionError::Future { asked, current: now.revision }.into());
+    run_routine(Instruction::nothing(), move |latest, cx| {
+        if asked > latest.revision {
+            return Err(RevisionError::Future { asked, current: latest.revision }.into());
         }
-        if now.oldest > Revision::ZERO && asked <= now.oldest.next() {
-            return Err(RevisionError::Compacted { asked, oldest: now.oldest.next() }.into());
+        if latest.oldest > Revision::ZERO && asked <= latest.oldest.next() {
+            return Err(RevisionError::Compacted { asked, oldest: latest.oldest.next() }.into());
         }
-        trim(asked.prev(), now, cx)
+        trim(asked.prev(), latest, cx)
     })
 }
 
-/// Each step drops a bounded part.
-fn trim(oldest: Revision, now: RoutineResult, cx: &mut Context<'_>) -> StepResult {
-    if now.oldest >= oldest {
-        return cx.finish(&CompactionResponse { header: cx.header(now.revision) });
+/// Trims until the history begins at `oldest`, and then responds. `latest` is the result of the call's last routine.
+fn trim(oldest: Revision, latest: RoutineResult, cx: &mut Context<'_>) -> StepResult {
+    if latest.oldest >= oldest {
+        return cx.finish(&CompactionResponse { header: cx.header(latest.revision) });
     }
     ask(Instruction::Trim(oldest).into(), move |answer, cx| {
         trim(oldest, routine_result(answer).map_err(CallError::after_write)?, cx)

@@ -1,7 +1,11 @@
-//! Encodes the frequent parts of answers without prost's structs: headers, and keys straight from the store's records.
+//! Encodes the frequent parts of responses by hand: headers and key-value pairs. prost's generated structs own their
+//! bytes, so they would cost an extra copy of each key and value. These encoders borrow the store's records instead.
+//! The field numbers are those of the files in `proto/etcd`. Runs on an event loop of the HTTP port.
+//!
+//! Each message of gRPC has a prefix of five bytes:
 //!
 //! ```text
-//! each message   | is compressed u8 | length u32, big-endian | protobuf |
+//! | is compressed u8 | length u32, big-endian | the message in protobuf |
 //! ```
 
 use bytes::BytesMut;
@@ -13,7 +17,7 @@ use raftkv_base::LeaseId;
 use crate::messages::etcdserverpb::ResponseHeader;
 
 pub const PREFIX_BYTES: usize = 5;
-/// Up to this size, it is quicker to write a message over zeroes than to append its fields.
+/// For a message up to this size, it is quicker to grow the buffer once and overwrite it than to append each field.
 const SHORT_MESSAGE_BYTES_MAX: usize = 1024;
 
 /// Appends fields to the output of a call.
@@ -26,7 +30,8 @@ impl Fields for Output<'_> {
     }
 }
 
-/// Begins a message of `bytes`, and reserves room for the first `ready_bytes` of them.
+/// Writes the prefix for a message of length `bytes`. It also reserves capacity for the `ready_bytes` that follow at
+/// once.
 pub(crate) fn put_prefix(bytes: usize, ready_bytes: usize, out: &mut BytesMut) {
     if out.capacity() == 0 {
         *out = BytesMut::with_capacity(PREFIX_BYTES + ready_bytes);
@@ -37,12 +42,12 @@ pub(crate) fn put_prefix(bytes: usize, ready_bytes: usize, out: &mut BytesMut) {
     out.extend_from_slice(&prefix);
 }
 
-/// The length of a field whose content has `bytes`.
+/// The encoded length of a length-delimited field whose content has the length `bytes`.
 pub(crate) fn nested_bytes(field: u32, bytes: usize) -> usize {
     key_len(field) + encoded_len_varint(bytes as u64) + bytes
 }
 
-/// Begins a field whose content has `bytes`.
+/// Writes the tag and the length of a length-delimited field. The caller appends the content.
 pub(crate) fn put_nested(field: u32, bytes: usize, out: &mut impl Fields) {
     out.varint(u64::from(field << 3 | WireType::LengthDelimited as u32));
     out.varint(bytes as u64);
@@ -66,12 +71,13 @@ pub(crate) struct PairView<'a> {
 }
 
 impl PairView<'_> {
-    /// Its length as a field with a number below 16.
+    /// The encoded length of the pair as a field. This holds for all field numbers below 16, whose tags take one byte.
     pub fn field_bytes(&self) -> usize {
         nested_bytes(1, self.length())
     }
 
-    /// The same once its empty value is replaced by one of `value_bytes`, which is not 0.
+    /// Like [`PairView::field_bytes`], for a pair whose value is still missing. The value's length `value_bytes` must
+    /// not be 0.
     pub fn field_bytes_with_value(&self, value_bytes: usize) -> usize {
         nested_bytes(1, self.length() + nested_bytes(5, value_bytes))
     }
@@ -89,7 +95,7 @@ impl Message for PairView<'_> {
     }
 }
 
-/// The `RangeResponse` for one key. Without a pair, it is also a `PutResponse`.
+/// The `RangeResponse` for one key. Without a pair it has only a header, and so it also serves as a `PutResponse`.
 pub(crate) struct KeyResponse<'a> {
     header: Measured<ResponseHeader>,
     pair: Option<Measured<PairView<'a>>>,
@@ -101,6 +107,7 @@ impl<'a> KeyResponse<'a> {
         KeyResponse { header: Measured::new(header), pair: pair.map(Measured::new) }
     }
 
+    /// Appends the response to `out`, with its prefix.
     pub fn put(&self, out: &mut BytesMut) {
         let bytes = self.length();
         put_prefix(bytes, bytes, out);
@@ -118,6 +125,7 @@ impl Message for KeyResponse<'_> {
     fn write(&self, out: &mut impl Fields) {
         out.message(1, &self.header);
         if let Some(pair) = &self.pair {
+            // The fields `kvs` and `count`.
             out.message(2, pair);
             out.number(4, 1);
         }

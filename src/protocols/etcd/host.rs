@@ -1,4 +1,5 @@
-//! The interface through which a call reaches its node.
+//! The contract between a call and the event loop that hosts it. The HTTP port implements it in `http/etcd_node.rs`,
+//! and the tests of this crate implement it without threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,81 +15,135 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
+#[cfg(doc)]
+use crate::{Call, CallProgress};
 
-/// The node, as one call sees it.
+/// The node, as one call sees it. No method waits for the disk, for the network or for an answer of consensus.
+///
+/// A [`Call`] does no input or output, and works only when its host drives it. The host's duties:
+///
+/// 1. Create the call with [`Call::new`]. If the client has sent a timeout, call [`Call::set_deadline`] before the
+///    first run.
+/// 2. Pass each message of the client to [`Call::on_message`], and the end of its input to [`Call::on_input_end`].
+/// 3. Call [`Call::run`] whenever [`Call::is_ready`] is true, and serve other calls between two runs. Check again after
+///    each of the other steps, because they only note events.
+/// 4. Answer each [`ask`](Self::ask) once: by its return value, or later through [`Call::on_answer`] with the same
+///    `part`. A withdrawn request needs no answer, and neither does a request of a call that has ended.
+/// 5. Send the bytes in [`Call::output`], and remove them from there. A call with much unsent output is not ready, so a
+///    slow client slows down its own call.
+/// 6. After a run has returned [`CallProgress::Pauses`], call [`Call::on_pause_end`] about 10 ms later.
+/// 7. Call [`Call::on_sweep`] about twice a second. The call checks its timeouts in these *sweeps*.
+/// 8. After a run has returned [`CallProgress::Ended`], send the rest of the output and then the status, and drop the
+///    call.
+/// 9. To end a call with an error of the host, call [`Call::fail`] and continue with step 3. If the client has left,
+///    call [`Call::cancel`]. Never just drop a running call: it may have to clean up, for example the key of a lock.
 pub trait CallHost {
-    /// The start of this turn, for the timers of a call. This time stands still while the process is stopped.
+    // ---- clocks ------------------------------------------------------------------------------------------------
+
+    /// The start of this turn of the loop, for the call's own timers. This clock stands still while the process is
+    /// paused, so that a pause does not look like a hung node.
     fn now(&self) -> Moment;
-    /// The start of this turn on the node's clock. That clock counts pauses, as the deadline of a client does.
+    /// The start of this turn on the node's clock, for the client's deadline. This clock counts pauses, as the client
+    /// does.
     fn clock_at_turn(&self) -> Moment;
-    /// The present time on the node's clock.
+    /// Like [`CallHost::clock_at_turn`], but reads the clock anew.
     fn sample_clock(&self) -> Moment;
-    /// The time of day.
+    /// The wall-clock time.
     fn unix_ms(&self) -> u64;
-    /// A client reads a range that begins with `key`.
-    fn note_read(&self, key: &[u8]);
-    /// A header without a revision.
+
+    // ---- requests to consensus ---------------------------------------------------------------------------------
+
+    /// Sends a request to the node. Returns the answer if the node has it at once. `part` tells the requests of one
+    /// step apart. If the request still waits for the scheduler at the `deadline`, it fails with `timeout` and has no
+    /// effect.
+    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer>;
+    /// The node answers each admitted request within this time, unless it hangs.
+    fn answers_within(&self) -> Duration;
+    /// Whether a request of this call still waits for the scheduler to admit it.
+    fn is_queued(&self) -> bool;
+    /// Drops the requests of this call that still wait for the scheduler, and returns their number.
+    fn withdraw(&mut self) -> usize;
+    /// Makes the node answer the waiting poll of this call now.
+    fn end_wait(&mut self);
+
+    // ---- reads of the node's own state -------------------------------------------------------------------------
+
+    /// Calls `read` under the read lock of the state. Fails if the access rules in that state deny `caller` the
+    /// `needs`.
+    ///
+    /// It returns `Ok` without calling `read` while the state is unreadable. The state is unreadable if it is
+    /// incomplete, if it has diverged, or if the node has applied only a part of a long command.
+    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
+    /// The revision of the node's own state, or `None` while that state is unreadable.
+    fn intact_revision(&self) -> Option<Revision>;
+    /// If this node leads and holds a leader lease, returns a revision that is new enough for a linearizable read. That
+    /// revision includes every write that was acknowledged before the call's input arrived.
+    fn confirm_by_lease(&mut self) -> Option<Revision>;
+    /// The highest revision that any call of this port has noted, or 0. It covers each write that the port has
+    /// acknowledged. Serializable reads wait for it, so that a client reads its own writes.
+    fn known_revision(&self) -> Revision;
+    /// Raises [`CallHost::known_revision`].
+    fn note_revision(&self, revision: Revision);
+    /// The index in which a Watch stream registers its ranges.
+    fn watch_index(&self) -> WatchIndex;
+
+    // ---- the cluster and the node's condition ------------------------------------------------------------------
+
+    /// The header for a response. Its revision is 0.
     fn header(&self) -> ResponseHeader;
     fn members(&self) -> Arc<Members>;
-    /// The URL of a member's HTTP port, from its last handshake. Empty: it has no such port.
+    /// The URL of a member's HTTP port, from the last handshake with that member. It is empty if the member has no such
+    /// port, and `None` if there has been no handshake.
     fn url_of(&self, member: NodeId) -> Option<String>;
+    /// `None` while the node knows a leader.
     fn leaderless_since(&self) -> Option<Moment>;
     /// Whether the node has had no leader for longer than an election takes.
     fn has_lost_leader(&self) -> bool;
     fn election_timeout(&self) -> Duration;
-    /// The node answers each request within this time, unless it hangs.
-    fn answers_within(&self) -> Duration;
-    /// The highest noted revision, or 0. It includes each write that this port has acknowledged.
-    fn known_revision(&self) -> Revision;
-    fn note_revision(&self, revision: Revision);
-    /// Whether the port has memory for further large answers.
-    fn has_memory(&self) -> bool;
-    /// Whether writes get `no_space`.
+    /// Whether the node refuses puts with `no_space`.
     fn is_full(&self) -> bool;
-    fn quota(&self) -> &SharedQuota;
-    fn limits(&self) -> &CallLimits;
     /// Whether the node's state differs from the majority's.
     fn is_diverged(&self) -> bool;
-    /// Whether the cluster has removed this node. Its state then falls behind for ever.
+    /// Whether the cluster has removed this node. Its state then gets no further changes.
     fn is_removed(&self) -> bool;
-    fn count_refusal(&self, limit: CapacityLimit);
-    /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
-    /// state refuse `needs`.
-    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
-    /// The revision of the state in [`CallHost::read`].
-    fn intact_revision(&self) -> Option<Revision>;
-    /// A revision with all writes that were acknowledged before the call's input arrived. `None`: the node holds no lease.
-    fn confirm_by_lease(&mut self) -> Option<Revision>;
-    /// A read of the node's own state has visited this many keys or versions. They count against the share of `caller`.
+
+    // ---- limits and metrics ------------------------------------------------------------------------------------
+
+    fn limits(&self) -> &CallLimits;
+    fn quota(&self) -> &SharedQuota;
+    /// Whether the port has memory for further large answers.
+    fn has_memory(&self) -> bool;
+    /// Charges `caller` for the keys or versions that a read has visited, so that the scheduler shares the node fairly.
     fn count_visits(&mut self, caller: Caller, visits: usize);
-    /// Returns the answer if it is there at once. Otherwise [`crate::Call::on_answer`] gets it, with the same `part`. A request whose
-    /// turn comes after the `deadline` gets `timeout`, and has no effect.
-    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer>;
-    /// Whether a request of this call waits for the scheduler.
-    fn is_queued(&self) -> bool;
-    /// Drops these requests, and returns their number. They get no answer.
-    fn withdraw(&mut self) -> usize;
-    /// Makes the node answer the waiting poll of this call now.
-    fn end_wait(&mut self);
-    fn watch_index(&self) -> WatchIndex;
+    /// Counts in the metrics that a call has reached this limit.
+    fn count_refusal(&self, limit: CapacityLimit);
+    /// Offers the first key of a read to the node's samples of frequently read keys.
+    fn note_read(&self, key: &[u8]);
     fn watch_counters(&self) -> Arc<WatchCounters>;
 
-    /// The number of changes of users and roles that this node has applied. The methods below use the same rules, which may lag.
+    // ---- users and rights: all of these use the rules that this node has applied, which may lag ----------------
+
+    /// The number of changes of users and roles that this node has applied. It is 0 if the cluster has never had a
+    /// user.
     fn access_changes(&self) -> u64;
     fn access_mode(&self) -> AccessMode;
-    /// Authentication is off, and no user has a home.
+    /// Whether a login makes no difference, because authentication is off and no user has a home.
     fn ignores_logins(&self) -> bool;
-    /// `None`: the token is unknown or has ended, or the node ignores logins.
+    /// Returns `None` if the token is unknown or has expired, or if the node ignores logins.
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
-    /// The user of the connection's certificate.
+    /// The user that the connection's certificate names.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
-    /// Succeeds if this node has each change of the users that was acknowledged before the read with this `answer`.
+    /// Takes the `answer` to a linearizable read. Succeeds if this node has applied each change of users and roles that
+    /// was acknowledged before that read.
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
-    /// The error for a call without a user, if this node may only lack the user of the connection's certificate.
+    /// The connection's certificate may name a user that this node has not applied yet. In that case, this returns an
+    /// error that tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;
-    /// `None`: the cluster has no signing key yet.
+    /// Makes a token for `caller`. Returns `None` if the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller) -> Option<String>;
+    /// Fails if the rules deny `caller` the `needs`.
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
-    /// Whether the caller has the rights, and consensus need not count or report the read.
+    /// Whether a read may run without consensus. The caller must have the rights, and no rate limit that consensus
+    /// counts.
     fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool;
 }

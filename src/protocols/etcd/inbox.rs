@@ -1,12 +1,14 @@
-//! The client's messages that the handler has not taken yet.
+//! Holds the messages that a call has received from its client, until the handler takes them. Runs inside a call.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// A queue that allocates nothing for the only message of a unary call.
+/// A first-in, first-out queue. It keeps its first message inline, so a unary call allocates nothing for its only
+/// message.
 #[derive(Default)]
 pub(crate) struct MessageQueue {
+    /// `None` only if `later` is empty too.
     first: Option<Bytes>,
     later: VecDeque<Bytes>,
 }

@@ -1,4 +1,5 @@
-//! The service Lease. These are the same leases as those of `raftkv lease`.
+//! The service Lease. A lease has a time to live (TTL), and the node deletes the lease's keys when it expires or is
+//! revoked. These are the same leases that `raftkv lease` manages. Runs on an event loop of the HTTP port.
 
 use std::time::Duration;
 
@@ -16,42 +17,45 @@ use crate::messages::etcdserverpb::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use crate::methods::request;
-use crate::state::{SlicedRead, confirm, when_applied};
+use crate::methods::take_request;
+use crate::state::{SlicedRead, await_applied, confirm_revision};
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run, wait};
+use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run_routine, wait};
 
-/// etcd raises a shorter time to live to this one.
+/// As in etcd, a shorter TTL is raised to this one.
 const TTL_MIN_S: i64 = 2;
-/// etcd refuses a longer one.
-const ASKED_TTL_MAX_S: i64 = 9_000_000_000;
+/// As in etcd, a longer TTL is refused.
+const REQUESTED_TTL_MAX_S: i64 = 9_000_000_000;
 
 fn lease_of(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
 }
 
 pub(crate) fn grant(cx: &mut Context<'_>) -> StepResult {
-    let asked: LeaseGrantRequest = request(cx)?;
+    let request: LeaseGrantRequest = take_request(cx)?;
     let granted_max_s = TTL_MAX.as_secs().cast_signed();
-    if asked.ttl > if cx.is_gateway() { granted_max_s } else { ASKED_TTL_MAX_S } {
+    let requested_max_s = if cx.is_gateway() { granted_max_s } else { REQUESTED_TTL_MAX_S };
+    if request.ttl > requested_max_s {
         return Err(CallError::of_etcd(Code::OutOfRange, "too large lease TTL"));
     }
-    // The answer tells the client what it has got.
-    let ttl_s = asked.ttl.clamp(TTL_MIN_S, granted_max_s);
+    // gRPC shortens a TTL above raftkv's maximum instead of refusing it. The response tells the client the granted TTL.
+    let ttl_s = request.ttl.clamp(TTL_MIN_S, granted_max_s);
     let ttl = Duration::from_secs(ttl_s.unsigned_abs());
     let granted = move |(revision, id), cx: &mut Context<'_>| {
         cx.finish(&LeaseGrantResponse { header: cx.header(revision), id, ttl: ttl_s, error: String::new() })
     };
-    if asked.id == 0 {
+    if request.id == 0 {
         return grant_any(ttl, granted);
     }
-    run(Instruction::Grant { id: lease_of(asked.id), ttl_ms: whole_ms(ttl) }, move |result, cx| match result.returned {
-        InstructionResult::Number(1) => granted((result.revision, asked.id), cx),
+    run_routine(Instruction::Grant { id: lease_of(request.id), ttl_ms: whole_ms(ttl) }, move |result, cx| match result
+        .returned
+    {
+        InstructionResult::Number(1) => granted((result.revision, request.id), cx),
         _ => Err(CallError::of_etcd(Code::FailedPrecondition, "lease already exists")),
     })
 }
 
-/// Goes on with the revision of the store, and the id that the cluster has chosen.
+/// Grants a lease whose id the cluster chooses. Calls `then` with the store's revision and that id.
 pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>) -> StepResult {
     ask(Request::Lease(LeaseCommand::Grant { ttl }), |answer, cx| match answer? {
         Outcome::Lease { revision, result: LeaseResult::Granted(id) } => then((revision, id.0.cast_signed()), cx),
@@ -60,16 +64,18 @@ pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>)
 }
 
 pub(crate) fn revoke(cx: &mut Context<'_>) -> StepResult {
-    let asked: LeaseRevokeRequest = request(cx)?;
-    ask(Request::Lease(LeaseCommand::End(lease_of(asked.id))), |answer, cx| match answer? {
-        Outcome::Lease { revision, .. } => {
-            when_applied(revision, cx, move |(), cx| cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }))
-        }
-        _ => Err(CallError::unexpected()),
-    })
+    let request: LeaseRevokeRequest = take_request(cx)?;
+    ask(Request::Lease(LeaseCommand::End(lease_of(request.id))), on_revoked)
 }
 
-/// All keep-alives that have come share one log entry.
+/// Responds when this node has applied the revocation, so that its serializable reads no longer show the lease's keys.
+fn on_revoked(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+    let Outcome::Lease { revision, .. } = answer? else { return Err(CallError::unexpected()) };
+    await_applied(revision, cx, move |(), cx| cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }))
+}
+
+/// Serves a stream of keep-alives. It sends all keep-alives that have arrived in one step, so that they share a log
+/// entry.
 pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
     let mut ids = Vec::new();
     while ids.len() < RUN_WRITES_MAX
@@ -78,21 +84,22 @@ pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
         ids.push(id);
     }
     if ids.is_empty() {
-        return if cx.call.input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, keep_alive) };
+        return if cx.call.has_input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, keep_alive) };
     }
     let requests = ids.iter().map(|id| Request::Lease(LeaseCommand::Keep(lease_of(*id)))).collect();
     let on_answers = |answers: Vec<Answer>, cx: &mut Context<'_>| {
         for (id, answer) in ids.into_iter().zip(answers) {
-            let (revision, ttl) = kept(answer, cx)?;
+            let (revision, ttl) = renewed_ttl(answer, cx)?;
             cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id, ttl });
         }
-        wait(WakeOn::Turn, keep_alive)
+        wait(WakeOn::NextTurn, keep_alive)
     };
     Ok(HandlerStep::AskAll(requests, Box::new(on_answers)))
 }
 
-/// The answer for a lease that has ended is no error, but has no time to live.
-fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> {
+/// The revision and the TTL for the response to a keep-alive. As in etcd, an expired lease gets a TTL of 0, and no
+/// error. So a live lease must report at least one second.
+fn renewed_ttl(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> {
     match answer {
         Ok(Outcome::Lease { revision, result: LeaseResult::Kept { ttl } }) => {
             Ok((revision, ttl.as_secs().max(1).cast_signed()))
@@ -104,26 +111,31 @@ fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> 
 }
 
 pub(crate) fn time_to_live(cx: &mut Context<'_>) -> StepResult {
-    let LeaseTimeToLiveRequest { id, keys } = request(cx)?;
-    run(Instruction::Lease { id: lease_of(id), with_keys: keys }, move |result, cx| {
-        let ended = LeaseTimeToLiveResponse { header: cx.header(result.revision), id, ttl: -1, ..Default::default() };
-        let InstructionResult::Lease { left_ms, ttl_ms, mut keys } = result.returned else { return cx.finish(&ended) };
+    let LeaseTimeToLiveRequest { id, keys } = take_request(cx)?;
+    run_routine(Instruction::Lease { id: lease_of(id), with_keys: keys }, move |result, cx| {
+        let expired = LeaseTimeToLiveResponse { header: cx.header(result.revision), id, ttl: -1, ..Default::default() };
+        let InstructionResult::Lease { left_ms, ttl_ms, mut keys } = result.returned else {
+            return cx.finish(&expired);
+        };
+        // A user with a home sees only the keys below it.
         keys.retain(|key| key.starts_with(&cx.home().0));
         keys.iter_mut().for_each(|key| cx.home().leave_key(key));
         let [ttl, granted_ttl] = [left_ms, ttl_ms].map(|ms| (ms / 1000).cast_signed());
-        cx.finish(&LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..ended })
+        cx.finish(&LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..expired })
     })
 }
 
+/// Lists the leases with one routine. If they are too many for its result, the call reads the node's own state in
+/// slices instead.
 pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
-    let LeaseLeasesRequest {} = request(cx)?;
+    let LeaseLeasesRequest {} = take_request(cx)?;
     ask(Instruction::Leases.into(), |answer, cx| match answer {
         Ok(Outcome::Routine(result)) => {
             let InstructionResult::Leases(ids) = &result.returned else { return Err(CallError::unexpected()) };
             finish_list(result.revision, ids, cx)
         }
         Ok(_) => Err(CallError::unexpected()),
-        Err(error) if error.code == ErrorCode::ResultTooLarge => confirm(list_in_slices),
+        Err(error) if error.code == ErrorCode::ResultTooLarge => confirm_revision(list_in_slices),
         Err(error) => Err(error.into()),
     })
 }
@@ -138,9 +150,11 @@ fn finish_list(revision: Revision, ids: &[LeaseId], cx: &mut Context<'_>) -> Ste
     cx.finish(&LeaseLeasesResponse { header: cx.header(revision), leases })
 }
 
-/// Lists more leases than one routine may return. It has each lease that is live from its first slice to its last one.
+/// Lists the leases in slices. The list includes each lease that exists during all slices. A lease that is granted or
+/// expires in between may be missing.
 struct LeaseListing {
     caller: Caller,
+    /// The next slice begins after this id.
     after: LeaseId,
     ids: Vec<LeaseId>,
 }

@@ -1,29 +1,38 @@
-//! The meaning of etcd's services. gRPC and the JSON gateway only carry the messages. `raftkv manual etcd` is for users.
+//! Implements etcd's services: KV, Watch, Lease, Lock, Election, Cluster, Maintenance and Auth. gRPC and the JSON
+//! gateway, both in the crate `http`, only carry the messages. `raftkv manual etcd` describes the services for users.
 //!
-//! A [`Call`] takes encoded messages, asks its [`CallHost`], and writes encoded messages. It uses no socket, thread or clock.
+//! A [`Call`] is one invocation of a method. It takes encoded requests, and writes encoded responses. It runs on an
+//! event loop of the HTTP port, and reaches the node only through [`CallHost`], which states the calling contract.
 //!
-//! **Only writes enter the log.** A read first learns a revision that is new enough, and then reads the node's own state in short
-//! slices. The history keeps that revision readable meanwhile. The reads of a transaction work in the same way, after its
-//! writes. So no read is too large for consensus, and a follower shares one ReadIndex request among many reads.
+//! **Handlers return steps.** Each method has a *handler*, which must never block the loop. When a handler needs to
+//! wait, it returns a `HandlerStep` that names the event, and the function to call after it. `step` explains this with
+//! an example.
 //!
-//! **Each request and each read names the call's user.** Consensus judges the requests. The host shows its state only to a handler
-//! that names its [`ReadNeeds`]. A handler puts the user's home before each key, and takes it off each key of an answer.
+//! **Only writes enter the log.** A read first learns which revision is new enough. It then reads the node's own state
+//! in short *slices*, and releases the lock of the state between them. All slices read the same revision from the
+//! history. The reads of a transaction work in the same way, after its writes. So a read of any size never holds up
+//! consensus, and on a follower, many reads share one ReadIndex request.
 //!
-//! **Handlers return steps.** A handler never waits. It returns a `HandlerStep` with the closure that goes on after the event.
+//! **Each request and each read carries the call's user.** Consensus checks the rights for a request. For a read of the
+//! node's own state, the handler must name its [`ReadNeeds`], and the host checks them. A user may have a *home*, which
+//! is a key prefix that the user never sees. Handlers add it to each key of a request, and remove it from each key of a
+//! response.
 //!
 //! | file | content |
 //! |---|---|
-//! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
+//! | `host` | the calling contract, and the node as a call sees it |
+//! | `call`, `step` | runs the steps of a call; the kinds of steps |
+//! | `methods` | the table of methods, and the checks before each handler |
+//! | `inbox`, `pending` | the client's unread messages; the requests that wait for the node's answer |
 //! | `retries` | how long a call waits for a leader, and which requests it repeats |
-//! | `host`, `inbox` | the node, as a call sees it; the client's unread messages |
-//! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
-//! | `status`, `encoding`, `answer` | errors; the frequent parts of answers; messages that are written in pieces |
-//! | `state` | waits for a state that is new enough |
+//! | `state` | waits until the node's state is new enough, and reads it in slices |
+//! | `status`, `encoding`, `answer` | errors; fast encoders for frequent responses; large responses |
+//! | `messages`, `schema` | the generated code for the files in `proto`; their descriptors |
 //! | `access`, `auth` | the user of a call, and the rights of its reads; the service Auth |
 //! | `range`, `txn`, `compaction` | the service KV |
 //! | `watch`, `lease` | the services Watch and Lease |
 //! | `queue`, `election` | the services Lock and Election |
-//! | `cluster`, `maintenance`, `snapshot` | the services for operators, and the probe |
+//! | `cluster`, `maintenance`, `snapshot` | the services for operators, and gRPC's health check |
 //! | `reflection` | gRPC's reflection |
 
 mod access;
@@ -40,6 +49,7 @@ mod lease;
 mod maintenance;
 pub mod messages;
 mod methods;
+mod pending;
 mod queue;
 mod range;
 mod reflection;

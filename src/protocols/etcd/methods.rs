@@ -1,4 +1,14 @@
-//! The table of methods, and the steps that come before each handler.
+//! The table of etcd's methods, and the steps that come before each handler. Runs on an event loop of the HTTP port.
+//!
+//! Each row gives a method's paths, its shape, its checks and its handler. A call starts in [`begin`], and takes these
+//! steps. Each step may wait for the node, but usually does not.
+//!
+//! | step | function | skipped if |
+//! |---|---|---|
+//! | 1. find the call's user | [`identify`] | the row says `Open`, or the cluster has no users and the call no token |
+//! | 2. demand a login | [`require_login`] | step 1 is skipped, or the row does not say `Login` |
+//! | 3. check the row's precondition | [`prepare_store`] | |
+//! | 4. run the handler | the row's `handler` | |
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,16 +28,17 @@ const _: () = assert!(REQUEST_BYTES_MAX <= VALUE_BYTES_MAX);
 /// How many messages a call has in each direction, and how long it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallShape {
+    /// One request and one response.
     Unary,
-    /// One answer, after a wait for other clients.
-    Queued,
-    /// One request, and answers until they are complete.
+    /// Like `Unary`, but the response waits for other clients: Lock and Campaign.
+    Blocking,
+    /// One request, and a finite stream of responses: RangeStream and Snapshot.
     Download,
-    /// One request, and answers until the client leaves.
+    /// One request, and a stream of responses until the client leaves: Observe, for example.
     Subscription,
-    /// Each request gets one answer.
+    /// A stream of requests, each with one response: LeaseKeepAlive and reflection.
     Dialogue,
-    /// Requests and answers at any time, until the client leaves.
+    /// Requests and responses at any time, until the client leaves.
     Watch,
 }
 
@@ -37,59 +48,64 @@ impl CallShape {
     }
 
     pub fn has_output_stream(self) -> bool {
-        !matches!(self, CallShape::Unary | CallShape::Queued)
+        !matches!(self, CallShape::Unary | CallShape::Blocking)
     }
 
-    /// Whether the node may leave the call without an answer for any time.
+    /// Whether the client may have to wait indefinitely for the next response.
     pub fn is_endless(self) -> bool {
-        matches!(self, CallShape::Queued | CallShape::Subscription | CallShape::Watch)
+        matches!(self, CallShape::Blocking | CallShape::Subscription | CallShape::Watch)
     }
 }
 
 /// The condition that must hold before the handler runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Precondition {
-    /// The store has a revision. If the client requires a leader, the node knows one.
+    /// The store has reached revision 1. If the client requires a leader, the node knows one.
     Store,
-    /// The node knows its revision for the header. The store has a revision if there is a leader who can give it one.
+    /// The node knows its revision, for the response's header. Without a leader, that revision may still be 0.
     Header,
     Nothing,
-    /// The caller need not even have a certificate.
+    /// Like `Nothing`, and the port serves the method even to a client without the required certificate.
     NoCertificate,
 }
 
-/// The login that a call needs before its handler runs. The node also authorizes each request and each read of the handler.
+/// How a call checks its login before the handler runs. The node also authorizes each request and each read of the
+/// handler.
 #[derive(Clone, Copy)]
 enum LoginCheck {
-    /// The call has no user yet, so a token that has ended does no harm.
+    /// The call does not look for its user. So it also works with an expired token.
     Open,
-    /// The handler's first request or read refuses an unauthenticated client.
+    /// The call finds its user. If it has none and needs one, the handler's first request or read fails.
     Handler,
+    /// The call finds its user, and demands a login itself. The handler may answer without any request or read.
     Login,
 }
+
+/// The first step of a method's own work.
+type Handler = fn(&mut Context<'_>) -> StepResult;
 
 struct MethodRow {
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     gateway: &'static [&'static str],
     shape: CallShape,
-    needs: Precondition,
+    precondition: Precondition,
     login_check: LoginCheck,
-    handler: fn(&mut Context<'_>) -> StepResult,
+    handler: Handler,
 }
 
 const fn row(
     path: &'static str,
     gateway: &'static [&'static str],
     shape: CallShape,
-    needs: Precondition,
+    precondition: Precondition,
     login_check: LoginCheck,
-    handler: fn(&mut Context<'_>) -> StepResult,
+    handler: Handler,
 ) -> MethodRow {
-    MethodRow { path, gateway, shape, needs, login_check, handler }
+    MethodRow { path, gateway, shape, precondition, login_check, handler }
 }
 
-/// The most frequent methods come first.
+/// A lookup searches the table from the top, so the most frequent methods come first.
 #[rustfmt::skip]
 const METHODS: &[MethodRow] = {
     use {LoginCheck::*, Precondition::*, CallShape::*};
@@ -106,15 +122,16 @@ const METHODS: &[MethodRow] = {
         row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Unary, Store, Handler, lease::revoke),
         row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Unary, Store, Handler, lease::time_to_live),
         row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Unary, Store, Handler, lease::list),
-        row("/v3lockpb.Lock/Lock", &["lock/lock"], Queued, Store, Handler, queue::lock),
+        row("/v3lockpb.Lock/Lock", &["lock/lock"], Blocking, Store, Handler, queue::lock),
         row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Unary, Store, Handler, queue::unlock),
-        row("/v3electionpb.Election/Campaign", &["election/campaign"], Queued, Store, Handler, election::campaign),
+        row("/v3electionpb.Election/Campaign", &["election/campaign"], Blocking, Store, Handler, election::campaign),
         row("/v3electionpb.Election/Proclaim", &["election/proclaim"], Unary, Store, Handler, election::proclaim),
         row("/v3electionpb.Election/Leader", &["election/leader"], Unary, Store, Handler, election::leader),
         row("/v3electionpb.Election/Observe", &["election/observe"], Subscription, Store, Handler, election::observe),
         row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, Handler, election::resign),
         row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, Login, cluster::list),
-        // The released gateway changes no members, and operators may have opened it to more clients for that reason.
+        // These methods have no path in the gateway. Released versions of the gateway could not change the members, so
+        // operators may have opened it to clients that must not do so.
         row("/etcdserverpb.Cluster/MemberAdd", &[], Unary, Nothing, Handler, cluster::add),
         row("/etcdserverpb.Cluster/MemberUpdate", &[], Unary, Nothing, Handler, cluster::update),
         row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
@@ -125,7 +142,7 @@ const METHODS: &[MethodRow] = {
         row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, Header, Login, maintenance::defragment),
         row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, Header, Login, maintenance::hash),
         row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, Header, Login, maintenance::hash_kv),
-        // The handler waits for a leader before it looks for its user and its store.
+        // This handler does steps 1 and 3 itself, after it has waited for a leader.
         row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Nothing, Open, snapshot::snapshot),
         row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, Header, Handler, auth::status),
         row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, Open, auth::authenticate),
@@ -151,10 +168,11 @@ const METHODS: &[MethodRow] = {
     ]
 };
 
-/// The beginnings of the paths of etcd's other methods, each with raftkv's own way.
-const OTHER_WAYS: [(&str, &str); 1] =
+/// The path prefixes of methods that raftkv lacks, each with a hint for the error message.
+const ALTERNATIVES: [(&str, &str); 1] =
     [("/etcdserverpb.Maintenance/Downgrade", "raftkv backup and raftkv restore take the data to an older version")];
 
+/// A row in the table of methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Method(usize);
 
@@ -162,29 +180,29 @@ impl Method {
     pub const PUT: Method = Method(0);
     pub const RANGE: Method = Method(1);
 
-    /// The method with this path of gRPC.
+    /// Finds the method for a path of gRPC.
     pub fn at(path: &[u8]) -> Result<Method, CallError> {
         METHODS.iter().position(|row| row.path.as_bytes() == path).map(Method).ok_or_else(|| {
-            let other_way = OTHER_WAYS.iter().find(|(start, _)| path.starts_with(start.as_bytes()));
-            Method::unknown(other_way.map_or("see raftkv manual etcd", |(_, way)| way))
+            let alternative = ALTERNATIVES.iter().find(|(start, _)| path.starts_with(start.as_bytes()));
+            Method::unknown(alternative.map_or("see raftkv manual etcd", |(_, hint)| hint))
         })
     }
 
-    /// The method with this path of the gateway, after `/v3/`.
+    /// Finds the method for a path of the gateway. `path` is the part after `/v3/`.
     pub fn in_gateway(path: &str) -> Result<Method, CallError> {
         let found = METHODS.iter().position(|row| row.gateway.contains(&path));
         found.map(Method).ok_or_else(|| Method::unknown("see raftkv manual etcd"))
     }
 
-    fn unknown(way_out: &str) -> CallError {
-        CallError::new(Code::Unimplemented, format!("raftkv does not have this method; {way_out}"))
+    fn unknown(hint: &str) -> CallError {
+        CallError::new(Code::Unimplemented, format!("raftkv does not have this method; {hint}"))
     }
 
     pub fn all() -> impl Iterator<Item = Method> {
         (0..METHODS.len()).map(Method)
     }
 
-    /// Its place in [`Method::all`].
+    /// The method's position in [`Method::all`].
     #[inline]
     pub fn index(self) -> usize {
         self.0
@@ -198,7 +216,7 @@ impl Method {
         METHODS[self.0].path
     }
 
-    /// Its path in the gateway, after `/v3/`.
+    /// The method's path in the gateway, after `/v3/`.
     pub fn gateway_path(self) -> Option<&'static str> {
         METHODS[self.0].gateway.first().copied()
     }
@@ -208,9 +226,9 @@ impl Method {
         METHODS[self.0].shape
     }
 
-    /// In etcd, the services Lock and Election are clients of the others, and lose the codes of their errors. The codes after
-    /// which a client tries again stay.
-    pub(crate) fn report(self, status: CallError) -> CallError {
+    /// Changes an error's code as etcd does. etcd implements Lock and Election as clients of its other services, and
+    /// their errors arrive with the code UNKNOWN. The codes after which a client tries again stay unchanged here.
+    pub(crate) fn adapt_code(self, status: CallError) -> CallError {
         let loses_code =
             self.path().starts_with("/v3") && matches!(status.code, Code::InvalidArgument | Code::NotFound);
         if loses_code { CallError { code: Code::Unknown, ..status } } else { status }
@@ -218,14 +236,14 @@ impl Method {
 
     #[inline]
     pub fn needs_certificate(self) -> bool {
-        METHODS[self.0].needs != Precondition::NoCertificate
+        METHODS[self.0].precondition != Precondition::NoCertificate
     }
 }
 
 /// The first step of each call.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     let row = &METHODS[method.0];
-    let prepare = move |(), cx: &mut Context<'_>| prepare_store(row.needs, row.handler, cx);
+    let prepare = move |(), cx: &mut Context<'_>| prepare_store(row.precondition, row.handler, cx);
     match row.login_check {
         LoginCheck::Open => prepare((), cx),
         _ if cx.call.token.is_none() && !cx.has_users() => prepare((), cx),
@@ -234,56 +252,65 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     }
 }
 
-/// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
-pub(crate) fn prepare_store(
-    needs: Precondition,
-    handler: fn(&mut Context<'_>) -> StepResult,
-    cx: &mut Context<'_>,
-) -> StepResult {
+/// Checks the `precondition`, and calls the `handler`.
+///
+/// A new store of raftkv is at revision 0, but etcd's clients expect at least 1. So the first call of a cluster moves
+/// the store to revision 1. A node that has just started does the same, and learns the real revision from the result.
+pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &mut Context<'_>) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
-    if !has_leader && needs == Precondition::Store && cx.node.is_removed() {
+    if !has_leader && precondition == Precondition::Store && cx.node.is_removed() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
     }
-    if needs == Precondition::Store && cx.call.options.requires_leader && !has_leader {
+    if precondition == Precondition::Store && cx.call.options.requires_leader && !has_leader {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
-    let needs_store = needs == Precondition::Store || needs == Precondition::Header;
-    if !needs_store || cx.node.known_revision() > Revision::ZERO {
+    let needs_revision = matches!(precondition, Precondition::Store | Precondition::Header);
+    if !needs_revision || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
-    let own = cx.node.intact_revision();
-    if let Some(revision) = own.filter(|revision| *revision > Revision::ZERO) {
+    begin_revisions(precondition, has_leader, handler, cx)
+}
+
+/// No call of this port has seen a revision yet. Takes the revision from the node's own state, or else asks the leader.
+#[cold]
+fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handler, cx: &mut Context<'_>) -> StepResult {
+    let own_revision = cx.node.intact_revision();
+    if let Some(revision) = own_revision.filter(|revision| *revision > Revision::ZERO) {
         cx.node.note_revision(revision);
         return handler(cx);
     }
-    if needs == Precondition::Header && !has_leader {
+    let is_readable = own_revision.is_some();
+    if precondition == Precondition::Header && !has_leader {
         let unknown = "this node does not know its revision before it has caught up with a leader";
-        return if own.is_some() { handler(cx) } else { Err(CallError::of(ErrorCode::NoLeader, unknown)) };
+        return if is_readable { handler(cx) } else { Err(CallError::of(ErrorCode::NoLeader, unknown)) };
     }
     ask(Instruction::BeginRevisions.into(), move |answer, cx| match answer {
-        Err(error) if error.code == ErrorCode::UpgradeNeeded => ask(empty_revision().into(), move |_, cx| handler(cx)),
-        // The call goes on even if a full cluster refuses the write.
-        Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
-        Err(error) if needs == Precondition::Store || (own.is_none() && error.code == ErrorCode::NoLeader) => {
-            Err(error.into())
-        }
         Ok(Outcome::Routine(result)) => {
             cx.node.note_revision(result.revision);
             handler(cx)
         }
+        Err(error) if error.code == ErrorCode::UpgradeNeeded => write_empty_revision(handler),
+        // A full cluster refuses this write, but must still serve reads and deletes.
+        Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
+        Err(error) if precondition == Precondition::Store => Err(error.into()),
+        Err(error) if error.code == ErrorCode::NoLeader && !is_readable => Err(error.into()),
+        // A method that needs only a header can do with revision 0.
         _ => handler(cx),
     })
 }
 
-/// Makes a revision that changes no key, in a cluster with older members.
-fn empty_revision() -> Transaction {
+/// Members of an older version don't know `BeginRevisions`. A transaction that puts and deletes one key has the same
+/// effect.
+fn write_empty_revision(handler: Handler) -> StepResult {
     const KEY: &str = "\0revision";
-    Transaction::new().when(Condition::absent(KEY)).then(Action::put(KEY, "")).then(Action::delete(KEY))
+    let transaction =
+        Transaction::new().when(Condition::absent(KEY)).then(Action::put(KEY, "")).then(Action::delete(KEY));
+    ask(transaction.into(), move |_, cx| handler(cx))
 }
 
-/// The bytes of the only request of a call.
+/// Takes the only request of a call from its inbox, and checks its size.
 #[inline]
-pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
+pub(crate) fn take_only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
     let message = cx.call.inbox.pop_front().ok_or_else(|| CallError::new(Code::Internal, "the call has no request"))?;
     if message.len() > REQUEST_BYTES_MAX {
         let cause = format!("the request has {} bytes, the limit is {REQUEST_BYTES_MAX}", message.len());
@@ -292,7 +319,7 @@ pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
     Ok(message)
 }
 
-/// The only request of a call.
-pub(crate) fn request<M: Message + Default>(cx: &mut Context<'_>) -> Result<M, CallError> {
-    decode(only_message(cx)?)
+/// Takes the only request of a call from its inbox, and decodes it.
+pub(crate) fn take_request<M: Message + Default>(cx: &mut Context<'_>) -> Result<M, CallError> {
+    decode(take_only_message(cx)?)
 }

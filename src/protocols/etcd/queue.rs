@@ -1,7 +1,10 @@
-//! The queue of a lock or an election, and the service Lock.
+//! The service Lock, and the queue of contenders that Lock and Election share. Runs on an event loop of the HTTP port.
 //!
-//! The keys are those of etcd's own recipe, so `etcdctl lock` and these calls exclude each other. Each waiter puts the key
-//! `NAME/LEASE`, and waits until the key that was created last before its own is gone. So a release wakes one waiter.
+//! Each contender puts the key `NAME/LEASE`. The key with the lowest create revision holds the lock. Every other
+//! contender watches only its *predecessor*, the key that was created last before its own. So a release wakes one
+//! contender, and not all of them.
+//!
+//! etcd's client library uses the same keys. So `etcdctl lock` and these calls exclude each other.
 
 use std::time::Duration;
 
@@ -12,23 +15,24 @@ use raftkv_api::{
 };
 use raftkv_base::Revision;
 use raftkv_base::limits::POLL_WAIT_MAX;
+use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::answer::LeasedRecord;
 use crate::lease::grant_any;
 use crate::messages::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::methods::request;
+use crate::methods::take_request;
 use crate::range::read::RangeRead;
 use crate::range::require_key;
-use crate::state::{SlicedRead, await_change, confirm, read_once};
+use crate::state::{SlicedRead, await_change, confirm_revision, read_once};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, routine_result, run, wait};
+use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, routine_result, run_routine, wait};
 use crate::txn::expiry_of_lease;
 
-/// The time to live of the lease for a caller that names none, as in etcd.
+/// If a client names no lease, the call grants one with this TTL, as etcd does.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 
-/// A key in a queue.
+/// The key of one contender. It begins with the user's home.
 #[derive(Clone)]
 pub(crate) struct QueueEntry {
     pub key: Bytes,
@@ -37,12 +41,13 @@ pub(crate) struct QueueEntry {
 }
 
 impl QueueEntry {
-    /// Runs `write` if the key still exists with the same create revision.
+    /// An instruction that runs `write` only if this entry still exists. A key that was deleted and put again is
+    /// another entry.
     pub fn if_held(&self, write: Instruction) -> Instruction {
         Instruction::when(vec![is_created_at(&self.key, self.created)], vec![write])
     }
 
-    pub fn leave(&self) -> Instruction {
+    pub fn delete_if_held(&self) -> Instruction {
         self.if_held(Instruction::Delete(self.key.clone()))
     }
 }
@@ -52,16 +57,19 @@ fn is_created_at(key: &[u8], revision: Revision) -> RoutineCondition {
     RoutineCondition::Each { range: KeyRange::key(key), how: Comparison::Equal, attribute }
 }
 
-pub(crate) fn has_held(result: &RoutineResult) -> bool {
+/// Whether the routine from [`QueueEntry::if_held`] has run its write.
+pub(crate) fn condition_has_held(result: &RoutineResult) -> bool {
     matches!(result.returned, InstructionResult::Branch { held: true, .. })
 }
 
-pub(crate) fn keys_of(name: &[u8]) -> KeyRange {
+/// The keys of all contenders for the lock or election `name`.
+pub(crate) fn queue_keys(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat())
 }
 
-/// Goes on with the first or last key of a queue among those created `before`, and with the revision of that read.
-pub(crate) fn find(
+/// Runs a read from [`RangeRead::by_creation`]. Calls `then` with the key that it has found, and with the revision of
+/// the read. If the node trims that revision between two slices, the read starts again.
+pub(crate) fn find_entry(
     read: RangeRead,
     needed: Revision,
     cx: &mut Context<'_>,
@@ -70,24 +78,36 @@ pub(crate) fn find(
     let fresh = read.restarted();
     read.run(needed, cx, move |read, cx| match read {
         Ok(mut read) => then((read.take_pairs().pop_front(), read.store_revision()), cx),
-        Err(status) if status.is_compacted() => wait(WakeOn::Pause, move |cx| find(fresh, needed, cx, then)),
+        Err(status) if status.is_compacted() => wait(WakeOn::Pause, move |cx| find_entry(fresh, needed, cx, then)),
         Err(status) => Err(status),
     })
 }
 
-/// A caller that waits until its key is the first in the queue.
+/// A call that waits until its key is the first in the queue. Each step is a function:
+///
+/// | step | waits for | next step |
+/// |---|---|---|
+/// | `join` | a lease, if the client names none | `put_key` |
+/// | `put_key` | the result of the put | `read_own_key` |
+/// | `read_own_key` | this node to apply the put | `find_predecessor`; loses if the key is gone |
+/// | `find_predecessor` | a read of the queue | `watch_predecessor`; `confirm_first` if there is none |
+/// | `watch_predecessor` | a change of that key | `check_predecessor` |
+/// | `check_predecessor` | a read of that key | `watch_predecessor`; `find_predecessor` if the key is gone |
+/// | `confirm_first` | a confirmation | `check_own_key` |
+/// | `check_own_key` | a read of the own key | wins; loses if the key is gone |
 pub(crate) struct Contender {
+    /// The keys of the whole queue.
     keys: KeyRange,
     value: Bytes,
-    place: QueueEntry,
-    /// The revision at which this call has put the key.
+    entry: QueueEntry,
+    /// The revision at which this call has put its key.
     put_at: Revision,
-    /// Gets the place and the revision at which it leads. `None`: its lease has ended before.
+    /// Gets the entry, and a revision at which it is the first. It gets `None` if the key is gone, usually with its
+    /// lease.
     then: Then<Option<(QueueEntry, Revision)>>,
 }
 
 impl Contender {
-    /// The place has its whole key, with the caller's home.
     pub fn join(
         mut name: Bytes,
         lease: i64,
@@ -97,31 +117,88 @@ impl Contender {
     ) -> StepResult {
         cx.home().enter_key(&mut name);
         let with_lease = move |lease: i64, cx: &Context<'_>| {
-            let sign = if lease < 0 { "-" } else { "" };
-            let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
-            let place = QueueEntry { key, created: Revision::ZERO, lease };
-            Contender { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key(cx)
+            let entry = QueueEntry { key: contender_key(&name, lease), created: Revision::ZERO, lease };
+            Contender { keys: queue_keys(&name), value, entry, put_at: Revision::ZERO, then: Box::new(then) }
+                .put_key(cx)
         };
         if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), cx| with_lease(lease, cx)) } else { with_lease(lease, cx) }
     }
 
-    /// A caller that asks again with the same lease keeps its place. It puts the key again, so that the late cancel of an earlier
-    /// call can't take the lock away.
-    fn put_key(mut self, cx: &Context<'_>) -> StepResult {
-        let key = self.place.key.clone();
-        let put =
-            Instruction::Put { key: key.clone(), value: self.value.clone(), end: expiry_of_lease(self.place.lease) };
-        let may_read_queue = (!cx.caller().is_anonymous()).then(|| Instruction::RequireRead(self.keys.clone()));
-        // Nothing may wait between the result and `if_canceled`, or a deadline would leave the key behind.
-        ask(Instruction::all([put].into_iter().chain(may_read_queue).collect()).into(), |answer, cx| {
-            let result = routine_result(answer)?;
-            self.put_at = result.revision;
-            // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
-            cx.call.if_canceled = Some(Box::new(self.withdrawal(result.revision)));
-            let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
-            read_once(result.revision, self.needs(), cx, look, move |created, cx| {
-                self.on_placed(created, result.revision, cx)
-            })
+    /// A client that calls again with the same lease has the same key, and so keeps its position. The call still puts
+    /// that key again. Otherwise a late clean-up of the client's earlier call could delete the key, and take the lock
+    /// away.
+    fn put_key(self, cx: &Context<'_>) -> StepResult {
+        let key = self.entry.key.clone();
+        let mut instructions =
+            vec![Instruction::Put { key, value: self.value.clone(), end: expiry_of_lease(self.entry.lease) }];
+        if !cx.caller().is_anonymous() {
+            instructions.push(Instruction::RequireRead(self.keys.clone()));
+        }
+        // Don't use `run_routine`, which may wait after the result. A deadline during that wait would leave the key
+        // behind, because the call has no clean-up request yet.
+        ask(Instruction::all(instructions).into(), |answer, cx| self.read_own_key(routine_result(answer)?.revision, cx))
+    }
+
+    /// Finds the create revision of the key. It is older than the put if an earlier call has created the key.
+    fn read_own_key(mut self, put_at: Revision, cx: &mut Context<'_>) -> StepResult {
+        self.put_at = put_at;
+        // For now, the clean-up deletes the key only if this put has created it. An older key may hold the lock, and a
+        // holder that calls again must keep it.
+        cx.call.clean_up = Some(Box::new(self.clean_up_request(put_at)));
+        let key = self.entry.key.clone();
+        let read = move |view: View<'_>| view.get(&key).map(Record::create_revision);
+        read_once(put_at, self.needs(), cx, read, move |created, cx| {
+            let Some(created) = created else { return (self.then)(None, cx) };
+            self.entry.created = created;
+            self.find_predecessor(put_at.max(created), cx)
+        })
+    }
+
+    fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+        let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.entry.created));
+        find_entry(read, needed, cx, |(predecessor, revision), cx| match predecessor {
+            Some(LeasedRecord { record, .. }) => {
+                // The key does not hold the lock, so from now on the clean-up may delete an older key too.
+                cx.call.clean_up = Some(Box::new(self.clean_up_request(self.entry.created)));
+                self.watch_predecessor(record, revision)
+            }
+            None => self.confirm_first(),
+        })
+    }
+
+    /// Waits for a change of `predecessor` after `revision`, at which that key still existed.
+    fn watch_predecessor(self, predecessor: Record, revision: Revision) -> StepResult {
+        await_change(KeyRange::key(predecessor.key()), revision.next(), POLL_WAIT_MAX, move |_, cx| {
+            self.check_predecessor(predecessor, revision, cx)
+        })
+    }
+
+    /// The predecessor may be gone because it has given up, and not because it has released the lock. So the call then
+    /// looks for a further predecessor.
+    fn check_predecessor(self, predecessor: Record, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+        let read = move |view: View<'_>| {
+            let is_same_entry = |current: &&Record| current.create_revision() == predecessor.create_revision();
+            (view.get(predecessor.key()).filter(is_same_entry).cloned(), view.revision())
+        };
+        read_once(needed, self.needs(), cx, read, |(predecessor, revision), cx| match predecessor {
+            Some(predecessor) => self.watch_predecessor(predecessor, revision),
+            None => self.find_predecessor(revision, cx),
+        })
+    }
+
+    /// No older key is left. But the call's own lease may have expired meanwhile, and this node may not know that yet.
+    /// So the call checks its key with a linearizable read.
+    fn confirm_first(self) -> StepResult {
+        confirm_revision(|confirmed, cx| self.check_own_key(confirmed, cx))
+    }
+
+    fn check_own_key(self, confirmed: Revision, cx: &mut Context<'_>) -> StepResult {
+        let QueueEntry { key, created, .. } = self.entry.clone();
+        let read = move |view: View<'_>| {
+            view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
+        };
+        read_once(confirmed, self.needs(), cx, read, |revision, cx| {
+            (self.then)(revision.map(|revision| (self.entry, revision)), cx)
         })
     }
 
@@ -129,67 +206,34 @@ impl Contender {
         ReadNeeds::Range(self.keys.clone())
     }
 
-    /// Deletes the key if it has this create revision, and if no later call has put it.
-    fn withdrawal(&self, created: Revision) -> Request {
-        let key = &self.place.key;
+    /// A request that deletes the key if it has the create revision `created`, and if no later call has put it again.
+    fn clean_up_request(&self, created: Revision) -> Request {
+        let key = &self.entry.key;
         let is_own = RoutineCondition::Unchanged { key: key.clone(), since: self.put_at };
         Instruction::when(vec![is_created_at(key, created), is_own], vec![Instruction::Delete(key.clone())]).into()
     }
+}
 
-    fn on_placed(mut self, created: Option<Revision>, revision: Revision, cx: &mut Context<'_>) -> StepResult {
-        let Some(created) = created else { return (self.then)(None, cx) };
-        self.place.created = created;
-        self.find_predecessor(revision.max(created), cx)
-    }
-
-    fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
-        let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
-        find(read, needed, cx, |(predecessor, revision), cx| match predecessor {
-            Some(LeasedRecord { record, .. }) => {
-                cx.call.if_canceled = Some(Box::new(self.withdrawal(self.place.created)));
-                self.await_end_of(record, revision)
-            }
-            None => confirm(|confirmed, cx| self.check_place(confirmed, cx)),
-        })
-    }
-
-    /// `predecessor` has existed at `revision`.
-    fn await_end_of(self, predecessor: Record, revision: Revision) -> StepResult {
-        await_change(KeyRange::key(predecessor.key()), revision.next(), POLL_WAIT_MAX, move |_, cx| {
-            let look = move |view: raftkv_kv::View<'_>| {
-                let is_same = |now: &&Record| now.create_revision() == predecessor.create_revision();
-                (view.get(predecessor.key()).filter(is_same).cloned(), view.revision())
-            };
-            read_once(revision, self.needs(), cx, look, |(predecessor, revision), cx| match predecessor {
-                Some(predecessor) => self.await_end_of(predecessor, revision),
-                None => self.find_predecessor(revision, cx),
-            })
-        })
-    }
-
-    fn check_place(self, confirmed: Revision, cx: &mut Context<'_>) -> StepResult {
-        let QueueEntry { key, created, .. } = self.place.clone();
-        let look = move |view: raftkv_kv::View<'_>| {
-            view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
-        };
-        read_once(confirmed, self.needs(), cx, look, |revision, cx| {
-            (self.then)(revision.map(|revision| (self.place, revision)), cx)
-        })
-    }
+/// `NAME/LEASE`, with the lease's id in hexadecimal. A negative id has a minus sign, as in Go.
+fn contender_key(name: &[u8], lease: i64) -> Bytes {
+    let sign = if lease < 0 { "-" } else { "" };
+    [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
 pub(crate) fn lock(cx: &mut Context<'_>) -> StepResult {
-    let LockRequest { name, lease } = request(cx)?;
+    let LockRequest { name, lease } = take_request(cx)?;
     Contender::join(name, lease, Bytes::new(), cx, |won, cx| {
-        let (mut place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
-        cx.home().leave_key(&mut place.key);
-        cx.finish(&LockResponse { header: cx.header(revision), key: place.key })
+        let (mut entry, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
+        cx.home().leave_key(&mut entry.key);
+        cx.finish(&LockResponse { header: cx.header(revision), key: entry.key })
     })
 }
 
 pub(crate) fn unlock(cx: &mut Context<'_>) -> StepResult {
-    let UnlockRequest { mut key } = request(cx)?;
+    let UnlockRequest { mut key } = take_request(cx)?;
     require_key(&key)?;
     cx.home().enter_key(&mut key);
-    run(Instruction::Delete(key), |result, cx| cx.finish(&UnlockResponse { header: cx.header(result.revision) }))
+    run_routine(Instruction::Delete(key), |result, cx| {
+        cx.finish(&UnlockResponse { header: cx.header(result.revision) })
+    })
 }

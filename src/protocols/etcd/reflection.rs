@@ -1,4 +1,5 @@
-//! gRPC's reflection, which lets tools such as grpcurl work without the files in `proto`.
+//! gRPC's reflection service. It sends the descriptors from `schema`, so that tools such as grpcurl work without the
+//! files in `proto`. Runs on an event loop of the HTTP port, and sends no request to the node.
 
 use bytes::Bytes;
 
@@ -12,25 +13,27 @@ use crate::schema::{FileDescriptor, SCHEMA};
 use crate::status::Code;
 use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
+/// Answers one request of the stream in each step.
 pub(crate) fn serve(cx: &mut Context<'_>) -> StepResult {
-    let Some(asked) = cx.next_message::<ServerReflectionRequest>()? else {
-        return if cx.call.input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, serve) };
+    let Some(request) = cx.next_message::<ServerReflectionRequest>()? else {
+        return if cx.call.has_input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, serve) };
     };
     let not_found = || {
         let error_message = "the served files have nothing with this name".to_string();
         MessageResponse::ErrorResponse(ErrorResponse { error_code: Code::NotFound as i32, error_message })
     };
-    let message_response = Some(asked.message_request.as_ref().and_then(answer).unwrap_or_else(not_found));
+    let message_response = Some(request.message_request.as_ref().and_then(look_up).unwrap_or_else(not_found));
     cx.send(&ServerReflectionResponse {
-        valid_host: asked.host.clone(),
-        original_request: Some(asked),
+        valid_host: request.host.clone(),
+        original_request: Some(request),
         message_response,
     });
-    wait(WakeOn::Turn, serve)
+    wait(WakeOn::NextTurn, serve)
 }
 
-fn answer(asked: &MessageRequest) -> Option<MessageResponse> {
-    match asked {
+/// Returns `None` if no served file has the requested name.
+fn look_up(request: &MessageRequest) -> Option<MessageResponse> {
+    match request {
         MessageRequest::ListServices(_) => {
             let names = |(file, _): &'static (FileDescriptor, Bytes)| {
                 file.services
@@ -51,7 +54,7 @@ fn answer(asked: &MessageRequest) -> Option<MessageResponse> {
     }
 }
 
-/// Whether `symbol` names a service, a message or an enum of `file`, or something within one.
+/// Whether `symbol` is the full name of a service, message or enum in `file`, or of a member of one.
 fn defines(file: &FileDescriptor, symbol: &str) -> bool {
     let Some(local) = symbol.strip_prefix(&file.package).and_then(|rest| rest.strip_prefix('.')) else { return false };
     let outermost = local.split('.').next().unwrap_or(local);
@@ -60,9 +63,10 @@ fn defines(file: &FileDescriptor, symbol: &str) -> bool {
     services.chain(types).any(|name| name == outermost)
 }
 
+/// Returns the first file for which `is_wanted` holds, and all files that it imports directly or indirectly.
 fn file_with_imports(is_wanted: impl Fn(&FileDescriptor) -> bool) -> Option<MessageResponse> {
     let mut files = vec![SCHEMA.files.iter().find(|(file, _)| is_wanted(file))?];
-    // Each file comes after its imports in the schema.
+    // The schema lists each file after its imports. So one pass from the end also finds the imports of imports.
     for known in SCHEMA.files.iter().rev() {
         if files.iter().any(|(file, _)| file.imports.contains(&known.0.name)) {
             files.push(known);

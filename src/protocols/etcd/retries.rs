@@ -1,13 +1,15 @@
-//! How long a call waits for a leader, and which failed requests it repeats meanwhile.
+//! Decides which failed requests a call sends again, and for how long. Runs inside a call, on an event loop of the HTTP
+//! port.
 //!
-//! etcd's clients repeat no write, and nothing after `too many requests`. A broken stream may cost them a watch or a lock.
+//! The node must hide short failures, such as an election, from etcd's clients. These clients repeat no write, and no
+//! call that has failed with `too many requests`. A stream that ends with an error may cost them a watch or a lock.
 //!
-//! | error | the call repeats the request |
+//! | the node's error | the call sends the request again |
 //! |---|---|
-//! | `no_leader`, `not_leader` | unless its client requires a leader; a stream of such a client outlasts an election too |
-//! | `busy` | in gRPC |
-//! | `timeout` | unless it is unary |
-//! | `outcome_unknown` | if it is a keep-alive, which may apply twice |
+//! | `no_leader`, `not_leader` | if the client does not require a leader; otherwise only a non-unary call does, during an election |
+//! | `busy` | in gRPC, but not in the gateway |
+//! | `timeout` | if the call is not unary |
+//! | `outcome_unknown` | if the request is a keep-alive, because that may apply twice |
 
 use std::time::Duration;
 
@@ -17,15 +19,16 @@ use crate::call::{CallOptions, Dialect};
 use crate::host::CallHost;
 use crate::methods::CallShape;
 
-/// etcd's default. raftkv's own default is shorter, but clients rely on the time that etcd gives them.
+/// etcd's default election timeout. raftkv's default is shorter, but clients expect a call to wait as long as it does
+/// in etcd.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// The time that etcd gives a request.
+/// etcd's timeout for a request, by etcd's formula.
 pub fn request_time(election_timeout: Duration) -> Duration {
     Duration::from_secs(5) + 2 * election_timeout
 }
 
-/// How long a call repeats a request.
+/// How long a call keeps repeating a request.
 pub(crate) fn retry_time(node: &dyn CallHost) -> Duration {
     request_time(node.election_timeout().max(ELECTION_TIMEOUT_MIN))
 }

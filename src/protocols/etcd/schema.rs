@@ -1,6 +1,7 @@
-//! The descriptors of the served files, for reflection and for the gateway's JSON. They are decoded at their first use.
+//! The protobuf descriptors of etcd's services. Reflection sends them to clients, and the gateway uses them to
+//! translate between JSON and protobuf. The first thread that needs them decodes them from `messages/descriptors.bin`.
 //!
-//! The structs have only those fields of protobuf's `descriptor.proto` that these two need.
+//! The structs here mirror protobuf's `descriptor.proto`, but have only the fields that these two users need.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,7 +11,8 @@ use prost::Message;
 
 pub static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::load);
 
-/// All names are full names without a leading dot, such as `etcdserverpb.PutRequest`.
+/// The descriptors of all served files. The maps use full names without a leading dot, such as
+/// `etcdserverpb.PutRequest`.
 #[derive(Default)]
 pub struct Schema {
     /// Each file with its encoded descriptor.
@@ -102,14 +104,14 @@ pub(crate) struct MethodDescriptor {
     output: String,
 }
 
-/// The types that the served files use.
+/// The types of fields that occur in the served files.
 #[derive(Clone, Copy)]
 pub enum FieldType {
     Bool,
     Int64,
     Uint64,
-    /// Any number of 32 bits.
-    Small,
+    /// An `int32` or a `uint32`.
+    Number32,
     Text,
     Bytes,
     Enum(&'static EnumDescriptor),
@@ -118,14 +120,16 @@ pub enum FieldType {
 
 impl FieldDescriptor {
     pub fn is_repeated(&self) -> bool {
-        self.label == 3
+        const LABEL_REPEATED: i32 = 3;
+        self.label == LABEL_REPEATED
     }
 
     pub fn field_type(&self) -> FieldType {
+        // The numbers are those of `FieldDescriptorProto.Type` in `descriptor.proto`.
         match self.type_number {
             3 => FieldType::Int64,
             4 => FieldType::Uint64,
-            5 | 13 => FieldType::Small,
+            5 | 13 => FieldType::Number32,
             8 => FieldType::Bool,
             9 => FieldType::Text,
             11 => FieldType::Message(SCHEMA.message(&self.type_name)),
@@ -157,12 +161,12 @@ impl Schema {
         self.enums.extend(enums.iter().map(|one| (format!("{scope}.{}", one.name), one.clone())));
     }
 
-    /// `reference` is a name from a descriptor, which begins with a dot.
+    /// Finds the message that another descriptor refers to. Such a `reference` begins with a dot.
     fn message(&self, reference: &str) -> &MessageDescriptor {
         &self.messages[&reference[1..]]
     }
 
-    /// The request and the answer of the method with this path, such as `/etcdserverpb.KV/Put`.
+    /// The descriptors of the request and of the response for a method's path, such as `/etcdserverpb.KV/Put`.
     pub fn messages_of(&self, path: &str) -> Option<[&MessageDescriptor; 2]> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
         let (package, service) = service.rsplit_once('.')?;

@@ -1,6 +1,19 @@
-//! The method Snapshot. It passes on a file in etcd's format, which the background thread makes chunk by chunk.
+//! The method Snapshot, which `etcdctl snapshot save` calls. The background thread encodes an *image* of the state as a
+//! database file of etcd, chunk by chunk. This handler passes the chunks on. Runs on an event loop of the HTTP port.
 //!
-//! The call first waits for a leader, as a read does. If no leader comes, it sends the node's applied state, as etcd always does.
+//! The call first waits for a leader, as a read does, so that the image has all acknowledged writes. If no leader
+//! comes, it sends the node's applied state instead. etcd always does that, and operators rely on it after a lost
+//! quorum.
+//!
+//! | step | waits for | next step |
+//! |---|---|---|
+//! | `snapshot` | a confirmation | `save_confirmed`; without a quorum, `save` with a stale image |
+//! | `save_confirmed` | the call's user and the store's revision | `save` |
+//! | `save` | the node's status, which has the cluster's name | `request_image` |
+//! | `request_image` | the first chunk | `on_first_chunk` |
+//! | `on_first_chunk` | | `send_chunk`; `save` with a stale image if the leader is gone |
+//! | `send_chunk` | the client to read the chunk | `request_chunk`; `finish_image` after the last chunk |
+//! | `request_chunk` | the next chunk | `send_chunk` |
 
 use raftkv_api::{Error, ErrorCode, ImageChunk, Outcome, Request};
 
@@ -8,37 +21,41 @@ use crate::access::identify;
 use crate::maintenance::ETCD_VERSION;
 use crate::messages::etcdserverpb::SnapshotResponse;
 use crate::methods::{Precondition, prepare_store};
-use crate::state::confirmation;
+use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, wait};
 
-/// The SHA-256 at the end of the file. As in etcd, it does not count as remaining bytes.
+/// The file ends with a SHA-256 hash. As in etcd, `remaining_bytes` does not include it.
 const HASH_BYTES: u64 = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ImageFreshness {
     /// The image has all writes that were acknowledged before the call.
     Confirmed,
+    /// The image has the writes that this node has applied.
     Stale,
 }
 
-/// The user is looked up after the wait, because a node that has just started may not know it yet.
+/// The call looks for its user only after the confirmation, because a node that has just started may not know that user
+/// yet.
 pub(crate) fn snapshot(cx: &mut Context<'_>) -> StepResult {
     if cx.call.options.requires_leader {
         return save_confirmed(cx);
     }
-    confirmation(|answer, cx| match answer {
+    request_confirmation(|answer, cx| match answer {
         Err(error) if lacks_quorum(&error) => identify(cx, |(), _| save(ImageFreshness::Stale)),
         _ => save_confirmed(cx),
     })
 }
 
-/// Whether a read has failed because no majority works. Full disks can keep a new leader from committing its first entry.
+/// Whether a confirmation has failed because no majority of the members works. That includes `no_space`, because full
+/// disks can keep a new leader from committing its first entry.
 fn lacks_quorum(error: &Error) -> bool {
     matches!(error.code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::Timeout | ErrorCode::NoSpace)
 }
 
-/// etcd's client repeats this call for ever after UNAVAILABLE, and shows no cause. So a refusal has another code.
+/// The error for a node that can't save a snapshot. It avoids the code UNAVAILABLE, after which etcd's client would
+/// repeat the call for ever without showing the cause.
 pub(crate) fn refusal(why: &str) -> CallError {
     let message = format!(
         "this node saves no snapshot: {why}. If the quorum is lost for good, stop the node, and run raftkv recover on the \
@@ -52,32 +69,35 @@ fn save_confirmed(cx: &mut Context<'_>) -> StepResult {
 }
 
 fn save(freshness: ImageFreshness) -> StepResult {
-    ask(Request::Status, move |answer, cx| {
-        let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
-        let image = Request::EtcdImage {
-            taken_ms: cx.node.unix_ms(),
-            cluster_name: status.cluster_name_and_id().0.to_string(),
-            may_be_stale: freshness == ImageFreshness::Stale,
-        };
-        ask(image, move |answer, cx| on_first_chunk(freshness, answer, cx))
-    })
+    ask(Request::Status, move |answer, cx| request_image(freshness, answer, cx))
+}
+
+fn request_image(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+    let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
+    let image = Request::EtcdImage {
+        taken_ms: cx.node.unix_ms(),
+        cluster_name: status.cluster_name_and_id().0.to_string(),
+        may_be_stale: freshness == ImageFreshness::Stale,
+    };
+    ask(image, move |answer, cx| on_first_chunk(freshness, answer, cx))
 }
 
 fn on_first_chunk(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_>) -> StepResult {
     let may_fall_back = freshness == ImageFreshness::Confirmed && !cx.call.options.requires_leader;
     match answer {
         Err(error) if error.code == ErrorCode::NoSnapshot => Err(refusal(&error.message)),
-        // A timeout may also come from a busy disk. The client repeats the call then.
+        // Don't fall back after a timeout, which may only mean a busy disk. The client then repeats the call.
         Err(error) if error.code == ErrorCode::NoLeader && may_fall_back => save(ImageFreshness::Stale),
-        answer => on_chunk(freshness, 0, answer, cx),
+        answer => send_chunk(freshness, 0, answer, cx),
     }
 }
 
-fn on_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+/// `earlier_bytes` is the size of the chunks before this one.
+fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx: &mut Context<'_>) -> StepResult {
     let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
     let image = chunk.image;
     let release = Request::ImageChunk { image, chunk: ImageChunk::RELEASE };
-    cx.call.if_canceled = Some(Box::new(release.clone()));
+    cx.call.clean_up = Some(Box::new(release.clone()));
     let sent_bytes = earlier_bytes + chunk.data.len() as u64;
     if !chunk.data.is_empty() {
         cx.send(&SnapshotResponse {
@@ -89,10 +109,19 @@ fn on_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx: &
     }
     let next = Request::ImageChunk { image, chunk: chunk.chunk + 1 };
     if chunk.is_last {
-        // The number after the last chunk notes the time of this backup, and releases the image. A stale image must not silence the
-        // alert for an old backup.
+        // A request for the chunk after the last one releases the image, and records the time of a successful backup. A
+        // stale image is only released, because it must not silence the alert about an old backup.
         let last = if freshness == ImageFreshness::Confirmed { next } else { release };
-        return wait(WakeOn::Turn, |_| ask(last, |_, _| Ok(HandlerStep::Done)));
+        return wait(WakeOn::NextTurn, |_| finish_image(last));
     }
-    wait(WakeOn::Turn, move |_| ask(next, move |answer, cx| on_chunk(freshness, sent_bytes, answer, cx)))
+    wait(WakeOn::NextTurn, move |_| request_chunk(freshness, sent_bytes, next))
+}
+
+fn request_chunk(freshness: ImageFreshness, earlier_bytes: u64, request: Request) -> StepResult {
+    ask(request, move |answer, cx| send_chunk(freshness, earlier_bytes, answer, cx))
+}
+
+/// The client has the whole file, so the call succeeds even if this last request fails.
+fn finish_image(request: Request) -> StepResult {
+    ask(request, |_, _| Ok(HandlerStep::Done))
 }

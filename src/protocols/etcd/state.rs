@@ -1,4 +1,12 @@
-//! Waits until the node's state is new enough for a handler, and reads the state in slices.
+//! The waits that the handlers share, and the reading of the node's own state in slices. Runs on an event loop of the
+//! HTTP port.
+//!
+//! | function | waits until |
+//! |---|---|
+//! | [`confirm_revision`] | consensus has named a revision that is new enough for a linearizable read |
+//! | [`await_applied`] | this node has applied a write of the call |
+//! | [`SlicedRead::run`], [`read_once`] | this node has applied a revision, and the read of that state is complete |
+//! | [`await_change`] | a key in a range changes |
 
 use std::time::Duration;
 
@@ -13,19 +21,21 @@ use crate::retries::retry_time;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 
-/// How long a call waits for a node that lacks its data, or works on a long command. A long election timeout extends it.
+/// How long a read waits for a state that is unreadable or too old. A long election timeout extends this time.
 const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
-/// The most memory that one call gathers for its answer: the references to about four million keys.
+/// The most memory that one call may hold for its answer. That is enough for the references to about four million keys.
 const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A call may gather this much even while the port is short of memory.
+/// A call may hold this much even while the port is short of memory.
 const GATHERED_BYTES_SMALL: usize = 256 * 1024;
 
-/// Asks for the current revision. All such reads of a turn share one request.
-pub(crate) fn confirmation(then: impl Continuation<Answer>) -> StepResult {
+/// Asks consensus for the current revision, by a linearizable read without a key. This *confirmation* also makes a
+/// follower catch up with the leader. All confirmations in one turn of the loop share one request.
+pub(crate) fn request_confirmation(then: impl Continuation<Answer>) -> StepResult {
     Ok(HandlerStep::AskAsNode(Request::for_revision(), Box::new(then)))
 }
 
-/// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.
+/// Extracts the revision from the answer to [`request_confirmation`]. It includes every write that was acknowledged
+/// before the request.
 pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> {
     match answer? {
         Outcome::Value { revision, .. } => Ok(revision),
@@ -33,13 +43,17 @@ pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> 
     }
 }
 
-pub(crate) fn confirm(then: impl Continuation<Revision>) -> StepResult {
-    confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
+/// Calls `then` with a confirmed revision. An error ends the call.
+pub(crate) fn confirm_revision(then: impl Continuation<Revision>) -> StepResult {
+    request_confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
 }
 
-/// Goes on when this node has applied the write with `revision`. Its serializable reads then show the write, also without a
-/// majority. The leader's commit notice comes before the result of a forwarded write, so a follower rarely has to ask.
-pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
+/// Calls `then` when this node has applied the call's write, which has made `revision`.
+///
+/// A call acknowledges its write only then. So a later serializable read on this node shows the write, even if the node
+/// has lost its majority meanwhile. A follower rarely has to wait, because the leader sends its commit notice before
+/// the write's result.
+pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let is_applied = move |node: &dyn CallHost| {
         node.known_revision() >= revision || node.intact_revision().is_some_and(|own| own >= revision)
     };
@@ -50,76 +64,95 @@ pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl 
     if is_applied(cx.node) {
         return resume(cx);
     }
-    confirmation(move |answer, cx| match answer {
+    request_confirmation(move |answer, cx| match answer {
         Err(error) if !is_applied(cx.node) => Err(CallError::from(error).after_write()),
-        // A node that gets a snapshot forwards the confirmation. Its serializable reads wait for the noted revision.
+        // A node that is receiving a snapshot lets the leader answer the confirmation, and may still lack the write.
+        // That is safe, because `resume` notes the revision, and serializable reads wait for it.
         _ => resume(cx),
     })
 }
 
-/// Work on the node's own state, in slices. Consensus waits during each slice.
+/// A read of the node's own state that may be too long for one turn of the loop. Each *slice* holds the read lock of
+/// the state, so consensus waits for it. Between two slices, consensus applies writes, and the loop serves other calls.
 pub(crate) trait SlicedRead: Sized + Send + 'static {
-    /// The rules of each slice's state must grant these rights.
+    /// The rights that the read needs. They are checked before each slice, because the rules may change in between.
     fn needs(&self) -> ReadNeeds;
 
-    /// Does a bounded part of the work, and adds its cost to `visits`. Returns whether the work is complete.
+    /// Reads one slice, and adds the number of visited keys or versions to `visits`. Returns whether the read is
+    /// complete.
     fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError>;
 
+    /// The memory that the read holds so far.
     fn gathered_bytes(&self) -> usize {
         0
     }
 
-    /// Runs the slices on a state that has the revision `needed`, and passes the result on.
+    /// Waits until this node has applied the revision `needed`, and runs all slices. Then it calls `then` with the
+    /// complete read, or with its error.
     fn run(
         self,
         needed: Revision,
         cx: &mut Context<'_>,
         then: impl Continuation<Result<Self, CallError>>,
     ) -> StepResult {
-        Slices { reading: self, needed, stalled_since: None, has_confirmed_rules: false }.resume(cx, then)
+        SliceRunner { read: self, needed, stalled_since: None, has_confirmed_rules: false }.resume(cx, then)
     }
 }
 
-struct Slices<R> {
-    reading: R,
+/// Drives a [`SlicedRead`]. Each wait ends with the next attempt at a slice.
+///
+/// | result of an attempt | next step |
+/// |---|---|
+/// | the read is complete, or has failed | calls the continuation |
+/// | the read needs a further slice | waits for the next turn |
+/// | the rules refuse the read | asks for a confirmation; fails at the second refusal |
+/// | the state is unreadable or too old | asks for a confirmation, and later waits in pauses; fails after [`STATE_AWAITED_MAX`] |
+struct SliceRunner<R> {
+    read: R,
     needed: Revision,
+    /// The state has been unreadable or too old since this time.
     stalled_since: Option<Moment>,
+    /// The node has caught up once after a refusal, so the next refusal is final.
     has_confirmed_rules: bool,
 }
 
-impl<R: SlicedRead> Slices<R> {
+impl<R: SlicedRead> SliceRunner<R> {
     fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
-        // If the first user comes after this look, the read is refused, and runs again with its real needs.
-        let needs = if cx.has_users() { self.reading.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
+        // A cluster without users checks no rights, so the read need not build its list of needs. The placeholder
+        // demands a privilege that no client has. If the first user appears after this check, the slice is therefore
+        // refused, and the next attempt uses the real needs.
+        let needs = if cx.has_users() { self.read.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
         let mut visits = 0;
-        let read =
-            cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view, &mut visits)));
+        let attempt =
+            cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.read.read_some(view, &mut visits)));
         cx.node.count_visits(cx.call.caller(), visits);
-        let result = match read.map(Option::flatten) {
+        let result = match attempt.map(Option::flatten) {
             Ok(Some(result)) => result,
             Ok(None) => return self.await_state(cx, then),
             Err(refusal) if self.has_confirmed_rules => Err(refusal),
-            // A grant makes no revision, so a state with the needed revision can still lack it.
+            // Granting a right makes no revision. So this node may have the needed revision, and still lack the grant.
             Err(_) => {
                 self.has_confirmed_rules = true;
-                return confirmation(|_, cx| self.resume(cx, then));
+                return request_confirmation(|_, cx| self.resume(cx, then));
             }
         };
         self.stalled_since = None;
-        cx.call.gathered_bytes = self.reading.gathered_bytes();
+        cx.call.gathered_bytes = self.read.gathered_bytes();
         match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
-            Ok(true) => then(Ok(self.reading), cx),
-            Ok(false) => wait(WakeOn::Turn, |cx| self.resume(cx, then)),
+            Ok(true) => then(Ok(self.read), cx),
+            Ok(false) => wait(WakeOn::NextTurn, |cx| self.resume(cx, then)),
             Err(status) => then(Err(status), cx),
         }
     }
 
-    /// A follower learns of a commit only with the next append. A confirmation makes it ask, and waits for a long command too.
+    /// Waits for a state that is readable and new enough. It first asks for a confirmation. That makes a follower fetch
+    /// the leader's commit index, which it would otherwise learn only with the next append. It also waits for a long
+    /// command.
     fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
-            return confirmation(|_, cx| self.resume(cx, then));
+            return request_confirmation(|_, cx| self.resume(cx, then));
         };
         if now.since(since) >= STATE_AWAITED_MAX.max(retry_time(cx.node)) {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
@@ -129,6 +162,7 @@ impl<R: SlicedRead> Slices<R> {
     }
 }
 
+/// Fails if the call holds more memory than it may.
 fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
     match cx.call.gathered_bytes {
         ..=GATHERED_BYTES_SMALL => Ok(()),
@@ -162,7 +196,7 @@ impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> SlicedRead fo
     }
 }
 
-/// Runs `read` once, on a state that has the revision `needed`.
+/// Waits until this node has applied the revision `needed`, calls `read` once, and passes its result to `then`.
 pub(crate) fn read_once<T: Send + 'static>(
     needed: Revision,
     needs: ReadNeeds,
@@ -174,63 +208,70 @@ pub(crate) fn read_once<T: Send + 'static>(
     read_once.run(needed, cx, |read_once, cx| then(read_once?.result.expect("the read is complete"), cx))
 }
 
-/// How a wait for a change has ended.
+/// The result of a wait for a change. The wait may also have ended without a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Signal {
-    /// The range has no change from the first revision of the wait up to, but without, this one.
+    /// No watched key has changed between the first revision of the wait and this one. This revision itself may have a
+    /// change.
     pub quiet_before: Revision,
-    /// The node's revision at the end of the wait, if the node has told it.
+    /// The node's revision at the end of the wait. It is `None` if the poll has failed.
     pub revision: Option<Revision>,
 }
 
-/// Waits for a change of `range` from the revision `from` on. It also ends after `time`, or after a message of the client. As in
-/// etcd, it outlasts a time without a leader unless the client requires one.
+/// Waits until a key in `range` changes at the revision `from` or later. The wait also ends after `time`, or when the
+/// client sends a message. As in etcd, the loss of the leader is no error, unless the client requires a leader.
 pub(crate) fn await_change(
     range: KeyRange,
     from: Revision,
     time: Duration,
     then: impl Continuation<Signal>,
 ) -> StepResult {
-    await_set(range, None, from, time, then)
+    await_set_change(range, None, from, time, then)
 }
 
-/// Like [`await_change`]. With a `set`, only the changes in its ranges end the wait. `range` surrounds them.
-pub(crate) fn await_set(
+/// Like [`await_change`]. If `set` is given, only a change in the ranges of that set ends the wait. `range` must cover
+/// them all.
+pub(crate) fn await_set_change(
     range: KeyRange,
     set: Option<SetId>,
     from: Revision,
     time: Duration,
     then: impl Continuation<Signal>,
 ) -> StepResult {
-    let unknown = Signal { quiet_before: from, revision: None };
     let mut poll = Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1))));
     poll.set = set;
-    let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
+    Ok(HandlerStep::Ask(Request::Changes(poll), Box::new(move |answer, cx| on_poll_answer(answer, from, cx, then))))
+}
+
+/// Most errors of a poll don't end the call. The handler gets an empty signal instead, and looks at the state itself.
+fn on_poll_answer(answer: Answer, from: Revision, cx: &mut Context<'_>, then: impl Continuation<Signal>) -> StepResult {
+    let empty = Signal { quiet_before: from, revision: None };
+    match answer {
         Ok(Outcome::Changes { revision, page }) => {
-            // A forwarded poll is answered with its changes.
+            // The page normally has no events. It has some if this node has forwarded the poll to the leader.
             let quiet_before = page.changes.first().map_or(page.next, |change| change.revision);
             then(Signal { quiet_before, revision: Some(revision) }, cx)
         }
         Ok(_) => Err(CallError::unexpected()),
         Err(error) => match error.code {
-            ErrorCode::RevisionCompacted => then(unknown, cx),
-            ErrorCode::Busy | ErrorCode::Timeout => wait(WakeOn::Pause, move |cx| then(unknown, cx)),
+            ErrorCode::RevisionCompacted => then(empty, cx),
+            ErrorCode::Busy | ErrorCode::Timeout => wait(WakeOn::Pause, move |cx| then(empty, cx)),
             ErrorCode::NoLeader if !cx.call.options.requires_leader => {
-                await_leader(error.into(), move |(), cx| then(unknown, cx))
+                await_leader(error.into(), move |(), cx| then(empty, cx))
             }
             _ => Err(error.into()),
         },
-    };
-    Ok(HandlerStep::Ask(Request::Changes(poll), Box::new(on_answer)))
+    }
 }
 
-/// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
+/// Waits until the next sweep, so that the cluster can elect a leader. A removed node never gets a leader again, so its
+/// call ends with `status` instead.
 fn await_leader(status: CallError, then: impl Continuation<()>) -> StepResult {
-    let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
+    let on_status = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {
             Ok(HandlerStep::Wait(WakeOn::Sweep, Box::new(then)))
         }
         _ => Err(status),
     };
-    Ok(HandlerStep::Ask(Request::Status, Box::new(on_answer)))
+    Ok(HandlerStep::Ask(Request::Status, Box::new(on_status)))
 }

@@ -1,4 +1,8 @@
-//! The end of a failed call. etcd's clients compare the code and the exact sentence, so raftkv's own sentence is a further part.
+//! The status of a failed call, and the translation of the node's errors into etcd's. Runs on an event loop of the HTTP
+//! port.
+//!
+//! etcd's clients recognise an error by its code and its exact message, so both must equal etcd's. raftkv's own
+//! explanation travels separately, as the *cause*.
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_kv::RevisionError;
@@ -8,7 +12,7 @@ use raftkv_kv::RevisionError;
 pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
-    /// etcd's client for Go repeats any call after this code, so it must never follow a write.
+    /// etcd's client for Go repeats any call after this code. So a call that may have written must never end with it.
     DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
@@ -25,7 +29,7 @@ pub enum Code {
 pub struct CallError {
     pub code: Code,
     pub message: String,
-    /// The node's own code and sentence, or nothing.
+    /// The node's own error as `code: message`. It may be empty.
     pub cause: String,
 }
 
@@ -34,6 +38,7 @@ impl CallError {
         CallError { code, message: message.into(), cause: String::new() }
     }
 
+    /// An error with one of etcd's own messages. `sentence` is the text after `etcdserver: `.
     pub fn of_etcd(code: Code, sentence: &str) -> CallError {
         CallError::new(code, format!("etcdserver: {sentence}"))
     }
@@ -42,11 +47,12 @@ impl CallError {
         CallError::new(Code::InvalidArgument, message)
     }
 
+    /// The node has answered a request with the wrong kind of outcome.
     pub(crate) fn unexpected() -> CallError {
         Error::unexpected_answer().into()
     }
 
-    /// The status that the node's error with this code and sentence gets.
+    /// Makes an error of the node, and translates it into etcd's.
     pub fn of(code: ErrorCode, message: impl Into<String>) -> CallError {
         Error::new(code, message).into()
     }
@@ -63,7 +69,7 @@ impl CallError {
         self.cause.starts_with(ErrorCode::NoLeader.as_str())
     }
 
-    /// Clients log in again after this sentence.
+    /// Turns the error into "invalid auth token", after which etcd's clients log in again.
     pub(crate) fn about_token(self) -> CallError {
         CallError { cause: self.cause, ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token") }
     }
@@ -73,13 +79,14 @@ impl CallError {
         format!("rpc error: code = {:?} desc = {}", self.code, self.message)
     }
 
-    /// Whether clients take this error as a refusal that has changed nothing, and send the call again.
+    /// Whether clients conclude from this error that nothing has changed, and send the call again.
     pub(crate) fn invites_retry(&self) -> bool {
         matches!(self.code, Code::Unavailable | Code::ResourceExhausted | Code::Unauthenticated)
             || self.requires_login()
     }
 
-    /// Replaces an error that came after the write. A client must not conclude that nothing was done.
+    /// Turns an error that came after the call's write into `outcome_unknown`. Otherwise the client could conclude that
+    /// the write has failed, and repeat it.
     pub(crate) fn after_write(self) -> CallError {
         let cause = if self.cause.is_empty() { self.message } else { self.cause };
         CallError::of(

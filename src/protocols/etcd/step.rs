@@ -1,4 +1,15 @@
-//! The steps that a handler returns, and the context in which the handler runs.
+//! The steps that a handler returns, and the context in which it runs. Handlers run on an event loop of the HTTP port.
+//!
+//! A handler must not block the loop. So it returns a [`HandlerStep`], which names an event and a *continuation*: the
+//! function that the call runs after that event. The continuation returns the next step, and so on, until one returns
+//! `Done` or an error.
+//!
+//! ```text
+//! fn put(cx)                   ->  Ask(the write, on_put_result)    the loop serves other calls meanwhile
+//! fn on_put_result(answer, cx) ->  Done                             after it has written the response
+//! ```
+//!
+//! Throughout this crate, a parameter `then` is a continuation, and `cx` is the [`Context`].
 
 use std::sync::Arc;
 
@@ -16,13 +27,14 @@ use crate::encoding::put_prefix;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::state::when_applied;
+use crate::state::await_applied;
 use crate::status::{CallError, Code};
 
 pub(crate) type StepResult = Result<HandlerStep, CallError>;
+/// A boxed [`Continuation`].
 pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> StepResult + Send>;
 
-/// A closure that goes on with a `T`.
+/// The rest of a handler, which runs when a `T` is available.
 pub(crate) trait Continuation<T>: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static {}
 
 impl<T, F: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static> Continuation<T> for F {}
@@ -30,42 +42,44 @@ impl<T, F: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static> Continuat
 pub(crate) enum HandlerStep {
     /// The call has succeeded.
     Done,
-    /// A message from the client ends the wait of a poll.
+    /// Sends a request with the rights of the call's user, and waits for its answer. If the request is a poll, a
+    /// message of the client ends its wait early.
     Ask(Request, Then<Answer>),
-    /// The request has the node's own rights. So the handler must pass nothing on that needs a right.
+    /// Like `Ask`, but with the node's own rights. The handler must not show the client any data that needs a right.
     AskAsNode(Request, Then<Answer>),
-    /// The requests are independent of each other.
+    /// Sends several independent requests, and waits for all their answers.
     AskAll(Vec<Request>, Then<Vec<Answer>>),
+    /// Waits for an event that needs no request.
     Wait(WakeOn, Then<()>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WakeOn {
-    /// Other calls have had their turn, and the client has taken most of the output.
-    Turn,
+    /// The loop has served other calls, and the client has read most of the output. Long work yields in this way.
+    NextTurn,
     /// The client has sent a message, or has ended its input.
     Input,
-    /// Some milliseconds have passed.
+    /// About 10 ms have passed.
     Pause,
     /// About half a second has passed, or the client has sent a message.
     Sweep,
 }
 
-/// The part of a call that its handler and its transport share.
+/// The part of a call that its handler may use.
 pub(crate) struct CallIo {
     pub options: CallOptions,
-    /// The first step of the call replaces it with `identity`.
+    /// The client's token. The call's first step takes it, and sets `identity`.
     pub token: Option<Secret>,
-    /// `None`: the caller is anonymous.
+    /// The call's user, or `None` for an anonymous client.
     pub identity: Option<Arc<Identity>>,
     pub inbox: MessageQueue,
-    pub input_ended: bool,
-    /// Messages with their prefixes. The last one may be incomplete.
+    pub has_input_ended: bool,
+    /// The unsent responses, each with gRPC's length prefix. The last one may be incomplete.
     pub out: BytesMut,
-    /// The memory that the handler holds.
+    /// The memory that the handler holds between its steps. It counts against the port's budget.
     pub gathered_bytes: usize,
-    /// The node gets this request if the call fails, or if the client gives up.
-    pub if_canceled: Option<Box<Request>>,
+    /// The call sends this request if it fails or is canceled. It deletes the key of a lock, for example.
+    pub clean_up: Option<Box<Request>>,
 }
 
 impl CallIo {
@@ -74,6 +88,7 @@ impl CallIo {
     }
 }
 
+/// The node and the call, as a handler sees them during one step.
 pub(crate) struct Context<'a> {
     pub node: &'a mut dyn CallHost,
     pub call: &'a mut CallIo,
@@ -93,16 +108,18 @@ impl Context<'_> {
         self.call.caller()
     }
 
+    /// The key prefix of the call's user. It is empty for most users.
     pub fn home(&self) -> &Home {
         static NO_HOME: Home = Home(Bytes::new());
         self.call.identity.as_ref().map_or(&NO_HOME, |identity| &identity.home)
     }
 
-    /// By the rules that this node has applied.
+    /// Fails if the rules that this node has applied deny the call's user the `needs`.
     pub fn enforce(&self, needs: &ReadNeeds) -> Result<(), CallError> {
         if self.has_users() { Ok(self.node.enforce(self.caller(), needs)?) } else { Ok(()) }
     }
 
+    /// Like [`Context::header_at`], in the form that the generated messages need.
     pub fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         Some(self.header_at(revision))
     }
@@ -117,18 +134,19 @@ impl Context<'_> {
         message.encode_raw(&mut self.call.out);
     }
 
-    /// Sends the last message.
+    /// Sends the last response, and ends the call.
     pub fn finish(&mut self, message: &impl Message) -> StepResult {
         self.send(message);
         Ok(HandlerStep::Done)
     }
 
-    /// Consensus waits meanwhile, so `read` must be short. `None`: see [`CallHost::read`].
+    /// Calls `read` with the node's own state. Consensus waits meanwhile, so `read` must be short. Returns `None` while
+    /// the state is [unreadable](CallHost::read).
     pub fn read<T>(&self, needs: &ReadNeeds, read: impl FnOnce(View<'_>) -> T) -> Result<Option<T>, CallError> {
         read_state(&*self.node, self.caller(), needs, read)
     }
 
-    /// The node's own revision, which may lag. While the state is unreadable, it is the last one that the port has noted.
+    /// A revision for a header that needs no confirmation, and so may lag behind the cluster.
     pub fn local_revision(&self) -> Revision {
         self.node.intact_revision().unwrap_or_default().max(self.node.known_revision())
     }
@@ -138,14 +156,15 @@ impl Context<'_> {
     }
 }
 
-/// Like [`Context::read`], for a handler that writes into the output meanwhile.
+/// Like [`Context::read`], but borrows only the node. So `read` can write into the call's output.
 pub(crate) fn read_state<T>(
     node: &dyn CallHost,
     caller: Caller,
     needs: &ReadNeeds,
     read: impl FnOnce(View<'_>) -> T,
 ) -> Result<Option<T>, CallError> {
-    let (mut read, mut result) = (Some(read), None);
+    let mut read = Some(read);
+    let mut result = None;
     node.read(caller, needs, &mut |view| result = read.take().map(|read| read(view)))?;
     Ok(result)
 }
@@ -155,17 +174,23 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, CallErro
         .map_err(|error| CallError::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
 }
 
+/// Checks the limits of `request`, sends it to the node, and calls `then` with the answer.
 pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> StepResult {
     request.check()?;
     Ok(HandlerStep::Ask(request, Box::new(then)))
 }
 
-/// Runs a routine. An error ends the call.
-pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> StepResult {
-    ask(root.into(), |answer, cx| {
-        let result = routine_result(answer)?;
-        when_applied(result.revision, cx, |(), cx| then(result, cx))
-    })
+/// Runs a routine through consensus, and calls `then` when this node has applied its revision. An error ends the call.
+pub(crate) fn run_routine(root: Instruction, then: impl Continuation<RoutineResult>) -> StepResult {
+    ask(root.into(), |answer, cx| on_routine_result(routine_result(answer)?, cx, then))
+}
+
+fn on_routine_result(
+    result: RoutineResult,
+    cx: &mut Context<'_>,
+    then: impl Continuation<RoutineResult>,
+) -> StepResult {
+    await_applied(result.revision, cx, |(), cx| then(result, cx))
 }
 
 pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, CallError> {
@@ -179,7 +204,8 @@ pub(crate) fn wait(until: WakeOn, next: impl FnOnce(&mut Context<'_>) -> StepRes
     Ok(HandlerStep::Wait(until, Box::new(|(), cx| next(cx))))
 }
 
-/// A revision from a request. `None`: the number is 0 or negative, which stands for the current revision.
+/// Converts a revision in a request. etcd uses 0 and negative numbers for "the current revision", and these become
+/// `None`.
 pub(crate) fn revision_of(number: i64) -> Option<Revision> {
     (number > 0).then(|| Revision(number.unsigned_abs()))
 }

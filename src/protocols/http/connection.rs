@@ -1,13 +1,20 @@
-//! One connection in HTTP/1. It handles one request at a time, and takes no step while it has unwritten output.
+//! One connection in HTTP/1. It parses the requests, and passes them to its [`HttpExchange`] one at a time. It takes no
+//! step while it has unsent output, so a client that does not read gets no further work done. Runs on an event loop of
+//! the HTTP port.
+//!
+//! Every connection of the port starts here. If it begins with the preface of HTTP/2, an [`Http2Connection`] takes
+//! over.
 //!
 //! | state | event | next state |
 //! |---|---|---|
-//! | idle | a part of a request | reading |
-//! | reading | a large body, while queued requests take the port's memory | throttled |
-//! | throttled | free memory, or the end of the backlog | reading |
-//! | idle, reading | a complete request | answering |
-//! | answering | the end of the answer | idle; finished after the last request, or after a stream |
-//! | idle, reading | the deadline, or the client's end | finished |
+//! | idle | the first bytes of a request arrive | reading |
+//! | reading | the body is large, and queued requests take the port's memory | throttled |
+//! | throttled | memory becomes free, or the scheduler's backlog ends | reading |
+//! | idle, reading | the request is complete | answering |
+//! | answering | the answer is complete | idle; finished after the last request, or after a streamed answer |
+//! | idle, reading | the client closes its side | finished |
+//! | idle | the deadline passes | finished |
+//! | reading | the deadline passes | broken |
 
 use std::mem::take;
 use std::sync::Arc;
@@ -29,7 +36,7 @@ use super::request::RequestParser;
 use super::response::{HttpProgress, HttpResponse};
 use crate::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
-/// A connection takes this many steps before the next one has its turn.
+/// The most steps of one connection in one turn of the loop.
 const TURN_STEPS_MAX: usize = 4;
 /// A longer body stays in the socket while queued requests take the port's memory.
 const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
@@ -39,18 +46,21 @@ pub struct HttpConnection {
     known_users: KnownUsers,
     parser: RequestParser,
     input: BytesMut,
-    input_ended: bool,
+    has_input_ended: bool,
     state: HttpState,
     exchange: HttpExchange,
-    /// The running time of the next step, unless an event comes first.
+    /// The running time at which the connection takes its next step, unless an event comes first.
     until: Moment,
     /// The time of the last answer, on the node's clock.
     answered_at: Moment,
-    /// The next step needs no further event.
+    /// The connection can take its next step without waiting for an event.
     may_step: bool,
-    /// Numbers the requests, so that a late answer never reaches the next request. 0 before the first request.
+    /// The number of the current request, or 0 before the first one. It keeps a late answer from reaching the next
+    /// request.
     call: u32,
-    is_last: bool,
+    /// The connection closes after the answer to the current request.
+    is_last_request: bool,
+    /// False for a request with the method HEAD.
     wants_body: bool,
 }
 
@@ -58,7 +68,7 @@ pub struct HttpConnection {
 enum HttpState {
     Idle,
     Reading,
-    /// The client's deadline stands still, with this time left.
+    /// The connection does not read. The client can't send meanwhile, so its deadline stands still with this time left.
     Throttled(Duration),
     Answering,
     Finished,
@@ -72,14 +82,14 @@ impl HttpConnection {
             known_users: KnownUsers::default(),
             parser: RequestParser::default(),
             input: BytesMut::new(),
-            input_ended: false,
+            has_input_ended: false,
             state: HttpState::Reading,
             exchange: HttpExchange::default(),
             until: now + HTTP_DEADLINE,
             answered_at: Moment::ZERO,
             may_step: false,
             call: 0,
-            is_last: false,
+            is_last_request: false,
             wants_body: true,
         }
     }
@@ -97,7 +107,7 @@ impl HttpConnection {
         work(&mut self.exchange, &mut node)
     }
 
-    /// Clears `may_step` if the next state waits for an event.
+    /// Takes one step. It clears `may_step` if the connection must then wait for an event.
     fn step(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         match self.state {
             HttpState::Idle | HttpState::Reading => self.read_request(out, context),
@@ -106,7 +116,7 @@ impl HttpConnection {
                 self.until = context.port.running_time() + time_left;
                 self.read_request(out, context);
             }
-            HttpState::Answering if self.input_ended && self.exchange.waits_for_others() => self.on_close(context),
+            HttpState::Answering if self.has_input_ended && self.exchange.waits_for_others() => self.on_close(context),
             HttpState::Answering => {
                 let progress = self.with_exchange(context, |exchange, node| exchange.step(out, node));
                 self.on_progress(progress, out, &context.port);
@@ -117,24 +127,26 @@ impl HttpConnection {
 
     fn read_request(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         let may_be_preface = self.is_new() && PREFACE.starts_with(&self.input);
-        let taken = if may_be_preface { Ok(None) } else { take_with(&mut self.input, |input| self.parser.take(input)) };
+        let parsed =
+            if may_be_preface { Ok(None) } else { take_with(&mut self.input, |input| self.parser.take(input)) };
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }
-        let Some(taken) = taken.transpose() else {
+        let Some(parsed) = parsed.transpose() else {
             self.await_request(out, context.port.running_time());
             return self.admit_body(context);
         };
-        let request = taken.as_ref().ok();
-        self.is_last = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
-        self.is_last |= context.shared().status.conditions.has(NodeCondition::Removed);
+        let request = parsed.as_ref().ok();
+        self.is_last_request = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
+        self.is_last_request |= context.shared().status.conditions.has(NodeCondition::Removed);
         self.wants_body = request.is_none_or(|request| request.method != "HEAD");
         self.call = self.call.checked_add(1).unwrap_or(1);
         self.state = HttpState::Answering;
-        let progress = self.with_exchange(context, |exchange, node| exchange.begin(taken, out, node));
+        let progress = self.with_exchange(context, |exchange, node| exchange.begin(parsed, out, node));
         self.on_progress(progress, out, &context.port);
     }
 
+    /// The input holds no complete request. Waits for more, or closes the connection after its deadline.
     fn await_request(&mut self, out: &mut BytesMut, now: Moment) {
         if self.state == HttpState::Idle && (self.parser.has_begun() || !self.input.is_empty()) {
             self.state = HttpState::Reading;
@@ -146,12 +158,13 @@ impl HttpConnection {
         self.may_step = false;
         self.state = match self.state {
             HttpState::Reading if now >= self.until => HttpState::Broken(CloseReason::TooSlow),
-            _ if self.input_ended || now >= self.until => HttpState::Finished,
+            _ if self.has_input_ended || now >= self.until => HttpState::Finished,
             waiting => waiting,
         };
     }
 
-    /// During a backlog, a large body takes all its memory at once, or waits. Otherwise incomplete bodies would fill the port.
+    /// While requests wait for the scheduler, a large body must reserve all its memory at once, or wait. Otherwise many
+    /// incomplete bodies could fill the port's memory, and none of them could finish.
     fn admit_body(&mut self, context: &RequestContext<'_>) {
         let Some(bytes) = self.parser.awaited_body_bytes() else { return };
         let needs_memory = !self.input.is_empty() && bytes > self.input.capacity().max(SMALL_BODY_BYTES_MAX);
@@ -174,19 +187,19 @@ impl HttpConnection {
                 self.may_step = false;
             }
             HttpProgress::Responds(response) => self.respond(response, out, port),
-            // Without its last chunk, the client sees that an aborted answer is incomplete.
+            // An aborted answer lacks its last chunk, so the client can tell that it is incomplete.
             HttpProgress::Streamed | HttpProgress::Aborted => self.state = HttpState::Finished,
         }
     }
 
     fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, port: &PortState) {
-        let response = if self.is_last { response.with("Connection", "close") } else { response };
+        let response = if self.is_last_request { response.with("Connection", "close") } else { response };
         response.write_head(out);
         out.extend(response.body.filter(|_| self.wants_body));
         self.until = port.running_time() + HTTP_IDLE_DEADLINE;
         self.answered_at = port.now;
-        self.may_step = !self.input.is_empty() || self.input_ended;
-        self.state = if self.is_last { HttpState::Finished } else { HttpState::Idle };
+        self.may_step = !self.input.is_empty() || self.has_input_ended;
+        self.state = if self.is_last_request { HttpState::Finished } else { HttpState::Idle };
     }
 }
 
@@ -204,9 +217,11 @@ impl MultiplexedProtocol for HttpConnection {
         Some(Box::new(successor))
     }
 
-    /// A client may end its output and still read. Only a call that waits for other clients takes that as its end.
+    /// The client has closed its sending side. It may still read, so an ordinary request gets its answer. A watch or a
+    /// lock could wait for ever, so `step` cancels those.
     fn on_end(&mut self) {
-        (self.input_ended, self.may_step) = (true, true);
+        self.has_input_ended = true;
+        self.may_step = true;
     }
 
     fn on_answer(&mut self, tag: CallTag, answer: Answer) {
@@ -241,8 +256,9 @@ impl MultiplexedProtocol for HttpConnection {
 
     fn wants_input(&self) -> bool {
         match self.state {
-            _ if self.input_ended => false,
+            _ if self.has_input_ended => false,
             HttpState::Idle | HttpState::Reading => !self.may_step || self.input.is_empty(),
+            // Keep reading during a watch or a stream, so that the loop notices when the client leaves.
             _ => self.exchange.is_streaming() || (self.exchange.has_watch() && self.input.len() < HTTP_HEAD_BYTES_MAX),
         }
     }

@@ -1,4 +1,9 @@
-//! The node, as one call of etcd's services sees it.
+//! Implements [`CallHost`], through which the calls of etcd's services reach the node. Runs on an event loop of the
+//! HTTP port.
+//!
+//! A connection builds an [`EtcdNode`] for each step of a call. Most methods only forward to the loop's dispatcher, or
+//! to the state that the threads share. This file also caches the users of a connection, so that not every call has to
+//! verify a token.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,19 +24,21 @@ use raftkv_net::{CallTag, RequestContext};
 
 use super::port::{Site, has_memory};
 
+/// The node, as one call sees it during one step. Plain HTTP requests use it too.
 pub struct EtcdNode<'a, 'v> {
     pub site: &'a Site,
     pub context: &'a mut RequestContext<'v>,
-    /// The number of the call in its connection.
+    /// Identifies the call within its connection. In HTTP/2, it is the id of the stream.
     pub call: u32,
     pub known_users: &'a mut KnownUsers,
 }
 
-/// The users that the calls of one connection have had since the last change of the users.
+/// A cache of the users of one connection. Any change of users or roles empties it.
 #[derive(Default)]
 pub struct KnownUsers {
+    /// The number of changes of users and roles at the time when the cache was emptied.
     access_changes: u64,
-    /// The outer `None`: no call has looked yet.
+    /// `None` before the first lookup, and `Some(None)` if the certificate names no user.
     of_certificate: Option<Option<Arc<Identity>>>,
     of_last_token: Option<KnownToken>,
 }
@@ -39,6 +46,7 @@ pub struct KnownUsers {
 struct KnownToken {
     token: Secret,
     identity: Arc<Identity>,
+    /// The token expires at this Unix time.
     until_s: u64,
 }
 
@@ -50,6 +58,7 @@ impl EtcdNode<'_, '_> {
         }
     }
 
+    /// Verifies a token. It is either a signed token from a login, which expires, or the permanent token of a program.
     fn look_up(&self, token: &Secret) -> Option<KnownToken> {
         let access = Some(self.context.shared().served.access()).filter(|access| !access.ignores_logins())?;
         let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
@@ -59,7 +68,8 @@ impl EtcdNode<'_, '_> {
     }
 }
 
-/// A proxy can send the calls of several clients on one connection. So the time must not show where two tokens differ.
+/// Compares in constant time. A proxy can send the calls of several clients on one connection. One client could
+/// otherwise guess the token of another from the time that the comparison takes.
 fn is_same_token(one: &Secret, other: &Secret) -> bool {
     let (one, other) = (one.expose(), other.expose());
     one.len() == other.len() && one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other)) == 0
@@ -126,7 +136,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn note_revision(&self, revision: Revision) {
-        // Most reads bring no news, and so write no memory that the loops share.
+        // Check before the write. All loops share this memory, and most revisions are not new.
         if revision > self.known_revision() {
             self.site.known_revision.fetch_max(revision.0, Relaxed);
         }

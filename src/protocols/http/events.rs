@@ -2,8 +2,8 @@
 //!
 //! The `id` of the stream is the last complete revision. A browser sends it back after a broken connection.
 //!
-//! A browser's `EventSource` connects again after the end of a stream, but gives up after any other status than 200. So it gets
-//! a transient error as a stream that ends at once.
+//! A browser's `EventSource` connects again after the end of a stream, but gives up after any other status than 200. So
+//! it gets a transient error as a stream that ends at once.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -48,9 +48,10 @@ fn end_event(error: &HttpError) -> String {
     format!("event: end\ndata: {}\n\n", error.json())
 }
 
-/// Calls that may last for any time must leave connections for probes. Watches also leave some for keep-alives and locks.
-pub fn check_room(shape: CallShape, port: &PortState, site: &Site) -> Result<(), api::Error> {
-    let (call, parts) = if matches!(shape, CallShape::Dialogue | CallShape::Queued) {
+/// Refuses a long-lived call if such calls already take most connections. Otherwise they could take all, and health
+/// probes would fail. Watches have the lower limit, so that they leave connections for keep-alives and locks.
+pub fn check_long_lived_limit(shape: CallShape, port: &PortState, site: &Site) -> Result<(), api::Error> {
+    let (call, parts) = if matches!(shape, CallShape::Dialogue | CallShape::Blocking) {
         ("keep-alive or lock", 64)
     } else {
         ("watch", 8)
@@ -82,7 +83,7 @@ pub fn watch(request: &HttpRequest, port: &PortState, site: &Site) -> Handled {
     let is_event_source =
         request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
     let opening = StartingWatch { is_event_source, last_id: last };
-    match check_room(CallShape::Watch, port, site) {
+    match check_long_lived_limit(CallShape::Watch, port, site) {
         Ok(()) => poll(cursor, Some(opening)),
         Err(error) => opening.refuse(error.into()),
     }

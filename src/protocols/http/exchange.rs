@@ -1,15 +1,21 @@
-//! Takes one complete request to its answer, in any version of HTTP. The transport calls a step only when its output is empty.
+//! Takes one complete HTTP request to its answer, in HTTP/1 or HTTP/2. It finds the request's handler, sends the
+//! handler's requests to the node, and keeps large answers within the port's memory. Runs on an event loop of the HTTP
+//! port.
+//!
+//! The connection calls [`HttpExchange::step`] only when it has sent all earlier output. So a slow client slows down
+//! its own answer.
 //!
 //! | state | event | next state |
 //! |---|---|---|
-//! | idle | a request | performing |
-//! | performing | a step asks the node | asking |
-//! | performing | a write's answer may be larger than the free buffers | awaiting room |
-//! | awaiting room | room; or the deadline | asking; or performing, with `busy` |
-//! | asking | the answer; or the deadline, which does not count the wait for the scheduler | answered |
-//! | answered | memory for the answer's text, or the deadline | performing |
-//! | performing | a request of the gateway | calling |
-//! | performing, calling | the end of the answer | idle |
+//! | idle | a request arrives | performing |
+//! | performing | the handler asks the node | asking |
+//! | performing | the handler wants to write, and the answer might not fit into the free memory | awaiting memory |
+//! | awaiting memory | enough memory is free | asking |
+//! | awaiting memory | the deadline passes | answered, with `busy` |
+//! | asking | the answer arrives, or the deadline passes; a wait for the scheduler extends it | answered |
+//! | answered | there is memory for the answer's text, or the deadline passes | performing |
+//! | performing | the request is for etcd's gateway | calling |
+//! | performing, calling | the answer is complete | idle |
 
 use std::mem::take;
 use std::sync::Arc;
@@ -32,35 +38,41 @@ use super::response::{HttpError, HttpProgress, ResponseSink};
 use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_watch, route};
 use crate::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX};
 
-/// A watch holds its prefix in both ends of its range, and in the node's index of polls.
+/// A request can keep this many copies of its key. A watch has one in each end of its range, and one in the node's
+/// watch index.
 const KEY_COPIES: usize = 3;
 
-/// A large answer waits this long for memory. Then the loop may close the connections that hold it.
+/// A large answer waits this long for memory, and is then encoded anyway. The loop may then close the connections with
+/// the largest buffers.
 const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
-/// An answer up to this size need not wait while large requests and answers take half of the memory.
+/// An answer up to this size may use the port's spare memory, and so need not wait behind large requests and answers.
 const SMALL_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
 pub struct HttpExchange {
     state: ExchangeState,
-    /// The deadline of the state.
+    /// The deadline of the current state.
     until: Moment,
-    /// Numbers the requests to the node, so that a late answer is never taken for that of the next request.
-    question: u16,
-    /// The request has waited for the scheduler at the last step.
+    /// Numbers the requests to the node, so that a late answer is never mistaken for the answer to the next request.
+    request_number: u16,
+    /// At the last step, the request still waited for the scheduler.
     was_queued: bool,
+    /// The head of the response has gone out, and the body follows in parts.
     is_streaming: bool,
-    /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.
+    /// The request is a watch. It counts as long-lived as soon as it arrives, so that a burst of watches can't exceed
+    /// their limit.
     has_watch: bool,
-    /// The room for the answer to the write in progress.
-    promised_bytes: usize,
-    /// The body of the request. Its continuation may hold it.
+    /// The memory that is reserved for the answer to the write in progress.
+    reserved_answer_bytes: usize,
+    /// The size of the request's body, which the handler may keep until the answer.
     request_bytes: usize,
-    /// The copies of the keys and the credentials in the head. In HTTP/2, one connection can keep thousands of them.
+    /// The memory of the keys and credentials from the request's head. It matters in HTTP/2, where a connection can
+    /// have thousands of open requests.
     head_bytes: usize,
     user: HttpUser,
+    /// The live page has sent the request.
     is_from_page: bool,
-    /// The other site that may read the answer.
+    /// The foreign origin that may read the answer, by the rules of CORS.
     allowed_origin: Option<Arc<str>>,
 }
 
@@ -69,9 +81,10 @@ enum ExchangeState {
     #[default]
     Idle,
     Performing(Box<HttpStep>),
-    AwaitingRoom(Box<Request>, Continuation),
+    AwaitingMemory(Box<Request>, Continuation),
     Asking {
         then: Continuation,
+        /// The error for the case that the node does not answer in time.
         if_lost: ErrorCode,
     },
     Answered(Box<Answer>, Continuation),
@@ -79,7 +92,8 @@ enum ExchangeState {
 }
 
 impl HttpExchange {
-    /// `user` comes from an earlier request of the same connection.
+    /// Starts with the `user` of an earlier request of the same connection, so that equal credentials need no new
+    /// login.
     pub fn after(user: HttpUser) -> HttpExchange {
         HttpExchange { user, ..HttpExchange::default() }
     }
@@ -96,14 +110,16 @@ impl HttpExchange {
         self.has_watch
     }
 
-    /// Whether only the writes of other clients let the answer go on.
+    /// Whether the answer depends on the writes of other clients, and so may never come. That holds for watches and
+    /// locks.
     pub fn waits_for_others(&self) -> bool {
-        (self.is_streaming && self.has_watch) || matches!(&self.state, ExchangeState::Calling(call) if call.is_queued())
+        (self.is_streaming && self.has_watch)
+            || matches!(&self.state, ExchangeState::Calling(call) if call.is_blocking())
     }
 
     pub fn held_bytes(&self) -> usize {
         let of_call = if let ExchangeState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
-        self.head_bytes + self.request_bytes + self.promised_bytes + of_call
+        self.head_bytes + self.request_bytes + self.reserved_answer_bytes + of_call
     }
 
     /// Routes a request, and takes its first step.
@@ -139,7 +155,7 @@ impl HttpExchange {
     pub fn step(&mut self, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         match take(&mut self.state) {
             ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
-            ExchangeState::AwaitingRoom(request, then) => self.ask(*request, then, node),
+            ExchangeState::AwaitingMemory(request, then) => self.ask(*request, then, node),
             asking @ ExchangeState::Asking { .. } if self.was_queued => {
                 self.until = node.context.port.running_time() + node.site.node_timeout;
                 self.await_answer(asking, node)
@@ -148,7 +164,7 @@ impl HttpExchange {
                 self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
-            ExchangeState::Answered(answer, then) => self.go_on(answer, then, out, node),
+            ExchangeState::Answered(answer, then) => self.continue_with_answer(answer, then, out, node),
             ExchangeState::Calling(call) => self.run_call(call, out, node),
             ExchangeState::Idle => HttpProgress::Aborted,
         }
@@ -156,7 +172,7 @@ impl HttpExchange {
 
     pub fn on_answer(&mut self, part: u16, answer: Answer) {
         self.state = match take(&mut self.state) {
-            ExchangeState::Asking { then, .. } if part == self.question => {
+            ExchangeState::Asking { then, .. } if part == self.request_number => {
                 ExchangeState::Answered(Box::new(answer), then)
             }
             ExchangeState::Calling(mut call) => {
@@ -167,9 +183,9 @@ impl HttpExchange {
         };
     }
 
-    /// The client has given up, or is gone.
+    /// Ends the request of a client that has given up or has disconnected.
     pub fn cancel(&mut self, node: &mut EtcdNode<'_, '_>) {
-        self.release_promise(node.site);
+        self.release_reservation(node.site);
         match take(&mut self.state) {
             ExchangeState::Calling(call) => call.cancel(node),
             ExchangeState::Asking { .. } => node.context.end_wait(node.call),
@@ -182,7 +198,8 @@ impl HttpExchange {
         HttpProgress::Waits(until)
     }
 
-    /// No event reports that a request leaves the scheduler, so the exchange looks again.
+    /// Waits for the node's answer. The node's timeout starts when the scheduler admits the request. No event reports
+    /// that moment, so a queued request is checked again at each sweep.
     fn await_answer(&mut self, asking: ExchangeState, node: &EtcdNode<'_, '_>) -> HttpProgress {
         self.was_queued = node.context.is_queued(node.call);
         self.wait_in(
@@ -202,6 +219,7 @@ impl HttpExchange {
         self.has_watch = false;
     }
 
+    /// Carries out the step that the handler has returned.
     fn perform(&mut self, handled: Handled, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         match handled.unwrap_or_else(|error| HttpStep::Respond(error.response())) {
             HttpStep::Respond(_) if self.is_streaming => HttpProgress::Aborted,
@@ -240,40 +258,45 @@ impl HttpExchange {
         }
     }
 
-    /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
-    /// as values and as JSON.
+    /// Sends a request to the node. If memory is short, the node can refuse the large answer to a read. A write has
+    /// taken effect by then, and must get its answer. So a write first reserves memory for its largest answer, both as
+    /// values and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         let EtcdNode { site, context, call, .. } = node;
         let now = context.port.running_time();
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
-        // The waiting requests take memory too. Without a write in progress, they could wait for each other.
-        let is_only = site.promised_bytes.load(Relaxed) == 0;
-        let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
-        if wanted_bytes > 0 && context.port.buffered_bytes + wanted_bytes > room_bytes {
-            // The writes that hold the room may only be waiting for their turn.
-            if !is_only && context.has_backlog() {
+        // The waiting requests hold memory too, and could wait for each other for ever. So if no other write is in
+        // progress, this one may use all memory of the port.
+        let is_only_write = site.reserved_answer_bytes.load(Relaxed) == 0;
+        let limit_bytes = if is_only_write { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
+        if wanted_bytes > 0 && context.port.buffered_bytes + wanted_bytes > limit_bytes {
+            // The writes that hold the reservations may still wait for the scheduler. That time does not count against
+            // this write.
+            if !is_only_write && context.has_backlog() {
                 self.until = now + site.node_timeout;
             }
-            if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
-                return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
+            if now < self.until && (!is_only_write || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
+                return self.wait_in(ExchangeState::AwaitingMemory(Box::new(request), then), now + PAUSE);
             }
             site.shared.refusals.count(CapacityLimit::Buffers);
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }
-        self.promised_bytes = wanted_bytes;
-        site.promised_bytes.fetch_add(wanted_bytes, Relaxed);
+        self.reserved_answer_bytes = wanted_bytes;
+        site.reserved_answer_bytes.fetch_add(wanted_bytes, Relaxed);
         self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
-        self.question = self.question.wrapping_add(1);
-        match context.ask(CallTag { call: *call, part: self.question }, self.user.caller(), request) {
+        self.request_number = self.request_number.wrapping_add(1);
+        match context.ask(CallTag { call: *call, part: self.request_number }, self.user.caller(), request) {
             Some(answer) => self.take_answer(answer, then),
             None => self.await_answer(ExchangeState::Asking { then, if_lost }, node),
         }
     }
 
-    /// An answer shares its values with the store, so it takes its memory only now. One put can wake all watchers.
-    fn go_on(
+    /// Passes the node's answer to the handler, once there is memory for its text. Until then the answer costs little,
+    /// because it shares its values with the store. Without this wait, one put that wakes all watchers could exhaust
+    /// the port's memory.
+    fn continue_with_answer(
         &mut self,
         mut answer: Box<Answer>,
         then: Continuation,
@@ -281,13 +304,13 @@ impl HttpExchange {
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
         let port = &node.context.port;
-        if self.promised_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
+        if self.reserved_answer_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
             self.until = self.until.min(port.running_time() + MEMORY_AWAITED_MAX);
             if port.running_time() < self.until {
                 return self.wait_in(ExchangeState::Answered(answer, then), port.running_time() + PAUSE);
             }
         }
-        self.release_promise(node.site);
+        self.release_reservation(node.site);
         self.user.on_answer(&mut answer);
         let handled = then(*answer, node.site);
         self.perform(handled, out, node)
@@ -295,13 +318,13 @@ impl HttpExchange {
 
     fn fits_spare_memory(&self, answer: &Answer, node: &EtcdNode<'_, '_>) -> bool {
         let bytes = result_cost_bytes(answer);
-        let used_bytes = node.context.port.buffered_bytes.saturating_sub(node.site.promised_bytes.load(Relaxed));
+        let used_bytes = node.context.port.buffered_bytes.saturating_sub(node.site.reserved_answer_bytes.load(Relaxed));
         bytes < COUNTED_AT_ONCE_BYTES
             || (bytes <= SMALL_ANSWER_BYTES_MAX && !self.has_watch && used_bytes < SPARE_MEMORY_END_BYTES)
     }
 
-    fn release_promise(&mut self, site: &Site) {
-        site.promised_bytes.fetch_sub(take(&mut self.promised_bytes), Relaxed);
+    fn release_reservation(&mut self, site: &Site) {
+        site.reserved_answer_bytes.fetch_sub(take(&mut self.reserved_answer_bytes), Relaxed);
     }
 
     fn run_call(

@@ -111,8 +111,8 @@ impl FolderQuery {
 }
 
 impl FolderEntry {
-    /// The entry that shows `key` in the listing of its first `prefix_bytes`. The slash before the number of a Redis database ends
-    /// no folder. This holds whatever follows that slash, or else two folders would overlap.
+    /// The entry that shows `key` in the listing of its first `prefix_bytes`. The slash before the number of a Redis
+    /// database ends no folder. This holds whatever follows that slash, or else two folders would overlap.
     fn of(key: &Bytes, prefix_bytes: usize) -> FolderEntry {
         let rest = &key[prefix_bytes..];
         let precedes_database =
@@ -192,10 +192,10 @@ pub fn databases(request: &HttpRequest) -> Handled {
 /// The ranges lack the user's home.
 fn readable_databases(Identity { caller, home, .. }: &Identity, site: &Site) -> Vec<(u8, KeyRange)> {
     let access = site.shared.served.access();
-    let base = if home.is_none() { Home(access.redis_prefix().clone()) } else { Home::default() };
+    let key_prefix = if home.is_none() { Home(access.redis_prefix().clone()) } else { Home::default() };
     let readable = (0..DATABASES).filter_map(|database| {
         let mut range = Scope::range_of(database, true);
-        base.enter_range(&mut range);
+        key_prefix.enter_range(&mut range);
         let mut whole = range.clone();
         home.enter_range(&mut whole);
         has_right(&access, *caller, Right::Range(Permission::Read, &whole)).then_some((database, range))

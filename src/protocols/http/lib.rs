@@ -1,6 +1,7 @@
-//! The HTTP port: HTTP/1, HTTP/2 and gRPC. The node runs a second event loop for it, with its own limits.
+//! The HTTP port, which serves HTTP/1, HTTP/2 and gRPC. The node runs a further event loop for it, with its own limits.
 //!
-//! This crate has the connections of that loop, and uses no socket. A connection speaks HTTP/2 if it begins with that preface.
+//! The crate `net` owns that loop and its sockets. This crate implements the protocol of each connection: bytes go in,
+//! and bytes come out. A connection speaks HTTP/2 if it begins with the preface of HTTP/2, and otherwise HTTP/1.
 //!
 //! | file | content |
 //! |---|---|

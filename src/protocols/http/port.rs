@@ -1,4 +1,5 @@
-//! Starts the loop of the HTTP port, and holds the state that its connections share.
+//! Starts the event loop of the HTTP port, and defines the state that its connections share. [`serve`] runs on the
+//! thread that starts the node. All other code here runs on the port's loops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -20,16 +21,18 @@ use super::origin::LoggedRefusals;
 use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
-/// A connection that waits for memory, or for a leader, looks again after this time.
+/// No event reports that memory or a leader has become available. A call that waits for them tries again after this
+/// time.
 pub const PAUSE: Duration = Duration::from_millis(10);
-/// A connection looks at the deadlines of its calls this often.
+/// The time between two *sweeps*, in which a connection checks the timeouts of its calls.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
-/// Between the limit of [`has_memory`] and this one, the port still serves small answers, and one large request at a time.
+/// The memory between the limit of [`has_memory`] and this limit is the *spare memory*. The port uses it only for small
+/// answers, and for one large request at a time.
 pub const SPARE_MEMORY_END_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 32 * 23;
 
 pub struct HttpListener {
     pub socket: ListeningSocket,
-    /// The mode in which the listener uses the node's certificates for clients. `None`: it has no TLS.
+    /// How the listener checks the certificates of its clients. It is `None` for a listener without TLS.
     pub tls_mode: Option<TlsMode>,
     pub rules: ListenerRules,
 }
@@ -57,16 +60,16 @@ pub struct HttpSettings {
     pub request_timeout: Duration,
 }
 
-/// Each listener has a clone with its own rules.
+/// The settings and the shared state of the port. Each listener has its own clone, which differs only in its `rules`.
 #[derive(Clone, Default)]
 pub struct Site {
     pub rules: ListenerRules,
     /// The host names of this node, with or without a port.
     pub names: Vec<String>,
     pub certificates: Option<Certificates>,
-    /// `None`: the port has no limit.
+    /// `None` if the port has no limit.
     pub connections_max: Option<usize>,
-    /// The counters of the first loop of the node's own port, and of this port.
+    /// The counters of the node's main port and of this port. Each leads to the counters of all loops of its port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
     pub activity: Arc<ActivitySamples>,
@@ -75,10 +78,10 @@ pub struct Site {
     pub audit: Option<Arc<dyn AuditSink>>,
     /// The node answers each request within this time, unless it hangs.
     pub node_timeout: Duration,
-    /// When the last write of `/ready?write` has succeeded.
+    /// The time of the last successful write of the probe `/ready?write`.
     pub ready_at: Arc<Mutex<Option<Instant>>>,
-    /// The room that writes in progress hold for their answers.
-    pub promised_bytes: Arc<AtomicUsize>,
+    /// The memory that the writes in progress have reserved for their answers.
+    pub reserved_answer_bytes: Arc<AtomicUsize>,
     /// The number of connections in HTTP/2 that have reserved memory for a large request.
     pub uploading_connections: Arc<AtomicUsize>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
@@ -93,17 +96,18 @@ impl Site {
     }
 }
 
-/// Whether a large request or answer may begin. The loop stops reading only later, so those that have begun can end.
+/// Whether the port may begin a further large request or answer. This limit is well below the one at which the loop
+/// stops reading. So the requests that have already begun can still arrive completely.
 pub fn has_memory(port: &PortState) -> bool {
     port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
-/// The protocol of a connection that was accepted at the running time `now`.
+/// Creates the protocol for a new connection. `now` is the loop's running time.
 pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProtocol> {
     Box::new(HttpConnection::new(Arc::clone(site), now))
 }
 
-/// The port is served until the node ends.
+/// Starts to serve the port, and returns at once. The port stays open until the node stops.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let HttpSettings { listeners, names, connections_max, request_timeout } = settings;
     let LocalAccess { counters, stages, tls, roster, shared, audit } = node.access.clone();

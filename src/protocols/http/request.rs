@@ -1,7 +1,9 @@
-//! A request, and the parser that finds it in the input of HTTP/1 (RFC 9112). Pure.
+//! The request type that both versions of HTTP share, and the parser for HTTP/1 (RFC 9112). Runs on an event loop of
+//! the HTTP port. Pure.
 //!
-//! A proxy in front of the node may read an ambiguous length in another way. So each doubtful length is an error, and the
-//! connection ends after each error.
+//! If the length of a body is ambiguous, a proxy in front of the node may read it differently. A client could then
+//! smuggle a request past that proxy. So the parser refuses every ambiguous length, and the connection closes after any
+//! error.
 
 use bytes::{Buf, BytesMut};
 use httparse::Status;
@@ -20,20 +22,20 @@ pub struct HttpRequest {
     pub query: String,
     headers: HeaderList,
     pub body: BytesMut,
-    /// The connection ends after the answer.
+    /// The client wants the connection to close after the answer.
     pub is_last: bool,
     pub version: HttpVersion,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpVersion {
-    /// It knows neither chunks nor `100 Continue`. nginx speaks it to its upstream servers by default.
+    /// HTTP/1.0 has neither chunks nor `100 Continue`. nginx uses it by default for its upstream servers.
     Http10,
     Http11,
     Http2,
 }
 
-/// The names are in lower case. A repeated header is one list.
+/// The headers of a request, with names in lower case. The values of a repeated header are joined with commas.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct HeaderList(Vec<(String, String)>);
 
@@ -104,10 +106,11 @@ impl HttpRequest {
 
 #[derive(Debug, Default)]
 pub struct RequestParser {
-    /// The head, or the trailers, do not end before this place.
+    /// The parser has searched the input up to this offset without finding the end of the head or of the trailers.
     scanned: usize,
+    /// The request whose head is parsed, and whose body is still arriving.
     begun: Option<(HttpRequest, BodyLength)>,
-    /// The client waits for `100 Continue`. The caller resets this flag.
+    /// The client waits for `100 Continue`. The connection clears this flag when it sends that status.
     pub owes_continue: bool,
 }
 
@@ -115,7 +118,8 @@ pub struct RequestParser {
 enum BodyLength {
     Bytes(usize),
     Chunked,
-    /// The last chunk has come. The input begins with the end of its line.
+    /// The last chunk has arrived, and the trailers follow. The input still begins with the line break after that
+    /// chunk's size.
     Trailers,
 }
 
@@ -172,7 +176,7 @@ impl RequestParser {
         self.take_section(input, "the head")
     }
 
-    /// Takes the lines up to the first empty one.
+    /// Takes the lines up to and including the first empty one. `name` describes them in the error message.
     fn take_section(&mut self, input: &mut BytesMut, name: &str) -> Result<Option<BytesMut>, HttpError> {
         let searched = input.len().min(HTTP_HEAD_BYTES_MAX);
         let end = (self.scanned..=searched)
@@ -218,7 +222,8 @@ fn split_target(target: &str) -> Result<(Option<&str>, &str), HttpError> {
     Ok((Some(authority), rest))
 }
 
-/// Trailers have no effect. A proxy checks only the head, so a trailer must not count as a header.
+/// Checks the form of the trailers, which are then ignored. A proxy checks only the head, so a trailer must never act
+/// as a header.
 fn check_trailers(section: &[u8]) -> Result<(), HttpError> {
     let has_whole_line_ends = section.split_inclusive(|byte| *byte == b'\n').all(|line| line.ends_with(b"\r\n"));
     let mut fields = [httparse::EMPTY_HEADER; HTTP_HEADERS_MAX];
@@ -246,7 +251,8 @@ pub(crate) fn within_limit(bytes: u64) -> Result<usize, HttpError> {
     usize::try_from(bytes).ok().filter(|bytes| *bytes <= HTTP_BODY_BYTES_MAX).ok_or_else(too_large)
 }
 
-/// Moves complete chunks to `body`. Returns whether the last one has come. The end of its line stays in `input`.
+/// Moves the complete chunks to `body`, and returns whether the last chunk has arrived. The line break after the last
+/// chunk's size stays in `input`, so that `take_section` finds the end of empty trailers too.
 fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpError> {
     let malformed = || HttpError::bad("a chunk of the body is malformed");
     loop {

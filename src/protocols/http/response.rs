@@ -1,4 +1,5 @@
-//! Answers and errors in HTTP. It reads the time of day for `Date`, and does no input or output.
+//! The response and error types that both versions of HTTP share, and the HTTP status for each of the node's errors.
+//! Runs on an event loop of the HTTP port. It does no input or output, but reads the wall clock for the header `Date`.
 
 use std::fmt::Write;
 use std::time::SystemTime;
@@ -12,23 +13,25 @@ use serde_json::Value;
 
 use crate::json::failure_json;
 
-/// No browser may run a user's value, keep it, or show it inside another page.
+/// The headers of every response. A stored value may be any user's HTML or script. So a browser must not run it, cache
+/// it, or show it inside another page.
 const ALWAYS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\n\
                       Cross-Origin-Resource-Policy: same-origin\r\n";
 
 #[derive(Debug)]
 pub struct HttpResponse {
     pub status: u16,
-    /// Whole lines. They never contain a client's text.
+    /// Complete header lines. They never contain text from a client, who could otherwise inject further headers.
     headers: String,
-    /// `None`: the body is streamed, or the status has none.
+    /// `None` if the body is streamed, or if the status has no body.
     pub body: Option<Bytes>,
 }
 
 /// The result of one step towards an answer.
 pub enum HttpProgress {
+    /// The exchange can take its next step at once.
     Works,
-    /// The exchange waits for an answer of the node, or until this time.
+    /// The exchange waits for the node's answer, but at most until this time.
     Waits(Moment),
     Responds(HttpResponse),
     /// The whole answer is in the [`ResponseSink`].
@@ -37,13 +40,13 @@ pub enum HttpProgress {
     Aborted,
 }
 
-/// Takes a streamed answer.
+/// The output for a streamed answer: first its head, and then the parts of its body.
 pub trait ResponseSink {
     fn begin(&mut self, head: HttpResponse);
     fn body(&mut self) -> &mut BytesMut;
 }
 
-/// The output of a connection in HTTP/1, which ends with the stream.
+/// The output of a connection in HTTP/1. Such a connection closes after a streamed answer.
 impl ResponseSink for BytesMut {
     fn begin(&mut self, head: HttpResponse) {
         head.with("Connection", "close").write_head(self);
@@ -83,7 +86,7 @@ impl HttpResponse {
         write!(out, "{}{ALWAYS}\r\n", self.headers).expect("the buffer grows");
     }
 
-    /// The same head for HTTP/2.
+    /// Like [`HttpResponse::write_head`], as the header fields of HTTP/2.
     pub fn http2_fields(&self) -> Vec<(String, String)> {
         let mut fields = vec![(":status".to_string(), self.status.to_string())];
         fields.extend(date().map(|date| ("date".to_string(), date)));
@@ -93,7 +96,7 @@ impl HttpResponse {
     }
 }
 
-/// Without a valid time of day, an answer has no date (RFC 9110, section 6.6.1).
+/// Returns `None` if the wall clock is invalid. The response then has no date (RFC 9110, section 6.6.1).
 fn date() -> Option<String> {
     DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::try_from(SystemTime::now()).ok()?).ok()
 }

@@ -1,4 +1,8 @@
-//! Finds the handler of a request. Handlers return steps, and the exchange performs them.
+//! Checks a request against the rules of its listener, and finds the handler for its path. Runs on an event loop of the
+//! HTTP port.
+//!
+//! A handler must not block the loop. It returns an [`HttpStep`] instead, which the exchange carries out (see
+//! `exchange`).
 
 use raftkv_api::Answer;
 use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineResult};
@@ -17,23 +21,26 @@ const WATCH_PATH: &str = "/v1/watch";
 const TLS_REQUIRED: &str = "this node requires https, and a client's certificate unless it has --tls-mode login: \
      curl --cacert ca.pem --cert cert.pem --key key.pem";
 
-/// The rights of a connection.
+/// Whether a connection meets the port's demand for a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientTrust {
     Trusted,
-    /// It lacks the required certificate, and may ask for the node's health at most.
+    /// The client lacks the required certificate. At most, it may use the health probes.
     Untrusted,
 }
 
 pub type Handled = Result<HttpStep, HttpError>;
+/// The rest of a handler, which runs when the node has answered.
 pub type Continuation = Box<dyn FnOnce(Answer, &Site) -> Handled + Send>;
 
 pub enum HttpStep {
     Respond(HttpResponse),
+    /// Sends a request to the node, and continues with its answer.
     Ask(Request, Continuation),
     /// Runs a call of etcd's gateway.
     Call(Box<GatewayCall>),
-    /// Sends a part of an answer of unknown length. The first part has the head. The next step follows after the client has taken it.
+    /// Sends one part of an answer of unknown length. Only the first part has a `head`. The `next` step runs when the
+    /// client has read this part.
     Stream {
         head: Option<Box<HttpResponse>>,
         part: Vec<u8>,
@@ -119,7 +126,8 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         let error = HttpError::new(405, "unknown_command", format!("this path takes only {methods}"));
         return respond(error.response().with("Allow", methods));
     }
-    // The store would keep the compressed bytes, and no reader would learn their coding.
+    // Refuse a compressed body. The store would keep the compressed bytes, and readers could not tell that they are
+    // compressed.
     if request.header("content-encoding").is_some_and(|coding| !coding.eq_ignore_ascii_case("identity")) {
         return Err(HttpError::bad("send the body without Content-Encoding"));
     }

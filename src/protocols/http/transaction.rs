@@ -70,7 +70,7 @@ fn field_count(value: &Value) -> usize {
     }
 }
 
-/// The fields of an object that nobody has taken yet.
+/// The fields of an object that the parser has not taken yet.
 struct Fields(Map<String, Value>);
 
 type FieldsReader<T> = fn(&mut Fields) -> Result<T, HttpError>;

@@ -1,7 +1,9 @@
-//! Counts the keys of a range at any readable revision.
+//! Counts the keys of a range at any readable revision, in slices. Runs on an event loop of the HTTP port.
 //!
-//! The tree knows the present count at once. The count of a past revision follows from it by undoing the changes since. If there
-//! are more changes than keys, a walk through the range is the shorter way.
+//! Each page of a Kubernetes list needs this count, so it must not cost a walk through all remaining keys. The store's
+//! tree knows the current count at once. For an older revision, this file starts from the current count, and undoes
+//! each later creation and deletion. Only if the range has fewer keys than there are later revisions does it walk
+//! through the range instead.
 
 use std::convert::Infallible;
 
@@ -11,9 +13,9 @@ use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_kv::{RangeWalk, View};
 
-use super::read::ReadAt;
+use super::revision::ReadAt;
 
-/// The searches for the ends of a range take as long as this many visits.
+/// Finding both ends of a range in the tree costs as much as this many visits.
 const SEARCH_VISITS: usize = 16;
 
 pub(super) struct Counting {
@@ -22,40 +24,37 @@ pub(super) struct Counting {
 }
 
 enum CountStrategy {
-    /// `count` began as that of the revision `until`. The changes before `next` are undone.
+    /// The count began as that of the revision `until`. `next` is the revision and the key of the next change to undo.
     Undoing { next: (Revision, Bytes), until: Revision },
-    /// The keys of this range are not counted yet.
+    /// Holds the part of the range that is not counted yet.
     Walking(KeyRange),
 }
 
 impl Counting {
-    pub fn begin(view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Counting {
-        let (count, earliest) = (view.count(range), instant.earliest());
-        if (count as u64) < view.revision().0.saturating_sub(earliest.0) {
+    pub fn begin(view: View<'_>, range: &KeyRange, at: &ReadAt) -> Counting {
+        let count = view.count(range);
+        let earliest = at.earliest();
+        let later_revisions = view.revision().0.saturating_sub(earliest.0);
+        if (count as u64) < later_revisions {
             return Counting { count: 0, strategy: CountStrategy::Walking(range.clone()) };
         }
         let strategy = CountStrategy::Undoing { next: (earliest.next(), Bytes::new()), until: view.revision() };
         Counting { count: count.cast_signed(), strategy }
     }
 
-    /// Returns the count after the last slice. The caller has checked that the instant is readable.
-    pub fn count_some(
-        &mut self,
-        view: View<'_>,
-        range: &KeyRange,
-        instant: &ReadAt,
-        visits: &mut usize,
-    ) -> Option<usize> {
+    /// Does one slice. Returns the count after the last slice. The caller has checked that the history still holds
+    /// `at`.
+    pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, at: &ReadAt, visits: &mut usize) -> Option<usize> {
         *visits += SEARCH_VISITS;
         let count = &mut self.count;
         match &mut self.strategy {
             CountStrategy::Walking(rest) => {
-                let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: instant.earliest() };
+                let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: at.earliest() };
                 let add = |_, _: &mut usize| {
                     *count += 1;
                     Ok::<_, Infallible>(true)
                 };
-                if let Ok(Some(next)) = view.walk(walk, |key| instant.of_key(key), visits, add) {
+                if let Ok(Some(next)) = view.walk(walk, |key| at.of_key(key), visits, add) {
                     rest.start = Bytes::copy_from_slice(next);
                     return None;
                 }
@@ -67,7 +66,9 @@ impl Counting {
                         return None;
                     }
                     *visits += 1;
-                    if range.contains(change.key) && change.revision > instant.of_key(change.key) {
+                    if range.contains(change.key) && change.revision > at.of_key(change.key) {
+                        // Undoing a deletion adds a key, undoing a creation removes one, and undoing an update changes
+                        // nothing.
                         *count += isize::from(change.previous.is_some()) - isize::from(view.is_put(change, visits));
                     }
                 }

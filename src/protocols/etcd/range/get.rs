@@ -1,4 +1,5 @@
-//! Reads the current version of one key. Most calls of Range ask only for that, and need no walk, order or count.
+//! The fast path of Range: it reads the current version of one key. Most calls of Range ask only for that, and need no
+//! walk, no sorting and no count. Runs on an event loop of the HTTP port.
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, RecordMaker, RecordParts};
@@ -15,14 +16,16 @@ use crate::status::CallError;
 use crate::step::{Context, HandlerStep, StepResult};
 
 pub(super) struct KeyRead {
-    /// It begins with the caller's home.
+    /// The key, with the user's home before it.
     key: Bytes,
+    /// The revision at which the key was read.
     revision: Revision,
     found: Option<LeasedRecord>,
 }
 
-/// A limit changes nothing for one key.
-fn is_plain_get(asked: &RangeRequest) -> bool {
+/// Whether the request names one key and has no option that matters. The pattern lists all fields, so that a new option
+/// fails to compile instead of being ignored.
+fn is_plain_get(request: &RangeRequest) -> bool {
     let RangeRequest {
         key,
         range_end,
@@ -37,7 +40,7 @@ fn is_plain_get(asked: &RangeRequest) -> bool {
         max_mod_revision: 0,
         min_create_revision: 0,
         max_create_revision: 0,
-    } = asked
+    } = request
     else {
         return false;
     };
@@ -45,17 +48,19 @@ fn is_plain_get(asked: &RangeRequest) -> bool {
 }
 
 impl KeyRead {
-    /// `None`: the request needs a `RangeRead`. So does the gateway, which may wait for memory before it copies a value.
-    pub fn take_from(asked: &mut RangeRequest, cx: &Context<'_>) -> Option<KeyRead> {
-        if !is_plain_get(asked) || cx.is_gateway() {
+    /// Takes the key out of a plain get. Returns `None` if the request needs a `RangeRead`. All requests of the gateway
+    /// do, because the gateway may have to wait for memory before a value is copied.
+    pub fn take_from(request: &mut RangeRequest, cx: &Context<'_>) -> Option<KeyRead> {
+        if !is_plain_get(request) || cx.is_gateway() {
             return None;
         }
-        let mut key = std::mem::take(&mut asked.key);
+        let mut key = std::mem::take(&mut request.key);
         cx.home().enter_key(&mut key);
         Some(KeyRead { key, revision: Revision::ZERO, found: None })
     }
 
-    pub fn respond(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+    /// Reads the key once this node has applied the revision `needed`, and sends the response.
+    pub fn read_and_respond(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
         self.run(needed, cx, |read, cx| {
             let read = read?;
             let pair = read.found.as_ref().map(|found| {

@@ -1,10 +1,30 @@
-//! The methods Range and RangeStream. `read` has the work, which transactions and locks share. `get` reads one key
-//! without options. `written` tells the reads of a transaction about its earlier writes.
+//! The methods Range and RangeStream. All of Kubernetes' gets and lists are calls of Range. Runs on an event loop of
+//! the HTTP port.
+//!
+//! A call takes three steps, and each may wait:
+//!
+//! 1. [`find_needed_revision`] learns which revision this node must have applied, so that the read is not stale.
+//! 2. [`SlicedRead::run`] waits for that revision, and reads the node's own state in slices.
+//! 3. [`ChunkedMessage::send`] writes the response as fast as the client reads it.
+//!
+//! Range does not use the scans of raftkv's other protocols. Those return a page of bounded size, and leave it to the
+//! client to ask for the next one. etcd's clients expect the whole range in one response, with its count, its filters
+//! and its sort order.
+//!
+//! | file | content |
+//! |---|---|
+//! | `get` | the fast path for one key without options |
+//! | `query`, `revision` | the options of a request; the state that a read shows |
+//! | `read` | reads a range in slices; transactions and locks use it too |
+//! | `ranking`, `count` | sorts by anything but the key; counts the keys of a range |
+//! | `written` | lets the reads of a transaction see its earlier writes |
 
 mod count;
 mod get;
+mod query;
 mod ranking;
 pub(crate) mod read;
+pub(crate) mod revision;
 pub(crate) mod written;
 
 use raftkv_api::access::Home;
@@ -12,20 +32,24 @@ use raftkv_api::{KeyRange, ListingRestarts};
 use raftkv_base::Revision;
 
 use self::get::KeyRead;
-use self::read::{RangeRead, ReadAt};
-use crate::access::{ask_verdict, needs_verdict};
+use self::read::{KVS_FIELD, RangeRead};
+use self::revision::ReadTarget;
+use crate::access::{authorize_by_consensus, needs_consensus_check};
 use crate::answer::ChunkedMessage;
 use crate::messages::etcdserverpb::RangeRequest;
-use crate::methods::request;
-use crate::state::{SlicedRead, confirm};
+use crate::methods::take_request;
+use crate::state::{SlicedRead, confirm_revision};
 use crate::status::{CallError, Code};
 use crate::step::{Context, StepResult, WakeOn, wait};
 
-/// A message of RangeStream ends after this many bytes.
+/// The field of a `RangeStreamResponse` that holds its `RangeResponse`.
+const RANGE_RESPONSE_FIELD: u32 = 1;
+/// RangeStream sends a message whenever its pairs have reached this size.
 const CHUNK_BYTES: usize = 512 * 1024;
 
-/// The keys that a `key` and a `range_end` select.
-pub(crate) fn selected(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
+/// Converts etcd's form of a range. An empty `range_end` selects only `key`. A single zero byte selects all keys from
+/// `key` on.
+pub(crate) fn key_range(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
     match &range_end[..] {
         [] => KeyRange::key(key),
         [0] => KeyRange { start: key.clone(), end: None },
@@ -33,9 +57,9 @@ pub(crate) fn selected(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange
     }
 }
 
-/// Like [`selected`], below the caller's home.
-pub(crate) fn selected_in(home: &Home, key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
-    let mut range = selected(key, range_end);
+/// Like [`key_range`], with the user's home before each key.
+pub(crate) fn key_range_in(home: &Home, key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
+    let mut range = key_range(key, range_end);
     if !home.is_none() {
         home.enter_range(&mut range);
     }
@@ -46,12 +70,12 @@ pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
     if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
 }
 
-/// The gateway's reads have always been linearizable.
-pub(crate) fn is_serializable(asked: &RangeRequest, cx: &Context<'_>) -> bool {
-    asked.serializable && !cx.is_gateway()
+/// Whether the read may show a stale state. The gateway ignores that option, as its released versions did.
+pub(crate) fn is_serializable(request: &RangeRequest, cx: &Context<'_>) -> bool {
+    request.serializable && !cx.is_gateway()
 }
 
-/// The read of a `RangeRequest`.
+/// A read for a `RangeRequest`: either a [`KeyRead`] or a [`RangeRead`].
 trait RequestedRead: SlicedRead {
     fn first_key(&self) -> &[u8];
     fn to_range(&self) -> KeyRange;
@@ -67,76 +91,84 @@ impl RequestedRead for RangeRead {
     }
 }
 
-/// Goes on with the revision that the state must have.
-fn when_current<R: RequestedRead>(
-    asked: &RangeRequest,
+/// Calls `then` with the revision that this node must have applied before it may run `read`.
+///
+/// | case | the needed revision |
+/// |---|---|
+/// | consensus must authorize the read | comes with that authorization |
+/// | the read is serializable | is that of the last write which this port has acknowledged |
+/// | this node holds a leader lease | is its own revision |
+/// | otherwise | comes from a confirmation by consensus |
+fn find_needed_revision<R: RequestedRead>(
+    request: &RangeRequest,
     read: R,
     cx: &mut Context<'_>,
     then: impl FnOnce(R, Revision, &mut Context<'_>) -> StepResult + Send + 'static,
 ) -> StepResult {
     cx.node.note_read(read.first_key());
-    if needs_verdict(|| read.needs(), cx) {
-        return ask_verdict(read.to_range(), |needed, cx| then(read, needed, cx));
+    if needs_consensus_check(|| read.needs(), cx) {
+        return authorize_by_consensus(read.to_range(), |needed, cx| then(read, needed, cx));
     }
-    let needed = if is_serializable(asked, cx) {
+    let needed = if is_serializable(request, cx) {
         Some(cx.node.known_revision().max(Revision(1)))
     } else {
         cx.node.confirm_by_lease()
     };
     match needed {
         Some(needed) => then(read, needed, cx),
-        None => confirm(|needed, cx| then(read, needed, cx)),
+        None => confirm_revision(|needed, cx| then(read, needed, cx)),
     }
 }
 
 pub(crate) fn range(cx: &mut Context<'_>) -> StepResult {
-    let mut asked: RangeRequest = request(cx)?;
-    if let Some(read) = KeyRead::take_from(&mut asked, cx) {
-        return when_current(&asked, read, cx, KeyRead::respond);
+    let mut request: RangeRequest = take_request(cx)?;
+    if let Some(read) = KeyRead::take_from(&mut request, cx) {
+        return find_needed_revision(&request, read, cx, KeyRead::read_and_respond);
     }
-    let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?;
-    when_current(&asked, read, cx, |read, needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
+    let read = RangeRead::new(&request, cx.call.options.dialect, cx.home())?;
+    find_needed_revision(&request, read, cx, |read, needed, cx| {
+        read_whole(read, needed, ListingRestarts::default(), cx)
+    })
 }
 
+/// Reads the whole range, and sends it as one response.
+///
+/// The node may trim its history between two slices, and so drop the revision that the read shows. If the client has
+/// asked for the current revision, that is not its fault. So the read starts again, a few times at most.
 fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> StepResult {
-    let fresh = read.restarted_if_current();
-    read.run(needed, cx, move |read, cx| match (read, fresh) {
+    let may_restart = *read.target() == ReadTarget::Current && !read.is_single_key();
+    let next_attempt = may_restart.then(|| read.restarted());
+    read.run(needed, cx, move |read, cx| match (read, next_attempt) {
         (Ok(read), _) => {
             let header = cx.header_at(read.store_revision());
             read.into_answer(header).finish(cx)
         }
-        // The history has dropped the revision of the first slice.
-        (Err(status), Some(fresh)) if status.is_compacted() => {
+        (Err(status), Some(next_attempt)) if status.is_compacted() => {
             restarts.try_another()?;
-            read_whole(fresh, needed, restarts, cx)
+            read_whole(next_attempt, needed, restarts, cx)
         }
         (Err(status), _) => Err(status),
     })
 }
 
+/// RangeStream alternates between [`read_chunk`] and [`send_chunk`] until the read is complete.
 pub(crate) fn range_stream(cx: &mut Context<'_>) -> StepResult {
-    let asked: RangeRequest = request(cx)?;
-    let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?.in_chunks_of(CHUNK_BYTES)?;
-    when_current(&asked, read, cx, read_chunk)
+    let request: RangeRequest = take_request(cx)?;
+    let read = RangeRead::new(&request, cx.call.options.dialect, cx.home())?.in_chunks_of(CHUNK_BYTES)?;
+    find_needed_revision(&request, read, cx, read_chunk)
 }
 
 fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepResult {
-    read.run(needed, cx, move |read, cx| {
-        let mut read = read?;
-        if read.is_complete() {
-            let header = cx.header_at(read.store_revision());
-            return ChunkedMessage::default().with_nested(1, read.into_answer(header)).finish(cx);
-        }
-        let chunk = ChunkedMessage::default().with_pairs(2, read.take_pairs());
-        ChunkedMessage::default()
-            .with_nested(1, chunk)
-            .send(cx, move |_| wait(WakeOn::Turn, move |cx| read_chunk(read, needed, cx)))
-    })
+    read.run(needed, cx, move |read, cx| send_chunk(read?, needed, cx))
 }
 
-impl RangeRead {
-    /// The same read before its first slice, if it reads a range at the current revision.
-    fn restarted_if_current(&self) -> Option<RangeRead> {
-        (self.instant() == &ReadAt::Current && !self.is_single_key()).then(|| self.restarted())
+/// Sends the pairs that the read has collected. Only the last message has the header and the count.
+fn send_chunk(mut read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepResult {
+    if read.is_complete() {
+        let header = cx.header_at(read.store_revision());
+        return ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, read.into_answer(header)).finish(cx);
     }
+    let chunk = ChunkedMessage::default().with_pairs(KVS_FIELD, read.take_pairs());
+    let read_next = move |cx: &mut Context<'_>| read_chunk(read, needed, cx);
+    ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, chunk).send(cx, |_| wait(WakeOn::NextTurn, read_next))
 }

@@ -1,4 +1,7 @@
-//! Keeps the first pairs of an order other than that of the keys. A heap spreads the sorting over the slices.
+//! Sorts the pairs of a range by version, revision or value, and keeps only as many as the limit allows. Runs on an
+//! event loop of the HTTP port.
+//!
+//! Sorting all pairs at once could block the loop for long. A heap spreads that work over the slices of the read.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -11,33 +14,40 @@ use crate::messages::etcdserverpb::range_request::SortTarget;
 pub(super) struct Ranking {
     rule: SortRule,
     limit: usize,
-    /// The last pair of the order is on top.
+    /// The pair that sorts last is on top. So a better pair can replace it when the heap is full.
     heap: BinaryHeap<Ranked>,
 }
 
 #[derive(Clone, Copy)]
-struct SortRule(SortTarget, Order);
+struct SortRule {
+    target: SortTarget,
+    order: Order,
+}
 
-struct Ranked(LeasedRecord, SortRule);
+/// An entry of the heap. It carries the rule, because `BinaryHeap` takes no comparison function.
+struct Ranked {
+    pair: LeasedRecord,
+    rule: SortRule,
+}
 
 impl SortRule {
-    /// Equal pairs stay in the order of their keys.
+    /// Pairs that are equal in the sort target stay in the order of their keys.
     fn compare(self, one: RecordParts<'_>, other: RecordParts<'_>) -> Ordering {
-        let ascending = match self.0 {
+        let ascending = match self.target {
             SortTarget::Key => one.key.cmp(other.key),
             SortTarget::Version => one.version.cmp(&other.version),
             SortTarget::Create => one.create_revision.cmp(&other.create_revision),
             SortTarget::Mod => one.mod_revision.cmp(&other.mod_revision),
             SortTarget::Value => one.value.cmp(other.value),
         };
-        let ordering = if self.1 == Order::Ascending { ascending } else { ascending.reverse() };
+        let ordering = if self.order == Order::Ascending { ascending } else { ascending.reverse() };
         ordering.then_with(|| one.key.cmp(other.key))
     }
 }
 
 impl Ord for Ranked {
     fn cmp(&self, other: &Ranked) -> Ordering {
-        self.1.compare(self.0.record.parts(), other.0.record.parts())
+        self.rule.compare(self.pair.record.parts(), other.pair.record.parts())
     }
 }
 
@@ -57,25 +67,29 @@ impl Eq for Ranked {}
 
 impl Ranking {
     pub fn new(target: SortTarget, order: Order, limit: usize) -> Ranking {
-        Ranking { rule: SortRule(target, order), limit, heap: BinaryHeap::new() }
+        Ranking { rule: SortRule { target, order }, limit, heap: BinaryHeap::new() }
     }
 
-    /// Whether a pair with these parts is among the first ones so far.
+    /// Whether a pair with these parts would be within the limit, judging by the pairs so far.
     pub fn admits(&self, parts: RecordParts<'_>) -> bool {
         self.heap.len() < self.limit
-            || self.heap.peek().is_some_and(|last| self.rule.compare(parts, last.0.record.parts()).is_lt())
+            || self.heap.peek().is_some_and(|last| self.rule.compare(parts, last.pair.record.parts()).is_lt())
     }
 
+    /// Adds a pair that [`Ranking::admits`] has accepted.
     pub fn push(&mut self, pair: LeasedRecord) {
         if self.heap.len() == self.limit {
             self.heap.pop();
         }
-        self.heap.push(Ranked(pair, self.rule));
+        self.heap.push(Ranked { pair, rule: self.rule });
     }
 
-    /// Moves at most `count` of the last pairs to the front of `pairs`. Returns whether none is left.
+    /// Moves up to `count` pairs to the front of `pairs`, the last pair first. Returns whether the ranking is now
+    /// empty.
     pub fn move_some(&mut self, count: usize, pairs: &mut Pairs) -> bool {
-        std::iter::from_fn(|| self.heap.pop()).take(count).for_each(|Ranked(pair, _)| pairs.push_front(pair));
+        for ranked in std::iter::from_fn(|| self.heap.pop()).take(count) {
+            pairs.push_front(ranked.pair);
+        }
         self.heap.is_empty()
     }
 

@@ -1,13 +1,15 @@
-//! Reads a range in slices, with etcd's filters, orders and limit.
+//! Reads a range of keys in slices, with etcd's filters, sort orders and limit. Range, the reads of a transaction, and
+//! the queues of locks all use it. Runs on an event loop of the HTTP port. Each slice holds the read lock of the state.
 //!
 //! | stage | work | next stage |
 //! |---|---|---|
-//! | walking | visits the keys; a limit in the order of the keys ends it early | ordering |
-//! | ordering | moves the pairs of another order from their ranking into the answer | counting, after an early end; complete |
-//! | counting | finds the size of the whole range | complete |
-
-use std::ops::RangeInclusive;
-use std::sync::Arc;
+//! | walking | visits the keys, and collects the pairs that pass the filters | sorting |
+//! | sorting | moves the pairs from the ranking into the answer; no work if they are sorted by key | complete, or counting |
+//! | counting | counts all keys of the range | complete |
+//!
+//! etcd's response counts all keys of the range, even those beyond the limit. A walk that reaches the end of the range
+//! has counted them on its way. So the last stage runs only if the walk has stopped at the limit, or if the client
+//! wants only the count.
 
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
@@ -16,184 +18,97 @@ use raftkv_base::{LeaseId, Revision};
 use raftkv_kv::{PlainRecord, RangeWalk, RevisionError, StoredRecord, Version, View};
 
 use super::count::Counting;
+use super::query::RangeQuery;
 use super::ranking::Ranking;
-use super::written::WrittenKeys;
-use super::{require_key, selected_in};
+use super::revision::{ReadAt, ReadTarget};
 use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, LeasedRecord, PairContent, Pairs};
 use crate::call::Dialect;
-use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::messages::etcdserverpb::range_request::SortTarget;
 use crate::messages::etcdserverpb::{RangeRequest, ResponseHeader};
 use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
 use crate::step::revision_of;
 
-/// The state that a read shows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ReadAt {
-    /// The revision of the first slice.
-    Current,
-    /// A client has named this revision, so it must not be compacted.
-    Named(Revision),
-    At(Revision),
-    /// Within the transaction that has made the revision after `before`, and after this many of its writes.
-    Within {
-        before: Revision,
-        written: Arc<WrittenKeys>,
-        writes: usize,
-    },
-}
-
-impl ReadAt {
-    /// Call it only after the first slice has replaced [`ReadAt::Current`].
-    pub fn earliest(&self) -> Revision {
-        match self {
-            ReadAt::Current => unreachable!("the first slice chooses a revision"),
-            ReadAt::Named(revision) | ReadAt::At(revision) | ReadAt::Within { before: revision, .. } => *revision,
-        }
-    }
-
-    pub fn of_key(&self, key: &[u8]) -> Revision {
-        match self {
-            ReadAt::Within { before, written, writes } if written.is_among_first(*writes, key) => before.next(),
-            other => other.earliest(),
-        }
-    }
-}
-
-/// The checked parameters of a `RangeRequest`.
-#[derive(Clone)]
-struct RangeQuery {
-    range: KeyRange,
-    /// The answer leaves out this many bytes of each key.
-    home_bytes: usize,
-    /// `None`: only the count.
-    content: Option<PairContent>,
-    limit: usize,
-    target: SortTarget,
-    order: Order,
-    /// The limit applies to the keys in their own order, before any other order.
-    limits_keys: bool,
-    modified: RangeInclusive<i64>,
-    created: RangeInclusive<i64>,
-    /// The walk pauses when the pairs have this size.
-    chunk_bytes: usize,
-}
-
-impl RangeQuery {
-    fn has_filters(&self) -> bool {
-        [&self.modified, &self.created].into_iter().any(|bounds| *bounds != bounds_of(0, 0))
-    }
-
-    fn admits(&self, parts: RecordParts<'_>) -> bool {
-        self.modified.contains(&parts.mod_revision.0.cast_signed())
-            && self.created.contains(&parts.create_revision.0.cast_signed())
-    }
-
-    fn walking_order(&self) -> Order {
-        if self.target == SortTarget::Key { self.order } else { Order::Ascending }
-    }
-}
-
-fn bounds_of(min: i64, max: i64) -> RangeInclusive<i64> {
-    min..=if max == 0 { i64::MAX } else { max }
-}
+// The fields of a `RangeResponse`.
+pub(super) const KVS_FIELD: u32 = 2;
+const MORE_FIELD: u32 = 3;
+const COUNT_FIELD: u32 = 4;
 
 enum RangeStage {
-    /// With the rest of the range. `None`: the walk has not begun.
+    /// Holds the part of the range that the walk has not visited yet, or `None` before the first slice.
     Walking(Option<KeyRange>),
-    Ordering,
+    Sorting,
     Counting(Counting),
     Complete,
 }
 
 pub(crate) struct RangeRead {
     query: RangeQuery,
-    instant: ReadAt,
+    target: ReadTarget,
     stage: RangeStage,
-    /// The revision of the store at the first slice.
+    /// The revision of the store at the first slice. The response's header shows it, even for a read of an older
+    /// revision.
     store_revision: Option<Revision>,
     pairs: Pairs,
-    /// `None`: the order is that of the keys.
+    /// Collects the pairs during the walk if the client sorts by anything but the key.
     ranking: Option<Ranking>,
-    /// The keys so far, and those among them that pass the filters.
+    /// The number of keys in the range so far.
     count: usize,
-    admitted: usize,
-    has_ended_early: bool,
-    /// The memory of the versions that were copied out of the history.
+    /// The number of those keys that have passed the filters.
+    matched: usize,
+    has_stopped_at_limit: bool,
+    /// The memory of the versions that the read had to copy. It shares all other versions with the store.
     copied_bytes: usize,
     largest_copy_bytes: usize,
 }
 
 impl RangeRead {
-    pub fn new(asked: &RangeRequest, dialect: Dialect, home: &Home) -> Result<RangeRead, CallError> {
-        require_key(&asked.key)?;
-        let (Ok(order), Ok(target)) = (SortOrder::try_from(asked.sort_order), SortTarget::try_from(asked.sort_target))
-        else {
-            return Err(CallError::of_etcd(Code::InvalidArgument, "invalid sort option"));
-        };
-        let content = if asked.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
-        let mut query = RangeQuery {
-            range: selected_in(home, &asked.key, &asked.range_end),
-            home_bytes: home.0.len(),
-            content: (!asked.count_only).then_some(content),
-            limit: usize::try_from(asked.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
-            target,
-            order: if order == SortOrder::Descend { Order::Descending } else { Order::Ascending },
-            limits_keys: target == SortTarget::Key,
-            modified: bounds_of(asked.min_mod_revision, asked.max_mod_revision),
-            created: bounds_of(asked.min_create_revision, asked.max_create_revision),
-            chunk_bytes: usize::MAX,
-        };
-        // Without a sort order, etcd sorts only the first keys. The gateway has always sorted all.
-        query.limits_keys |= order == SortOrder::None && !query.has_filters() && dialect == Dialect::Grpc;
-        Ok(RangeRead::of(query, revision_of(asked.revision).map_or(ReadAt::Current, ReadAt::Named)))
+    pub fn new(request: &RangeRequest, dialect: Dialect, home: &Home) -> Result<RangeRead, CallError> {
+        let query = RangeQuery::new(request, dialect, home)?;
+        Ok(RangeRead::of(query, revision_of(request.revision).map_or(ReadTarget::Current, ReadTarget::Named)))
     }
 
-    /// Reads all pairs of `range`.
-    pub fn all(range: KeyRange, home: &Home, instant: ReadAt) -> RangeRead {
-        let query = RangeQuery {
-            range,
-            home_bytes: home.0.len(),
-            content: Some(PairContent::Whole),
-            limit: usize::MAX,
-            target: SortTarget::Key,
-            order: Order::Ascending,
-            limits_keys: true,
-            modified: bounds_of(0, 0),
-            created: bounds_of(0, 0),
-            chunk_bytes: usize::MAX,
-        };
-        RangeRead::of(query, instant)
+    /// Reads all pairs of `range` at `revision`.
+    pub fn all(range: KeyRange, home: &Home, revision: Revision) -> RangeRead {
+        RangeRead::of(RangeQuery::all(range, home), ReadTarget::Fixed(ReadAt::Revision(revision)))
     }
 
-    /// Reads the key of `range` that was created first, or with [`Order::Descending`] last, among those created `before`.
+    /// Reads the oldest key of `range`, or with [`Order::Descending`] the newest. With `before`, it considers only the
+    /// keys that were created before that revision.
     pub fn by_creation(range: KeyRange, order: Order, before: Option<Revision>) -> RangeRead {
-        let created = 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1);
-        let all = RangeRead::all(range, &Home::default(), ReadAt::Current).query;
-        let query = RangeQuery { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
-        RangeRead::of(query, ReadAt::Current)
+        let query = RangeQuery {
+            limit: 1,
+            sort_target: SortTarget::Create,
+            order,
+            stops_at_limit: false,
+            created: 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1),
+            ..RangeQuery::all(range, &Home::default())
+        };
+        RangeRead::of(query, ReadTarget::Current)
     }
 
-    fn of(query: RangeQuery, instant: ReadAt) -> RangeRead {
+    fn of(query: RangeQuery, target: ReadTarget) -> RangeRead {
+        let needs_ranking = query.sort_target != SortTarget::Key;
         RangeRead {
-            instant,
+            target,
             stage: RangeStage::Walking(None),
             store_revision: None,
             pairs: Pairs::new(query.content.unwrap_or_default(), query.home_bytes),
-            ranking: (query.target != SortTarget::Key).then(|| Ranking::new(query.target, query.order, query.limit)),
+            ranking: needs_ranking.then(|| Ranking::new(query.sort_target, query.order, query.limit)),
             count: 0,
-            admitted: 0,
-            has_ended_early: false,
+            matched: 0,
+            has_stopped_at_limit: false,
             copied_bytes: 0,
             largest_copy_bytes: 0,
             query,
         }
     }
 
-    /// Makes each reading end after a chunk of pairs. Take them with [`RangeRead::take_pairs`], and read on.
+    /// Makes [`SlicedRead::run`] return whenever the pairs have reached `chunk_bytes`. Take them with
+    /// [`RangeRead::take_pairs`], and run the read again until it [is complete](RangeRead::is_complete).
     pub fn in_chunks_of(mut self, chunk_bytes: usize) -> Result<RangeRead, CallError> {
-        if self.query.target != SortTarget::Key || self.query.order != Order::Ascending {
+        if self.query.sort_target != SortTarget::Key || self.query.order != Order::Ascending {
             return Err(CallError::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
         }
         if self.query.has_filters() {
@@ -203,22 +118,24 @@ impl RangeRead {
         Ok(self)
     }
 
+    /// A new read with the same request.
     pub fn restarted(&self) -> RangeRead {
-        RangeRead::of(self.query.clone(), self.instant.clone())
+        RangeRead::of(self.query.clone(), self.target.clone())
     }
 
     pub fn range(&self) -> &KeyRange {
         &self.query.range
     }
 
-    pub fn instant(&self) -> &ReadAt {
-        &self.instant
+    pub fn target(&self) -> &ReadTarget {
+        &self.target
     }
 
-    /// The same read at `instant`, unless it names its own revision.
-    pub fn at(&self, instant: ReadAt) -> RangeRead {
-        let instant = if let ReadAt::Named(revision) = self.instant { ReadAt::At(revision) } else { instant };
-        RangeRead::of(self.query.clone(), instant)
+    /// A new read with the same request, for a transaction that runs in the state `at`. A request that names its own
+    /// revision keeps that revision. The transaction has already checked it against compactions.
+    pub fn in_transaction(&self, at: ReadAt) -> RangeRead {
+        let at = if let ReadTarget::Named(revision) = self.target { ReadAt::Revision(revision) } else { at };
+        RangeRead::of(self.query.clone(), ReadTarget::Fixed(at))
     }
 
     pub fn is_single_key(&self) -> bool {
@@ -239,49 +156,52 @@ impl RangeRead {
         std::mem::replace(&mut self.pairs, Pairs::new(content, self.query.home_bytes))
     }
 
-    /// The fields of a `RangeResponse`.
+    /// Builds the `RangeResponse`.
     pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
-        let more = self.admitted > self.query.limit;
-        ChunkedMessage::after(header)
-            .with_pairs(2, self.pairs)
-            .with_number(3, more.into())
-            .with_number(4, self.count as u64)
+        let more = self.matched > self.query.limit;
+        ChunkedMessage::with_header(header)
+            .with_pairs(KVS_FIELD, self.pairs)
+            .with_number(MORE_FIELD, more.into())
+            .with_number(COUNT_FIELD, self.count as u64)
     }
 
-    fn begin(&mut self, view: View<'_>) -> Result<(), CallError> {
+    /// Prepares the first slice.
+    fn begin(&mut self, view: View<'_>, at: &ReadAt) -> Result<(), CallError> {
         self.store_revision = Some(view.revision());
-        match self.instant {
-            ReadAt::Current => self.instant = ReadAt::At(view.revision()),
-            ReadAt::Named(revision) => view.check_uncompacted(revision)?,
-            ReadAt::At(_) | ReadAt::Within { .. } => {}
+        if let ReadTarget::Named(revision) = self.target {
+            view.check_uncompacted(revision)?;
         }
-        if self.query.content.is_none() && !self.is_single_key() {
-            self.stage = RangeStage::Counting(Counting::begin(view, &self.query.range, &self.instant));
+        let wants_only_count = self.query.content.is_none();
+        if wants_only_count && !self.is_single_key() {
+            self.stage = RangeStage::Counting(Counting::begin(view, &self.query.range, at));
         }
         Ok(())
     }
 
-    /// Returns false if the walk must stop before this version.
-    fn take(
+    /// Counts the key of `version`, and keeps its pair if the response may need it. Returns false if the walk must stop
+    /// before this key. The walk goes one key beyond the limit, because the response says whether there are `more`
+    /// keys.
+    fn visit(
         &mut self,
         view: View<'_>,
         version: Version<'_>,
         maker: &mut RecordMaker,
         visits: &mut usize,
     ) -> Result<bool, RevisionError> {
-        self.has_ended_early = self.query.limits_keys && self.admitted > self.query.limit;
-        if self.has_ended_early || self.pairs.encoded_bytes() >= self.query.chunk_bytes {
+        self.has_stopped_at_limit = self.query.stops_at_limit && self.matched > self.query.limit;
+        if self.has_stopped_at_limit || self.pairs.encoded_bytes() >= self.query.chunk_bytes {
             return Ok(false);
         }
         self.count += 1;
         let parts = version.record.without_value();
-        if self.query.content.is_none() || !self.query.admits(parts) {
+        if self.query.content.is_none() || !self.query.passes_filters(parts) {
             return Ok(true);
         }
-        self.admitted += 1;
+        self.matched += 1;
         let may_be_wanted = match &self.ranking {
-            Some(ranking) => self.query.target == SortTarget::Value || ranking.admits(parts),
-            None => self.admitted <= self.query.limit,
+            // `parts` lacks the value, so a ranking by value can decide only in `add`.
+            Some(ranking) => self.query.sort_target == SortTarget::Value || ranking.admits(parts),
+            None => self.matched <= self.query.limit,
         };
         if may_be_wanted {
             match version.record {
@@ -307,7 +227,8 @@ impl RangeRead {
         }
     }
 
-    /// Only a ranking needs the plain value now. Otherwise the value stays compressed until the client can take it.
+    /// Adds a version whose value is compressed. A ranking needs the plain value at once. Without a ranking, the value
+    /// stays compressed until the client is ready to read it.
     #[cold]
     fn add_compressed(
         &mut self,
@@ -318,7 +239,7 @@ impl RangeRead {
     ) -> Result<(), RevisionError> {
         let parts = version.record.without_value();
         let lease = view.lease_of_version(version);
-        if self.pairs.content == PairContent::WithoutValue && self.query.target != SortTarget::Value {
+        if self.pairs.content == PairContent::WithoutValue && self.query.sort_target != SortTarget::Value {
             self.add(PlainRecord::Copied(parts), lease, maker);
         } else if self.ranking.is_none()
             && let Some(chain) = view.chain_of(version, visits)
@@ -339,38 +260,48 @@ impl RangeRead {
         self.largest_copy_bytes = self.largest_copy_bytes.max(bytes);
     }
 
+    /// Visits the next keys of the range, and returns the next stage.
     fn walk(
         &mut self,
         view: View<'_>,
+        at: &ReadAt,
         rest: Option<KeyRange>,
         visits: &mut usize,
     ) -> Result<RangeStage, RevisionError> {
         let maker = &mut RecordMaker::default();
         if let Some(key) = self.query.range.only_key() {
             *visits += 1;
-            if let Some(version) = view.version_at(key, self.instant.of_key(key), visits) {
-                self.take(view, version, maker, visits)?;
+            if let Some(version) = view.version_at(key, at.of_key(key), visits) {
+                self.visit(view, version, maker, visits)?;
             }
-            return Ok(RangeStage::Ordering);
+            return Ok(RangeStage::Sorting);
         }
-        let (range, order) = (rest.unwrap_or_else(|| self.query.range.clone()), self.query.walking_order());
-        let instant = self.instant.clone();
-        let walk = RangeWalk { range: &range, order, earliest: instant.earliest() };
-        let take = |version, visits: &mut usize| self.take(view, version, maker, visits);
-        Ok(match view.walk(walk, |key| instant.of_key(key), visits, take)? {
-            Some(next) if !self.has_ended_early => RangeStage::Walking(Some(range.clone().starting_at(next, order))),
-            _ => RangeStage::Ordering,
+        let range = rest.unwrap_or_else(|| self.query.range.clone());
+        let order = self.query.walking_order();
+        let walk = RangeWalk { range: &range, order, earliest: at.earliest() };
+        let visit = |version, visits: &mut usize| self.visit(view, version, maker, visits);
+        Ok(match view.walk(walk, |key| at.of_key(key), visits, visit)? {
+            Some(next) if !self.has_stopped_at_limit => {
+                RangeStage::Walking(Some(range.clone().starting_at(next, order)))
+            }
+            _ => RangeStage::Sorting,
         })
     }
 
-    fn order(&mut self, view: View<'_>) -> RangeStage {
+    /// Moves some pairs out of the ranking, and returns the next stage.
+    fn sort(&mut self, view: View<'_>, at: &ReadAt) -> RangeStage {
         if self.ranking.as_mut().is_some_and(|ranking| !ranking.move_some(SCAN_VISITS_MAX, &mut self.pairs)) {
-            RangeStage::Ordering
-        } else if self.has_ended_early {
-            RangeStage::Counting(Counting::begin(view, &self.query.range, &self.instant))
+            RangeStage::Sorting
+        } else if self.has_stopped_at_limit {
+            RangeStage::Counting(Counting::begin(view, &self.query.range, at))
         } else {
             RangeStage::Complete
         }
+    }
+
+    /// An upper bound for the copies that the read still holds. A ranking with a limit drops most of its copies again.
+    fn copied_bytes_max(&self) -> usize {
+        self.query.limit.saturating_mul(self.largest_copy_bytes)
     }
 }
 
@@ -380,21 +311,23 @@ impl SlicedRead for RangeRead {
     }
 
     fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
+        let at = &self.target.fix(self.store_revision.unwrap_or(view.revision()));
         if self.store_revision.is_none() {
-            self.begin(view)?;
+            self.begin(view, at)?;
         }
-        view.check_revision(self.instant.earliest())?;
+        // The node may have trimmed its history since the last slice.
+        view.check_revision(at.earliest())?;
         if let RangeStage::Walking(rest) = &mut self.stage {
             let rest = rest.take();
-            self.stage = self.walk(view, rest, visits)?;
+            self.stage = self.walk(view, at, rest, visits)?;
         }
-        if let RangeStage::Ordering = self.stage {
-            let ordered = self.pairs.len();
-            self.stage = self.order(view);
-            *visits += self.pairs.len() - ordered;
+        if let RangeStage::Sorting = self.stage {
+            let pairs_before = self.pairs.len();
+            self.stage = self.sort(view, at);
+            *visits += self.pairs.len() - pairs_before;
         }
         if let RangeStage::Counting(counting) = &mut self.stage
-            && let Some(count) = counting.count_some(view, &self.query.range, &self.instant, visits)
+            && let Some(count) = counting.count_some(view, &self.query.range, at, visits)
         {
             self.count = count;
             self.stage = RangeStage::Complete;
@@ -407,12 +340,5 @@ impl SlicedRead for RangeRead {
     fn gathered_bytes(&self) -> usize {
         let ranked_bytes = self.ranking.as_ref().map_or(0, Ranking::held_bytes);
         self.pairs.len() * size_of::<LeasedRecord>() + ranked_bytes + self.copied_bytes.min(self.copied_bytes_max())
-    }
-}
-
-impl RangeRead {
-    /// A ranking with a limit drops most copies again.
-    fn copied_bytes_max(&self) -> usize {
-        self.query.limit.saturating_mul(self.largest_copy_bytes)
     }
 }

@@ -1,11 +1,15 @@
-//! The keys that a transaction has written, in the order of its operations. All reads of the transaction share one index.
+//! An index of the keys that a transaction has written. Runs on an event loop of the HTTP port.
+//!
+//! A read within a transaction must show the earlier writes of that transaction, but not the later ones. The read runs
+//! after the whole transaction is applied. So it asks this index for each key whether an earlier write has covered the
+//! key. All reads of the transaction share one index.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
 
-/// Each key and each range has the position of its write.
+/// Stores each key and each range with the position of its write among the transaction's writes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WrittenKeys {
     keys: BTreeMap<Bytes, usize>,

@@ -75,7 +75,7 @@ fn a_serializable_read_sees_an_unlock_through_the_same_node() {
 }
 
 #[test]
-fn a_serializable_read_sees_the_end_of_a_lease_through_the_same_node() {
+fn a_serializable_read_sees_the_revocation_of_a_lease_through_the_same_node() {
     let mut node = node_with_lease();
     let LockResponse { key, .. } = node.call(LOCK, &lock_request());
     node.call::<()>("/etcdserverpb.Lease/LeaseRevoke", &LeaseRevokeRequest { id: LEASE });

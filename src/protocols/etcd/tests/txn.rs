@@ -34,7 +34,7 @@ fn compares(key: &'static str, target: CompareTarget, result: CompareResult) -> 
 }
 
 #[test]
-fn a_compare_and_swap_needs_no_routine_and_has_the_answer_of_one() {
+fn a_compare_and_swap_needs_no_routine_and_gets_the_same_answer() {
     for target in [CompareTarget::Mod, CompareTarget::Create, CompareTarget::Version] {
         for result in [CompareResult::Equal, CompareResult::NotEqual, CompareResult::Less, CompareResult::Greater] {
             for compare in compares("present", target, result).chain(compares("absent", target, result)) {

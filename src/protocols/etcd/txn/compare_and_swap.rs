@@ -1,14 +1,20 @@
-//! Translates a compare-and-swap of one key into a conditional put.
+//! Translates a compare-and-swap of one key into a conditional put. Runs on an event loop of the HTTP port.
 //!
-//! Kubernetes creates and updates nearly all objects in this way. The store applies a conditional put without a draft, so it costs
-//! less than a routine.
+//! Kubernetes creates and updates nearly all objects with this transaction:
+//!
+//! ```text
+//! if mod_revision(key) == N  then put(key, value)  else range(key)
+//! ```
+//!
+//! A routine could express it too, but the store applies a conditional put with less work. The `else` branch only
+//! reads, so it needs no part in the log. The call runs it afterwards if the comparison has failed.
 
 use raftkv_api::{Action, Expected, Request};
 use raftkv_base::Revision;
 
 use super::plan::{CompareOperand, TxnCompare, TxnOperation, TxnPlan};
 
-/// Returns `None` if the plan needs a routine.
+/// Returns `None` if the plan has another form, and so needs a routine.
 pub(super) fn translate(plan: &TxnPlan) -> Option<Request> {
     let TxnOperation::Txn { conditions, success, failure } = plan.root() else { return None };
     let ([TxnCompare { range, how, operand }], [TxnOperation::Put(put)]) = (&conditions[..], &success[..]) else {
@@ -18,7 +24,8 @@ pub(super) fn translate(plan: &TxnPlan) -> Option<Request> {
     if !is_plain || range.only_key() != Some(&put.key) || !failure.iter().all(TxnOperation::is_current_read) {
         return None;
     }
-    // A conditional put proves the right to read only its own key.
+    // Consensus checks the right to read the compared key. A read of any other key needs a routine, which can demand
+    // that right.
     if plan.later_reads().iter().any(|read| read != range) {
         return None;
     }

@@ -1,5 +1,8 @@
-//! Runs a routine that only reads, and whose comparisons exceed the limits of a transaction. It needs no log entry, and the node
-//! applies writes between its slices.
+//! Decides the comparisons of a read-only transaction that compares more keys than one command may visit. Runs on an
+//! event loop of the HTTP port.
+//!
+//! The comparisons run in slices on the node's own state, and need no log entry. The node applies writes between the
+//! slices, so all slices read the history at one revision.
 
 use std::sync::Arc;
 
@@ -15,7 +18,7 @@ use crate::status::CallError;
 pub(super) struct ComparingRead {
     needs: ReadNeeds,
     comparisons: SlicedComparisons,
-    /// All slices compare the revision that the first one has found.
+    /// The store's revision at the first slice.
     revision: Option<Revision>,
     result: Option<Result<RoutineResult, RoutineError>>,
 }
@@ -40,7 +43,8 @@ impl SlicedRead for ComparingRead {
         let Some(decided) = self.comparisons.advance(view, revision, visits).map_err(routine_error)? else {
             return Ok(false);
         };
-        // The rest of the routine reads no key. The caller reads the ranges afterwards, at the revision of this result.
+        // With its comparisons decided, the routine reads no key, so it may run on the current state. Its result must
+        // still name the compared revision, because the call reads the ranges at that revision afterwards.
         let result = view.read_routine(&decided, 0, None);
         self.result = Some(result.map(|result| RoutineResult { began: revision, revision, ..result }));
         Ok(true)

@@ -1,18 +1,22 @@
-//! The methods Put, DeleteRange and Txn. Each becomes one write that holds only conditions and changes.
+//! The methods Put, DeleteRange and Txn. Runs on an event loop of the HTTP port.
 //!
-//! The reads, and the replaced versions for `prev_kv`, come from the history afterwards. No key is written twice, so each key
-//! that a read meets has its version of either the revision before or the new one.
+//! Each call becomes one write in the log, which holds only its comparisons and its changes. The call's reads stay out
+//! of the log, because their results can have any size. The call runs them afterwards, on the history. It finds the old
+//! values for `prev_kv` there too. This works because etcd forbids a transaction to write a key twice. So each read
+//! needs either the version before the transaction or the version after it, and the history has both.
 //!
-//! Only the state shows how many keys a comparison visits. So a transaction first runs within the usual limits, which let it share
-//! a log entry and suit older members. If it exceeds them, it has changed nothing, and runs again with comparisons in slices.
+//! A comparison may cover a range, and only the store knows how many keys that range has. So a transaction first runs
+//! within the usual limit on keys. It can then share a log entry with other writes, and members of older versions
+//! understand it. If it exceeds the limit, it has changed nothing, and the call runs it again with comparisons in
+//! slices.
 //!
 //! | file | content |
 //! |---|---|
-//! | `plan` | checks the operations |
-//! | `compare_and_swap` | translates Kubernetes' update into a conditional put |
+//! | `plan` | checks the request, and turns it into a *plan* |
+//! | `compare_and_swap` | translates the plan of Kubernetes' update into a conditional put |
 //! | `routine` | translates every other plan into a routine |
 //! | `comparisons` | decides the large comparisons of a transaction that only reads |
-//! | `outcome` | finds the reads of the branches that have run, and builds the answer |
+//! | `outcome` | finds the reads of the branches that have run, and builds the response |
 
 mod compare_and_swap;
 mod comparisons;
@@ -27,7 +31,7 @@ use raftkv_interthread::reads::routine_error;
 use raftkv_kv::View;
 
 use self::comparisons::ComparingRead;
-use self::outcome::TxnReport;
+use self::outcome::TxnOutcome;
 use self::plan::TxnPlan;
 use self::routine::InstructionSet;
 pub(crate) use self::routine::expiry_of_lease;
@@ -35,16 +39,16 @@ use crate::access::ReadNeeds;
 use crate::encoding::KeyResponse;
 use crate::messages::etcdserverpb::PutRequest;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
-use crate::methods::only_message;
+use crate::methods::take_only_message;
 use crate::range::require_key;
-use crate::state::{SlicedRead, confirm, read_once, when_applied};
+use crate::state::{SlicedRead, await_applied, confirm_revision, read_once};
 use crate::status::CallError;
 use crate::step::{Answer, Context, HandlerStep, StepResult, ask, decode};
 
-/// The only request of the call, within the operator's limit.
+/// Takes the only request of the call, and checks it against the operator's limit for writes.
 #[inline]
-fn write_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
-    let message = only_message(cx)?;
+fn take_write_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
+    let message = take_only_message(cx)?;
     let bytes_max = cx.node.limits().write_bytes_max;
     if message.len() > bytes_max {
         let cause = format!("the request has {} bytes, and --max-request-bytes is {bytes_max}", message.len());
@@ -53,36 +57,44 @@ fn write_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
     Ok(message)
 }
 
+/// A put without options is a plain write, and needs no plan. It takes three steps: `put` sends the write,
+/// [`on_put_result`] waits until this node has applied it, and [`respond_to_put`] ends the call.
 pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
-    let mut asked: PutRequest = decode(write_message(cx)?)?;
-    if asked.lease != 0 || asked.prev_kv || asked.ignore_value || asked.ignore_lease {
-        return begin(OperationRequest::RequestPut(asked), cx);
+    let mut request: PutRequest = decode(take_write_message(cx)?)?;
+    if request.lease != 0 || request.prev_kv || request.ignore_value || request.ignore_lease {
+        return begin(OperationRequest::RequestPut(request), cx);
     }
-    require_key(&asked.key)?;
-    cx.home().enter_key(&mut asked.key);
-    ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
-        let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
-        when_applied(revision, cx, move |(), cx| {
-            KeyResponse::new(cx.header_at(revision), None).put(&mut cx.call.out);
-            Ok(HandlerStep::Done)
-        })
-    })
+    require_key(&request.key)?;
+    cx.home().enter_key(&mut request.key);
+    ask(Request::Write(Operation::Put { key: request.key, value: request.value }), on_put_result)
+}
+
+fn on_put_result(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+    let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
+    await_applied(revision, cx, move |(), cx| respond_to_put(revision, cx))
+}
+
+#[inline]
+fn respond_to_put(revision: Revision, cx: &mut Context<'_>) -> StepResult {
+    KeyResponse::new(cx.header_at(revision), None).put(&mut cx.call.out);
+    Ok(HandlerStep::Done)
 }
 
 pub(crate) fn delete_range(cx: &mut Context<'_>) -> StepResult {
-    begin(OperationRequest::RequestDeleteRange(decode(write_message(cx)?)?), cx)
+    begin(OperationRequest::RequestDeleteRange(decode(take_write_message(cx)?)?), cx)
 }
 
 pub(crate) fn txn(cx: &mut Context<'_>) -> StepResult {
-    let message = write_message(cx)?;
+    let message = take_write_message(cx)?;
     plan::check_element_count(&message)?;
     begin(OperationRequest::RequestTxn(decode(message)?), cx)
 }
 
-fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> StepResult {
+/// Plans a put, a delete or a transaction, and takes its first step.
+fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     let call = TxnCall {
-        plan: TxnPlan::new(asked, cx)?,
-        level: InstructionSet::Current,
+        plan: TxnPlan::new(request, cx)?,
+        instructions: InstructionSet::Current,
         restarts: ListingRestarts::default(),
     };
     match call.plan.serializable_reads().map(ReadNeeds::Ranges) {
@@ -93,48 +105,60 @@ fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     }
 }
 
-/// A plan, with the state of its retries.
+/// A planned call on its way to its response. Each step is a function:
+///
+/// | step | waits for | next step |
+/// |---|---|---|
+/// | `submit` | the result from consensus | `on_answer` |
+/// | `on_answer` | this node to apply the result | `respond`; `submit` for older members; `compare_in_slices` |
+/// | `run_locally` | the node's own state | `respond`; `read_in_slices` |
+/// | `compare_in_slices` | a confirmation, if the plan only reads | `read_in_slices`; `submit` if the plan writes |
+/// | `read_in_slices` | the slices of the comparisons | `respond`; itself after a trim |
+/// | `respond` | the slices of the reads, and the client | the end; `submit` after a trim, if nothing was written |
+///
+/// A call starts at `submit`. Only a transaction of serializable reads starts at `run_locally`.
 struct TxnCall {
     plan: TxnPlan,
-    level: InstructionSet,
+    instructions: InstructionSet,
     restarts: ListingRestarts,
 }
 
 impl TxnCall {
-    /// Runs the conditions on the node's own state, so the transaction needs no leader.
+    /// Decides the comparisons on the node's own state. So a transaction of serializable reads works without a leader.
     fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> StepResult {
-        let request = routine::translate(&self.plan, self.level);
+        let request = routine::translate(&self.plan, self.instructions);
         request.check()?;
         let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
-        // No condition depends on the cluster time.
+        // The cluster time may be 0 here, because no comparison of etcd depends on it.
         let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
         let needed = cx.node.known_revision().max(Revision(1));
         read_once(needed, needs, cx, compare, move |result, cx| match result.map_err(routine_error) {
             Ok(result) => self.respond_to_read(result, cx),
-            Err(error) if self.may_compare_more(&error) => self.read_in_slices(needed, cx),
+            Err(error) if self.needs_sliced_comparisons(&error) => self.read_in_slices(needed, cx),
             Err(error) => Err(error.into()),
         })
     }
 
-    /// Whether comparisons in slices may avoid this refusal.
-    fn may_compare_more(&self, refusal: &Error) -> bool {
+    /// Whether the transaction may have failed only because a comparison covers too many keys.
+    fn needs_sliced_comparisons(&self, refusal: &Error) -> bool {
         matches!(refusal.code, ErrorCode::TooManyKeys | ErrorCode::TransactionTooLarge)
-            && self.level != InstructionSet::LargeComparisons
+            && self.instructions != InstructionSet::LargeComparisons
             && self.plan.compares_range()
     }
 
+    /// Runs the transaction again without the usual limit on compared keys.
     fn compare_in_slices(self) -> StepResult {
-        let request = routine::translate(&self.plan, self.level);
+        let request = routine::translate(&self.plan, self.instructions);
         request.check()?;
         if request.is_write() {
-            return TxnCall { level: InstructionSet::LargeComparisons, ..self }.submit();
+            return TxnCall { instructions: InstructionSet::LargeComparisons, ..self }.submit();
         }
-        confirm(|revision, cx| self.read_in_slices(revision, cx))
+        confirm_revision(|revision, cx| self.read_in_slices(revision, cx))
     }
 
-    /// Runs a transaction without writes on a state that has the revision `needed`.
+    /// Decides the comparisons of a transaction that only reads, once this node has applied the revision `needed`.
     fn read_in_slices(mut self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
-        let Request::Routine(routine) = routine::translate(&self.plan, self.level) else {
+        let Request::Routine(routine) = routine::translate(&self.plan, self.instructions) else {
             return Err(CallError::unexpected());
         };
         let read = ComparingRead::new(routine, ReadNeeds::Ranges(self.plan.all_reads()));
@@ -149,42 +173,45 @@ impl TxnCall {
     }
 
     fn respond_to_read(self, result: RoutineResult, cx: &mut Context<'_>) -> StepResult {
-        let report = TxnReport::of_routine(self.plan.root(), result, cx.home())?;
-        self.respond(report, cx)
+        let outcome = TxnOutcome::of_routine(self.plan.root(), result, cx.home())?;
+        self.respond(outcome, cx)
     }
 
     fn submit(self) -> StepResult {
-        let request =
-            compare_and_swap::translate(&self.plan).unwrap_or_else(|| routine::translate(&self.plan, self.level));
+        let request = compare_and_swap::translate(&self.plan)
+            .unwrap_or_else(|| routine::translate(&self.plan, self.instructions));
         ask(request, |answer, cx| self.on_answer(answer, cx))
     }
 
     fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
-        let report = match answer {
-            Ok(Outcome::Transaction(result)) => TxnReport::of_compare_and_swap(self.plan.root(), &result, cx.home())?,
-            Ok(Outcome::Routine(result)) => TxnReport::of_routine(self.plan.root(), *result, cx.home())?,
+        let outcome = match answer {
+            Ok(Outcome::Transaction(result)) => TxnOutcome::of_compare_and_swap(self.plan.root(), &result, cx.home())?,
+            Ok(Outcome::Routine(result)) => TxnOutcome::of_routine(self.plan.root(), *result, cx.home())?,
             Ok(_) => return Err(CallError::unexpected()),
-            Err(error) if error.code == ErrorCode::UpgradeNeeded && self.level == InstructionSet::Current => {
-                return TxnCall { level: InstructionSet::Older, ..self }.submit();
+            Err(error) if error.code == ErrorCode::UpgradeNeeded && self.instructions == InstructionSet::Current => {
+                return TxnCall { instructions: InstructionSet::Older, ..self }.submit();
             }
-            Err(error) if self.may_compare_more(&error) => return self.compare_in_slices(),
+            Err(error) if self.needs_sliced_comparisons(&error) => return self.compare_in_slices(),
             Err(error) => return Err(error.into()),
         };
-        when_applied(report.revision(), cx, |(), cx| self.respond(report, cx))
+        await_applied(outcome.revision(), cx, |(), cx| self.respond(outcome, cx))
     }
 
-    /// Runs the reads, and sends the answer. A transaction that has written nothing runs again if the history drops its revision.
-    fn respond(mut self, report: TxnReport, cx: &mut Context<'_>) -> StepResult {
-        let revision = report.revision();
-        if !report.has_reads() {
-            return report.into_answer(cx.header_at(revision)).finish(cx);
+    /// Runs the reads of the branches that have run, and sends the response.
+    ///
+    /// The node may trim the needed revision before the reads are complete. A transaction that has written nothing then
+    /// runs again. A transaction that has written must not, so all its errors become `outcome_unknown`.
+    fn respond(mut self, outcome: TxnOutcome, cx: &mut Context<'_>) -> StepResult {
+        let revision = outcome.revision();
+        if !outcome.has_reads() {
+            return outcome.into_answer(cx.header_at(revision)).finish(cx);
         }
-        let has_written = report.has_written();
-        report.run(revision, cx, move |report, cx| match report {
-            Ok(report) if has_written => {
-                report.into_answer(cx.header_at(revision)).finish(cx).map_err(CallError::after_write)
+        let has_written = outcome.has_written();
+        outcome.run(revision, cx, move |outcome, cx| match outcome {
+            Ok(outcome) if has_written => {
+                outcome.into_answer(cx.header_at(revision)).finish(cx).map_err(CallError::after_write)
             }
-            Ok(report) => report.into_answer(cx.header_at(revision)).finish(cx),
+            Ok(outcome) => outcome.into_answer(cx.header_at(revision)).finish(cx),
             Err(status) if has_written => Err(status.after_write()),
             Err(status) if status.is_compacted() => {
                 self.restarts.try_another()?;

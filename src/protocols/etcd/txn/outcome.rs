@@ -1,4 +1,10 @@
-//! Finds the reads of the operations that have run, does them, and builds the answer.
+//! Builds the response to a Put, DeleteRange or Txn from the result of its write. Runs on an event loop of the HTTP
+//! port.
+//!
+//! 1. [`BranchReplay`] follows the plan along the branches that the store has taken. It lists the reads that the
+//!    response needs: the ranges, and the old values for `prev_kv`.
+//! 2. [`TxnOutcome`] runs these reads on the history, in slices.
+//! 3. [`TxnOutcome::into_answer`] nests the results in the shape of the request.
 
 use std::sync::Arc;
 use std::vec;
@@ -12,21 +18,31 @@ use super::plan::TxnOperation;
 use crate::access::ReadNeeds;
 use crate::answer::{ChunkedMessage, Pairs};
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::range::read::{RangeRead, ReadAt};
+use crate::range::read::RangeRead;
+use crate::range::revision::ReadAt;
 use crate::range::written::WrittenKeys;
 use crate::state::SlicedRead;
 use crate::status::CallError;
 
-/// Most reads of single keys in one slice.
+/// The most reads of single keys in one slice.
 const SLICE_KEYS_MAX: usize = 128;
 
-/// An operation that has run. `revision` is that of its own header: the new revision from the first change on.
+// The fields of a `PutResponse`, a `DeleteRangeResponse` and a `TxnResponse`.
+const PREV_KV_FIELD: u32 = 2;
+const DELETED_FIELD: u32 = 2;
+const PREV_KVS_FIELD: u32 = 3;
+const SUCCEEDED_FIELD: u32 = 2;
+const RESPONSES_FIELD: u32 = 3;
+
+/// An operation that has run.
 struct Performed {
+    /// The revision for the operation's own header. As in etcd, it is the old revision until the transaction's first
+    /// change, and the new revision from that change on.
     revision: Revision,
     kind: PerformedKind,
 }
 
-/// A range, and an operation `with_previous`, each own the next of the reads.
+/// Each `Range`, and each operation `with_previous`, has one entry in [`TxnOutcome::reads`], in the same order.
 enum PerformedKind {
     Range,
     Put { with_previous: bool },
@@ -34,25 +50,29 @@ enum PerformedKind {
     Txn { succeeded: bool, operations: Vec<Performed> },
 }
 
-pub(super) struct TxnReport {
+/// The operations that have run, and the reads for their response.
+pub(super) struct TxnOutcome {
     root: PerformedKind,
     /// The revision after the transaction.
     revision: Revision,
     has_written: bool,
     reads: Vec<RangeRead>,
-    /// The number of complete reads, and their memory.
+    /// The number of complete reads.
     done: usize,
+    /// The memory of the complete reads.
     done_bytes: usize,
 }
 
-/// Follows the operations in their order.
+/// Follows the operations in the order in which the store has run them.
 struct BranchReplay<'a> {
     home: &'a Home,
+    /// The revision before the transaction.
     before: Revision,
     /// The keys that the operations so far have written.
     written: Vec<KeyRange>,
     reads: Vec<RangeRead>,
-    /// The positions of the reads that must show earlier writes, each with the number of these writes.
+    /// The reads that follow a write. Each entry has the position in `reads`, and the number of writes before that
+    /// read.
     reads_after_writes: Vec<(usize, usize)>,
 }
 
@@ -65,7 +85,7 @@ impl<'a> BranchReplay<'a> {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
 
-    /// Lets the last read show the writes so far.
+    /// Notes that the read which was added last must see the writes so far.
     fn show_writes(&mut self) {
         if !self.written.is_empty() {
             self.reads_after_writes.push((self.reads.len() - 1, self.written.len()));
@@ -77,13 +97,14 @@ impl<'a> BranchReplay<'a> {
         if !reads_after_writes.is_empty() {
             let written = Arc::new(WrittenKeys::new(written));
             for (position, writes) in reads_after_writes {
-                reads[position] = reads[position].at(ReadAt::Within { before, written: Arc::clone(&written), writes });
+                let at = ReadAt::WithinTxn { before, written: Arc::clone(&written), writes };
+                reads[position] = reads[position].in_transaction(at);
             }
         }
         reads
     }
 
-    /// `returned` is the result of the operation's instruction, if the operation has one.
+    /// Replays one operation. `returned` is the result of its instruction. A read of the current revision has none.
     fn perform(
         &mut self,
         operation: &TxnOperation,
@@ -91,7 +112,7 @@ impl<'a> BranchReplay<'a> {
     ) -> Result<Performed, CallError> {
         let kind = match (operation, returned) {
             (TxnOperation::Range(read), _) => {
-                self.reads.push(read.at(ReadAt::At(self.before)));
+                self.reads.push(read.in_transaction(ReadAt::Revision(self.before)));
                 if operation.is_current_read() {
                     self.show_writes();
                 }
@@ -99,22 +120,26 @@ impl<'a> BranchReplay<'a> {
             }
             (TxnOperation::Put(put), Some(_)) => {
                 let range = KeyRange::key(&put.key);
-                self.reads
-                    .extend(put.prev_kv.then(|| RangeRead::all(range.clone(), self.home, ReadAt::At(self.before))));
+                if put.prev_kv {
+                    self.reads.push(RangeRead::all(range.clone(), self.home, self.before));
+                }
                 self.written.push(range);
                 PerformedKind::Put { with_previous: put.prev_kv }
             }
             (TxnOperation::Delete { range, with_previous }, Some(InstructionResult::Number(deleted))) => {
                 let with_previous = *with_previous && deleted > 0;
                 if with_previous {
-                    self.reads.push(RangeRead::all(range.clone(), self.home, ReadAt::At(self.before)));
+                    self.reads.push(RangeRead::all(range.clone(), self.home, self.before));
                     self.show_writes();
                 }
-                self.written.extend((deleted > 0).then(|| range.clone()));
+                if deleted > 0 {
+                    self.written.push(range.clone());
+                }
                 PerformedKind::Delete { deleted, with_previous }
             }
             (TxnOperation::Txn { success, failure, .. }, Some(InstructionResult::Branch { held, results })) => {
                 let operations = self.perform_all(if held { success } else { failure }, results)?;
+                // etcd leaves the header of a nested transaction empty.
                 return Ok(Performed {
                     revision: Revision::ZERO,
                     kind: PerformedKind::Txn { succeeded: held, operations },
@@ -131,16 +156,16 @@ impl<'a> BranchReplay<'a> {
         results: Vec<InstructionResult>,
     ) -> Result<Vec<Performed>, CallError> {
         let mut results = results.into_iter();
-        let one = |operation: &TxnOperation| {
+        let perform_next = |operation: &TxnOperation| {
             let returned = if operation.is_current_read() { None } else { results.next() };
             self.perform(operation, returned)
         };
-        operations.iter().map(one).collect()
+        operations.iter().map(perform_next).collect()
     }
 }
 
-impl TxnReport {
-    pub fn of_routine(root: &TxnOperation, result: RoutineResult, home: &Home) -> Result<TxnReport, CallError> {
+impl TxnOutcome {
+    pub fn of_routine(root: &TxnOperation, result: RoutineResult, home: &Home) -> Result<TxnOutcome, CallError> {
         let mut replay = BranchReplay::new(result.began, home);
         let returned = match (root, result.returned) {
             (TxnOperation::Txn { .. }, branch) => Some(branch),
@@ -149,7 +174,7 @@ impl TxnReport {
         };
         let root = replay.perform(root, returned)?;
         let has_written = result.revision > result.began;
-        Ok(TxnReport {
+        Ok(TxnOutcome {
             root: root.kind,
             revision: result.revision,
             has_written,
@@ -159,12 +184,13 @@ impl TxnReport {
         })
     }
 
-    /// A compare-and-swap has either done its put, or has changed nothing and runs the reads of its failure branch.
+    /// A compare-and-swap has either done its put, or it has changed nothing. In the second case, the call runs the
+    /// reads of the failure branch at the revision of the comparison.
     pub fn of_compare_and_swap(
         root: &TxnOperation,
         result: &TransactionResult,
         home: &Home,
-    ) -> Result<TxnReport, CallError> {
+    ) -> Result<TxnOutcome, CallError> {
         let TxnOperation::Txn { failure, .. } = root else { return Err(CallError::unexpected()) };
         let revision = result.revision;
         let succeeded = result.is_committed();
@@ -175,7 +201,7 @@ impl TxnReport {
             (replay.perform_all(failure, Vec::new())?, replay.into_reads())
         };
         let root = PerformedKind::Txn { succeeded, operations };
-        Ok(TxnReport { root, revision, has_written: succeeded, reads, done: 0, done_bytes: 0 })
+        Ok(TxnOutcome { root, revision, has_written: succeeded, reads, done: 0, done_bytes: 0 })
     }
 
     pub fn revision(&self) -> Revision {
@@ -191,11 +217,11 @@ impl TxnReport {
     }
 
     pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
-        self.root.answer(header, &mut self.reads.into_iter())
+        self.root.into_message(header, &mut self.reads.into_iter())
     }
 }
 
-impl SlicedRead for TxnReport {
+impl SlicedRead for TxnOutcome {
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Ranges(self.reads.iter().map(|read| read.range().clone()).collect())
     }
@@ -207,6 +233,7 @@ impl SlicedRead for TxnReport {
             }
             self.done += 1;
             self.done_bytes += read.gathered_bytes();
+            // A range may have used the whole budget of this slice.
             if !read.is_single_key() {
                 break;
             }
@@ -220,7 +247,7 @@ impl SlicedRead for TxnReport {
 }
 
 impl PerformedKind {
-    /// The field of a `ResponseOp` that holds its answer.
+    /// The field of a `ResponseOp` that holds the response to this kind of operation.
     fn field(&self) -> u32 {
         match self {
             PerformedKind::Range => 1,
@@ -230,26 +257,27 @@ impl PerformedKind {
         }
     }
 
-    fn answer(self, header: ResponseHeader, reads: &mut vec::IntoIter<RangeRead>) -> ChunkedMessage {
+    /// Builds the response to this operation. It takes the results of its reads from `reads`.
+    fn into_message(self, header: ResponseHeader, reads: &mut vec::IntoIter<RangeRead>) -> ChunkedMessage {
         let mut previous = |is_wanted: bool| {
             let read = if is_wanted { reads.next() } else { None };
             read.map_or_else(Pairs::default, |mut read| read.take_pairs())
         };
         match self {
             PerformedKind::Put { with_previous } => {
-                ChunkedMessage::after(header).with_pairs(2, previous(with_previous))
+                ChunkedMessage::with_header(header).with_pairs(PREV_KV_FIELD, previous(with_previous))
             }
-            PerformedKind::Delete { deleted, with_previous } => ChunkedMessage::after(header)
-                .with_number(2, deleted.cast_unsigned())
-                .with_pairs(3, previous(with_previous)),
+            PerformedKind::Delete { deleted, with_previous } => ChunkedMessage::with_header(header)
+                .with_number(DELETED_FIELD, deleted.cast_unsigned())
+                .with_pairs(PREV_KVS_FIELD, previous(with_previous)),
             PerformedKind::Range => reads.next().expect("each range has a read").into_answer(header),
             PerformedKind::Txn { succeeded, operations } => {
-                let mut answer = ChunkedMessage::after(header).with_number(2, succeeded.into());
+                let mut response = ChunkedMessage::with_header(header).with_number(SUCCEEDED_FIELD, succeeded.into());
                 for Performed { revision, kind } in operations {
                     let header = ResponseHeader { revision: revision.0.cast_signed(), ..ResponseHeader::default() };
-                    answer = answer.with_oneof(3, kind.field(), kind.answer(header, reads));
+                    response = response.with_oneof(RESPONSES_FIELD, kind.field(), kind.into_message(header, reads));
                 }
-                answer
+                response
             }
         }
     }

@@ -1,4 +1,7 @@
-//! Checks the operations of a request as etcd does. The plan stays in etcd's terms.
+//! Checks a Put, DeleteRange or Txn as etcd does, and turns it into a *plan*. Runs on an event loop of the HTTP port.
+//!
+//! A plan is a tree of checked operations, still in etcd's terms. The call first translates it into a request to
+//! consensus. Later, the call walks through the plan again to build the response.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +15,18 @@ use crate::call::Dialect;
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
-use crate::range::read::{RangeRead, ReadAt};
-use crate::range::{is_serializable, require_key, selected_in};
+use crate::range::read::RangeRead;
+use crate::range::revision::ReadTarget;
+use crate::range::{is_serializable, key_range_in, require_key};
 use crate::status::{CallError, Code};
 use crate::step::Context;
 
 pub(super) const KEY_NOT_FOUND: &str = "etcdserver: key not found";
+
+// The fields of a `TxnRequest` that hold its branches, and the field of a `RequestOp` that holds a nested transaction.
+const SUCCESS_FIELD: u32 = 2;
+const FAILURE_FIELD: u32 = 3;
+const NESTED_TXN_FIELD: u32 = 4;
 
 /// A checked `Compare`.
 pub(super) struct TxnCompare {
@@ -26,7 +35,7 @@ pub(super) struct TxnCompare {
     pub operand: CompareOperand,
 }
 
-/// The target of a comparison, with the client's value for it.
+/// The attribute of a key that a comparison looks at, with the value that the client compares it to.
 pub(super) enum CompareOperand {
     Version(i64),
     CreateRevision(i64),
@@ -45,20 +54,22 @@ pub(super) enum TxnOperation {
 
 pub(super) struct TxnPlan {
     root: TxnOperation,
-    /// The keys that any branch reads from the history. The write needs the right on them, so a refused read refuses the write.
-    /// Empty for an anonymous caller, which has either all rights or none.
+    /// The ranges that any branch may read after the write. The write demands the right to read them. Otherwise it
+    /// could succeed, and the call would then fail on a refused read. The list is empty for an anonymous client, which
+    /// has all rights or none.
     later_reads: Vec<KeyRange>,
+    /// All operations are serializable reads.
     is_serializable: bool,
 }
 
 impl TxnPlan {
-    pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<TxnPlan, CallError> {
+    pub fn new(request: OperationRequest, cx: &Context<'_>) -> Result<TxnPlan, CallError> {
         let is_serializable =
-            matches!(&asked, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
-        let root = check_operation(asked, cx.node.limits().txn_operations_max, cx.call.options.dialect, cx.home())?;
-        // etcd reports all other faults first.
+            matches!(&request, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
+        let root = check_operation(request, cx.node.limits().txn_operations_max, cx.call.options.dialect, cx.home())?;
+        // Look for duplicate keys last, because etcd reports all other errors first.
         if root.may_run_several() {
-            root.writes()?;
+            root.check_writes()?;
         }
         let mut later_reads = Vec::new();
         if !cx.caller().is_anonymous() {
@@ -67,12 +78,12 @@ impl TxnPlan {
         Ok(TxnPlan { root, later_reads, is_serializable })
     }
 
-    /// The keys of all conditions and operations, if the transaction has only serializable reads.
+    /// Returns [`TxnPlan::all_reads`] if all operations are serializable reads.
     pub fn serializable_reads(&self) -> Option<Vec<KeyRange>> {
         self.is_serializable.then(|| self.all_reads())
     }
 
-    /// The keys that the conditions and the operations of all branches read.
+    /// The ranges that the comparisons and the operations of all branches read.
     pub fn all_reads(&self) -> Vec<KeyRange> {
         let mut reads = Vec::new();
         self.root.list_reads(&mut reads);
@@ -80,7 +91,7 @@ impl TxnPlan {
         reads
     }
 
-    /// Whether any branch has a condition on more than one key.
+    /// Whether any comparison covers more than one key.
     pub fn compares_range(&self) -> bool {
         let mut compared = Vec::new();
         self.root.list_compared(&mut compared);
@@ -96,20 +107,22 @@ impl TxnPlan {
     }
 }
 
-/// A transaction without operations has not asked for old data, so it stays linearizable.
+/// A transaction without any operation stays linearizable, because its client has not agreed to stale data.
 fn has_only_serializable_reads(txn: &TxnRequest, cx: &Context<'_>) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure).map(|operation| &operation.request).peekable();
     operations.peek().is_some()
         && operations
-            .all(|asked| matches!(asked, Some(OperationRequest::RequestRange(range)) if is_serializable(range, cx)))
+            .all(|request| matches!(request, Some(OperationRequest::RequestRange(range)) if is_serializable(range, cx)))
 }
 
 fn invalid(sentence: &str) -> CallError {
     CallError::of_etcd(Code::InvalidArgument, sentence)
 }
 
-/// Refuses a `TxnRequest` before prost allocates its lists. Two bytes of a message can take a hundred times that memory.
+/// Refuses an encoded `TxnRequest` with too many elements, before prost decodes it. An empty operation takes two bytes
+/// in the message, but a hundred times as much memory after decoding.
 pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
+    // The outermost transaction stays out of the list, so that a request without nesting allocates nothing.
     let mut outermost = Some(message);
     let mut unvisited = Vec::new();
     let mut count = 0;
@@ -119,20 +132,22 @@ pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
             if count > ROUTINE_PARTS_MAX {
                 return Err(invalid("too many operations in txn request"));
             }
-            let operation = field.content.filter(|_| matches!(field.number, 2 | 3)).unwrap_or_default();
-            unvisited.extend(fields(operation).filter(|inner| inner.number == 4).filter_map(|inner| inner.content));
+            let operation =
+                field.content.filter(|_| matches!(field.number, SUCCESS_FIELD | FAILURE_FIELD)).unwrap_or_default();
+            let nested = fields(operation).filter(|inner| inner.number == NESTED_TXN_FIELD);
+            unvisited.extend(nested.filter_map(|inner| inner.content));
         }
     }
     Ok(())
 }
 
 fn check_operation(
-    asked: OperationRequest,
+    request: OperationRequest,
     operations_max: usize,
     dialect: Dialect,
     home: &Home,
 ) -> Result<TxnOperation, CallError> {
-    Ok(match asked {
+    Ok(match request {
         OperationRequest::RequestRange(range) => TxnOperation::Range(Box::new(RangeRead::new(&range, dialect, home)?)),
         OperationRequest::RequestPut(mut put) => {
             require_key(&put.key)?;
@@ -148,7 +163,7 @@ fn check_operation(
         OperationRequest::RequestDeleteRange(delete) => {
             require_key(&delete.key)?;
             TxnOperation::Delete {
-                range: selected_in(home, &delete.key, &delete.range_end),
+                range: key_range_in(home, &delete.key, &delete.range_end),
                 with_previous: delete.prev_kv,
             }
         }
@@ -163,14 +178,15 @@ fn check_txn(
     home: &Home,
 ) -> Result<TxnOperation, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
-    let left = operations_max.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
-    // A nested transaction gets the rest of its parent's limit. The gateway has always given each list the whole limit.
-    let left = if dialect == Dialect::Gateway { operations_max } else { left };
+    let remaining = operations_max.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
+    // As in etcd, a nested transaction gets the remainder of its parent's limit. The gateway gives it the whole limit,
+    // as its released versions did.
+    let nested_max = if dialect == Dialect::Gateway { operations_max } else { remaining };
     let branch = |operations: Vec<RequestOp>| {
-        let one = |RequestOp { request }| {
-            check_operation(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect, home)
+        let check = |RequestOp { request }| {
+            check_operation(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, nested_max, dialect, home)
         };
-        operations.into_iter().map(one).collect::<Result<Vec<_>, _>>()
+        operations.into_iter().map(check).collect::<Result<Vec<_>, _>>()
     };
     let conditions = compare.into_iter().map(|compare| check_compare(compare, home)).collect::<Result<_, _>>()?;
     Ok(TxnOperation::Txn { conditions, success: branch(success)?, failure: branch(failure)? })
@@ -192,10 +208,10 @@ fn check_compare(compare: Compare, home: &Home) -> Result<TxnCompare, CallError>
         CompareTarget::Value => CompareOperand::Value(compare.value),
         CompareTarget::Lease => CompareOperand::Lease(compare.lease),
     };
-    Ok(TxnCompare { range: selected_in(home, &compare.key, &compare.range_end), how, operand })
+    Ok(TxnCompare { range: key_range_in(home, &compare.key, &compare.range_end), how, operand })
 }
 
-/// The keys that some operations may write.
+/// The keys that a group of operations may put or delete.
 #[derive(Default)]
 struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -204,6 +220,7 @@ struct WriteSet<'a> {
 }
 
 impl<'a> WriteSet<'a> {
+    /// Whether one set puts a key that the other set puts or deletes. Two deletes of one key are allowed.
     fn conflicts_with(&self, other: &WriteSet<'_>) -> bool {
         let deletes_put = |one: &WriteSet<'_>, other: &WriteSet<'_>| {
             let has_put = |range: &&KeyRange| other.puts.range::<[u8], _>(range.bounds()).next().is_some();
@@ -220,27 +237,30 @@ impl<'a> WriteSet<'a> {
         self
     }
 
+    /// Collects the writes of one branch. Fails if two of its operations conflict.
     fn of_branch(operations: &'a [TxnOperation]) -> Result<WriteSet<'a>, CallError> {
-        operations.iter().try_fold(WriteSet::default(), |earlier, operation| {
-            let own = operation.writes()?;
+        let mut earlier = WriteSet::default();
+        for operation in operations {
+            let own = operation.check_writes()?;
             if earlier.conflicts_with(&own) {
-                Err(invalid("duplicate key given in txn request"))
-            } else {
-                Ok(earlier.with(own))
+                return Err(invalid("duplicate key given in txn request"));
             }
-        })
+            earlier = earlier.with(own);
+        }
+        Ok(earlier)
     }
 }
 
 impl TxnOperation {
-    /// Whether one run can have more than one range, put or delete.
+    /// Whether any path through the branches runs more than one operation. Only then can two writes conflict.
     fn may_run_several(&self) -> bool {
         let TxnOperation::Txn { success, failure, .. } = self else { return false };
         [success, failure].iter().any(|branch| branch.len() > 1 || branch.iter().any(TxnOperation::may_run_several))
     }
 
-    /// Fails if two operations that can both run write one key.
-    fn writes(&self) -> Result<WriteSet<'_>, CallError> {
+    /// Returns the keys that the operation may write. Fails if two operations on one path through the branches
+    /// conflict.
+    fn check_writes(&self) -> Result<WriteSet<'_>, CallError> {
         Ok(match self {
             TxnOperation::Range(_) => WriteSet::default(),
             TxnOperation::Put(put) => WriteSet { puts: [&put.key[..]].into(), ..WriteSet::default() },
@@ -272,8 +292,8 @@ impl TxnOperation {
         }
     }
 
-    /// Whether the operation only reads the current revision. The write then needs no part for the operation.
+    /// Whether the operation is a range without a named revision. Such an operation needs no instruction in the log.
     pub fn is_current_read(&self) -> bool {
-        matches!(self, TxnOperation::Range(read) if *read.instant() == ReadAt::Current)
+        matches!(self, TxnOperation::Range(read) if *read.target() == ReadTarget::Current)
     }
 }

@@ -1,4 +1,9 @@
-//! Translates a plan into a routine, which can express every request of etcd.
+//! Translates a plan into a routine: the atomic program that the store runs for one log entry. A routine can express
+//! every Put, DeleteRange and Txn. Runs on an event loop of the HTTP port.
+//!
+//! The routine holds the comparisons and the writes. It reads no range, because the call does that afterwards from the
+//! history. It only makes sure that those reads can succeed: it demands their rights, checks their revisions, and keeps
+//! the history for them.
 
 use bytes::Bytes;
 use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, Request, RoutineCondition};
@@ -6,29 +11,34 @@ use raftkv_base::LeaseId;
 
 use super::plan::{CompareOperand, KEY_NOT_FOUND, TxnCompare, TxnOperation, TxnPlan};
 use crate::messages::etcdserverpb::PutRequest;
-use crate::range::read::ReadAt;
+use crate::range::revision::ReadTarget;
 
-/// The instructions that all members of the cluster know.
+/// The instructions that the routine may use. A call starts with `Current`, and changes to another set after a refusal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InstructionSet {
     Current,
-    /// Like `Current`, for a write whose comparisons exceed the limits of a transaction. It gets a log entry of its own.
+    /// Like `Current`, and the comparisons may exceed the usual limit on keys. Such a routine gets a log entry of its
+    /// own.
     LargeComparisons,
-    /// A member runs a version before `ETCD_LEVEL`. A delete has a limit then, and the history has no holds.
+    /// For a cluster with a member below `ETCD_LEVEL`. A delete then has a limit on its keys, and nothing can hold the
+    /// history.
     Older,
 }
 
-/// The routine returns a branch. For a Put or a DeleteRange, the first result in the branch belongs to the operation.
-pub(super) fn translate(plan: &TxnPlan, level: InstructionSet) -> Request {
-    let root = plan.root().instruction(level).expect("the root is no range");
-    let hold = (level != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
-    // The needs of a branch count even if the other branch runs.
+/// The routine's result is always a branch. For a Put or a DeleteRange, that branch begins with the result of the
+/// operation.
+pub(super) fn translate(plan: &TxnPlan, instructions: InstructionSet) -> Request {
+    let root = plan.root().instruction(instructions).expect("the root is no range");
+    let hold =
+        (instructions != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
+    // Consensus checks the rights of both branches, whichever of them runs. So it is enough to list these in one
+    // branch.
     let rights = plan.later_reads().iter().cloned().map(Instruction::RequireRead);
     match root {
         Instruction::If { conditions, mut then, mut otherwise } if matches!(plan.root(), TxnOperation::Txn { .. }) => {
             then.extend(hold.clone());
             then.extend(rights);
-            then.extend((level == InstructionSet::LargeComparisons).then_some(Instruction::CompareInSlices));
+            then.extend((instructions == InstructionSet::LargeComparisons).then_some(Instruction::CompareInSlices));
             otherwise.extend(hold);
             Instruction::If { conditions, then, otherwise }.into()
         }
@@ -37,51 +47,63 @@ pub(super) fn translate(plan: &TxnPlan, level: InstructionSet) -> Request {
 }
 
 impl TxnOperation {
-    fn has(&self, is_wanted: fn(&TxnOperation) -> bool) -> bool {
+    /// Whether `is_wanted` holds for this operation or, in a transaction, for any operation in its branches.
+    fn contains(&self, is_wanted: fn(&TxnOperation) -> bool) -> bool {
         match self {
             TxnOperation::Txn { success, failure, .. } => {
-                success.iter().chain(failure).any(|inner| inner.has(is_wanted))
+                success.iter().chain(failure).any(|inner| inner.contains(is_wanted))
             }
             other => is_wanted(other),
         }
     }
 
-    /// Whether one run can both write and read. Any other run can simply be repeated if the history drops its revision.
-    fn reads_after_write(&self) -> bool {
-        let writes: fn(&TxnOperation) -> bool = |operation| !matches!(operation, TxnOperation::Range(_));
-        let reads: fn(&TxnOperation) -> bool = |operation| match operation {
+    fn is_write(&self) -> bool {
+        matches!(self, TxnOperation::Put(_) | TxnOperation::Delete { .. })
+    }
+
+    fn reads_history(&self) -> bool {
+        match self {
             TxnOperation::Put(put) => put.prev_kv,
             TxnOperation::Delete { with_previous, .. } => *with_previous,
             TxnOperation::Range(_) | TxnOperation::Txn { .. } => true,
+        }
+    }
+
+    /// Whether one branch both writes and reads. The leader must then hold the history until the call has read it. A
+    /// branch that only reads needs no hold, because the call can run it again after a trim.
+    fn reads_after_write(&self) -> bool {
+        let does_both = |branch: &[TxnOperation]| {
+            branch.iter().any(|inner| inner.contains(TxnOperation::reads_history))
+                && branch.iter().any(|inner| inner.contains(TxnOperation::is_write))
         };
-        let does_both =
-            |branch: &[TxnOperation]| [reads, writes].iter().all(|kind| branch.iter().any(|inner| inner.has(*kind)));
         match self {
             TxnOperation::Txn { success, failure, .. } => does_both(success) || does_both(failure),
             single => does_both(std::slice::from_ref(single)),
         }
     }
 
-    /// Returns `None` for a read of the current revision.
-    fn instruction(&self, level: InstructionSet) -> Option<Instruction> {
+    /// Returns `None` for a read of the current revision, which needs no instruction.
+    fn instruction(&self, instructions: InstructionSet) -> Option<Instruction> {
         Some(match self {
-            TxnOperation::Range(read) => match (read.instant(), level) {
-                (ReadAt::Named(revision), InstructionSet::Older) => {
+            TxnOperation::Range(read) => match (read.target(), instructions) {
+                (ReadTarget::Named(revision), InstructionSet::Older) => {
+                    // Older members lack `RequireRevision`. Counting an empty range at that revision fails in the same
+                    // cases.
                     let nothing = raftkv_api::Scan::count(KeyRange::between("", ""));
                     Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
                 }
-                (ReadAt::Named(revision), _) => Instruction::RequireRevision(*revision),
+                (ReadTarget::Named(revision), _) => Instruction::RequireRevision(*revision),
                 _ => return None,
             },
             TxnOperation::Put(put) => put_instruction(put),
-            TxnOperation::Delete { range, .. } => match (range.only_key(), level) {
+            TxnOperation::Delete { range, .. } => match (range.only_key(), instructions) {
                 (Some(key), _) => Instruction::Delete(key.clone()),
                 (None, InstructionSet::Older) => Instruction::DeleteRange(range.clone()),
                 (None, _) => Instruction::Clear(range.clone()),
             },
             TxnOperation::Txn { conditions, success, failure } => {
                 let branch = |operations: &[TxnOperation]| {
-                    operations.iter().filter_map(|inner| inner.instruction(level)).collect()
+                    operations.iter().filter_map(|inner| inner.instruction(instructions)).collect()
                 };
                 let conditions = conditions.iter().map(condition).collect();
                 Instruction::If { conditions, then: branch(success), otherwise: branch(failure) }
@@ -107,14 +129,18 @@ pub(crate) fn expiry_of_lease(lease: i64) -> Expiry {
 
 fn put_instruction(put: &PutRequest) -> Instruction {
     let key = || put.key.clone();
-    let end = if put.ignore_lease { Expiry::Kept } else { expiry_of_lease(put.lease) };
-    let retime = || Instruction::Retime { key: key(), end };
-    let write =
-        if put.ignore_value { retime() } else { Instruction::Put { key: key(), value: put.value.clone(), end } };
+    let expiry = if put.ignore_lease { Expiry::Kept } else { expiry_of_lease(put.lease) };
+    let retime = || Instruction::Retime { key: key(), end: expiry };
+    let write = if put.ignore_value {
+        retime()
+    } else {
+        Instruction::Put { key: key(), value: put.value.clone(), end: expiry }
+    };
     if !put.ignore_value && !put.ignore_lease {
         return write;
     }
-    // A missing lease is reported before a missing key.
+    // Both options need an existing key. If the lease is missing too, etcd reports the lease. `Retime` fails for that
+    // reason before `Refuse` reports the key.
     let otherwise = vec![retime(), Instruction::Refuse(Bytes::from_static(KEY_NOT_FOUND.as_bytes()))];
     Instruction::If { conditions: vec![RoutineCondition::Exists(key())], then: vec![write], otherwise }
 }

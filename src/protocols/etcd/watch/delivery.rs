@@ -1,205 +1,60 @@
-//! Writes the events of one watch at some revisions, straight from the history.
+//! Sends one watch the events that a search has found for it. It reads them from the history only when the client can
+//! take them. Runs on an event loop of the HTTP port, under the read lock of the state.
 //!
-//! A message holds whole revisions, because a client resumes after the revision of its last event. A *large* revision does not fit
-//! one slice, or one buffer:
+//! A client resumes after the revision of its last event, so a response must hold whole revisions. Usually one response
+//! holds several. A *large* revision does not fit into one slice or one buffer, and goes through these stages:
 //!
-//! | the watch | a large revision |
-//! |---|---|
-//! | takes fragments | goes in several messages |
-//! | takes none | is measured in slices, and then written in slices as one message |
+//! | stage | for a watch that | work | next stage |
+//! |---|---|---|---|
+//! | fragments | takes fragments | sends the revision in several responses | done |
+//! | measuring | takes no fragments | adds up the length of all events, and then sends that length | writing |
+//! | writing | takes no fragments | appends the events to that one response | done |
 
 use std::collections::VecDeque;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
-use raftkv_api::protobuf::fields::{Append, Fields};
-use raftkv_api::{ErrorCode, KeyRange, RecordParts};
-use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::{LeaseId, Revision};
-use raftkv_kv::{KeyChange, PlainRecord, RevisionError, Version, View};
+use raftkv_api::ErrorCode;
+use raftkv_api::protobuf::fields::Append;
+use raftkv_base::Revision;
 
-use super::Subscription;
+use super::events::{DamagedRevision, EventSource, EventView};
+use super::subscription::Subscription;
+use super::writer::{EncodedEvents, Writer};
 use crate::answer::{MESSAGE_BYTES_MAX, too_large};
 use crate::call::{Dialect, OUTPUT_BYTES_TARGET};
-use crate::encoding::{Output, PairView, nested_bytes, put_nested, put_prefix};
-use crate::messages::etcdserverpb::{ResponseHeader, WatchResponse};
-use crate::messages::mvccpb::event::EventType;
+use crate::encoding::Output;
+use crate::messages::etcdserverpb::WatchResponse;
 use crate::status::CallError;
 
-/// The field `events` of a `WatchResponse`.
-const EVENTS: u32 = 11;
-/// The most bytes of events in a fragment, unless it has only one. etcd's fragments stay below its limit for requests.
+/// The most bytes of events in a fragment, unless it has only one event. As in etcd, this is just below the limit for
+/// requests.
 const FRAGMENT_BYTES_MAX: usize = 1535 * 1024;
-/// The same for the gateway, whose clients never ask for fragments.
+/// The same for the gateway, which sends fragments although its clients never ask for them.
 const GATEWAY_FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The output of one slice.
-pub(super) struct Writer<'a> {
-    pub header: ResponseHeader,
-    pub dialect: Dialect,
-    pub out: &'a mut BytesMut,
-    pub visits: usize,
-    pub sent_events: u64,
-    /// The next watch may get the same bytes.
-    last: Option<EncodedEvents>,
-}
-
-/// The events of one revision for one kind of watch.
-struct EncodedEvents {
-    revision: Revision,
-    range: KeyRange,
-    options: [bool; 3],
-    events: Vec<u8>,
-    count: u64,
-}
-
-impl Subscription {
-    /// Two watches of a stream with the same range and the same options get the same events.
-    fn options(&self) -> [bool; 3] {
-        [self.with_previous, self.with_puts, self.with_deletes]
-    }
-}
-
-impl Writer<'_> {
-    pub fn new(header: ResponseHeader, dialect: Dialect, out: &mut BytesMut) -> Writer<'_> {
-        Writer { header, dialect, out, visits: 0, sent_events: 0, last: None }
-    }
-
-    pub fn has_time(&self) -> bool {
-        self.visits < SCAN_VISITS_MAX
-    }
-
-    pub fn head(&self, id: i64, revision: Revision) -> WatchResponse {
-        let header = Some(ResponseHeader { revision: revision.0.cast_signed(), ..self.header });
-        WatchResponse { header, watch_id: id, ..WatchResponse::default() }
-    }
-
-    /// Begins a message whose events have `events_bytes`.
-    fn begin(&mut self, head: &WatchResponse, events_bytes: usize) {
-        let head_bytes = head.encoded_len();
-        put_prefix(head_bytes + events_bytes, head_bytes + events_bytes.min(OUTPUT_BYTES_TARGET), self.out);
-        head.encode_raw(self.out);
-    }
-
-    pub fn send(&mut self, head: &WatchResponse, events: &[u8]) {
-        self.begin(head, events.len());
-        self.out.put_slice(events);
-    }
-}
-
-/// An `Event` that borrows its keys and values.
-struct EventView<'a> {
-    kind: EventType,
-    current: PairView<'a>,
-    previous: Option<PairView<'a>>,
-}
-
-fn without_home<'a>(parts: RecordParts<'a>, watch: &Subscription) -> RecordParts<'a> {
-    RecordParts { key: &parts.key[watch.home_bytes..], ..parts }
-}
-
-/// A version with its plain value.
-struct EventRecord<'a> {
-    record: PlainRecord<'a>,
-    lease: LeaseId,
-}
-
-impl<'a> EventRecord<'a> {
-    #[inline]
-    fn read(
-        version: Option<Version<'a>>,
-        view: View<'a>,
-        visits: &mut usize,
-    ) -> Result<Option<EventRecord<'a>>, RevisionError> {
-        let Some(version) = version else { return Ok(None) };
-        Ok(Some(EventRecord { record: view.plain(version, visits)?, lease: view.lease_of_version(version) }))
-    }
-
-    #[inline]
-    fn pair(&self, watch: &Subscription) -> PairView<'_> {
-        PairView { parts: without_home(self.record.parts(), watch), lease: self.lease }
-    }
-}
-
-/// Offers the event of `change` to `take`, unless the watch filters it out. Returns false if `take` declines it.
-fn offer_event(
-    change: KeyChange<'_>,
-    (view, watch): (View<'_>, &Subscription),
-    visits: &mut usize,
-    take: &mut dyn FnMut(&EventView<'_>) -> bool,
-) -> Result<bool, RevisionError> {
-    let current = view.version_at(change.key, change.revision, visits);
-    let is_wanted = if current.is_some() { watch.with_puts } else { watch.with_deletes };
-    if !is_wanted {
-        return Ok(true);
-    }
-    let current = EventRecord::read(current, view, visits)?;
-    let previous = EventRecord::read(change.previous.filter(|_| watch.with_previous), view, visits)?;
-    let previous = previous.as_ref().map(|previous| previous.pair(watch));
-    let event = match &current {
-        Some(current) => EventView { kind: EventType::Put, current: current.pair(watch), previous },
-        None => {
-            let (key, mod_revision) = (&change.key[watch.home_bytes..], change.revision);
-            let parts = RecordParts { key, value: &[], create_revision: Revision::ZERO, mod_revision, version: 0 };
-            EventView { kind: EventType::Delete, current: PairView { parts, lease: LeaseId(0) }, previous }
-        }
-    };
-    Ok(take(&event))
-}
-
-impl EventView<'_> {
-    fn is_creation(&self) -> bool {
-        self.current.parts.create_revision == self.current.parts.mod_revision
-    }
-
-    fn content_bytes(&self) -> usize {
-        let kind_bytes = if self.kind == EventType::Delete { 2 } else { 0 };
-        kind_bytes + self.current.field_bytes() + self.previous.as_ref().map_or(0, PairView::field_bytes)
-    }
-
-    fn field_bytes(&self) -> usize {
-        nested_bytes(EVENTS, self.content_bytes())
-    }
-
-    fn put(&self, out: &mut impl Fields) {
-        put_nested(EVENTS, self.content_bytes(), out);
-        out.number(1, self.kind as u64);
-        out.message(2, &self.current);
-        self.previous.iter().for_each(|previous| out.message(3, previous));
-    }
-}
-
-pub(super) enum Delivered {
-    Partly,
-    Wholly,
-    /// The history lacks what the watch needs. A watch can begin at this revision at the earliest.
-    Compacted(Revision),
-}
-
-enum DeliveryError {
-    /// A compressed value of this revision can't be read.
-    Damaged(Revision),
-    Call(CallError),
-}
-
-fn history_changed() -> CallError {
-    CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")
-}
-
+/// The unsent events of one watch.
 pub(super) struct Delivery {
-    pub id: i64,
-    /// The revisions that change a key of the watch, ascending.
+    pub watch_id: i64,
+    /// The revisions that have changed a key of the watch, in ascending order.
     revisions: VecDeque<Revision>,
-    /// The watch has no other events up to this revision.
+    /// The search has covered all revisions up to this one, and has found no other events for the watch.
     complete: Revision,
-    /// The first revision is large, and goes on with this key.
-    large: Option<(LargeStage, Bytes)>,
+    /// Set while the first of the `revisions` is being sent as a large one.
+    large: Option<LargeRevision>,
+}
+
+struct LargeRevision {
+    stage: LargeStage,
+    /// The stage continues with the event of this key.
+    next_key: Bytes,
 }
 
 enum LargeStage {
-    /// With the events for the next fragment, and whether a fragment has gone.
     Fragments {
+        /// The events for the next fragment.
         events: Vec<u8>,
+        /// The client has got a fragment of this revision.
         has_sent: bool,
     },
     Measuring {
@@ -210,131 +65,118 @@ enum LargeStage {
     },
 }
 
-/// Offers the events of one revision from the key `from` on to `take`, until it declines one or the slice has had its visits.
-/// Returns the key with which the revision goes on.
-fn offer_events(
-    (view, watch): (View<'_>, &Subscription),
-    (revision, from): (Revision, &[u8]),
-    visits: &mut usize,
-    mut take: impl FnMut(&EventView<'_>) -> bool,
-) -> Result<Option<Bytes>, DeliveryError> {
-    let visits_max = *visits + SCAN_VISITS_MAX;
-    let is_wanted = |change: &KeyChange<'_>| change.revision == revision && watch.range.contains(change.key);
-    for change in view.changes_from(revision, from).take_while(is_wanted) {
-        *visits += 1;
-        if *visits > visits_max
-            || !offer_event(change, (view, watch), visits, &mut take).map_err(|_| DeliveryError::Damaged(revision))?
-        {
-            return Ok(Some(Bytes::copy_from_slice(change.key)));
-        }
+/// The result of [`Delivery::write_some`].
+pub(super) enum Delivered {
+    Partly,
+    Wholly,
+    /// The history no longer has the events, so the stream must cancel the watch. A new watch can begin at this
+    /// revision.
+    Compacted(Revision),
+}
+
+enum DeliveryError {
+    Damaged(Revision),
+    Call(CallError),
+}
+
+impl From<DamagedRevision> for DeliveryError {
+    fn from(DamagedRevision(revision): DamagedRevision) -> DeliveryError {
+        DeliveryError::Damaged(revision)
     }
-    Ok(None)
+}
+
+/// Ends the whole stream. A revision that is partly sent can't be taken back, and no cancellation may interrupt it.
+fn history_changed() -> CallError {
+    CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")
 }
 
 impl Delivery {
-    pub fn new(id: i64, revisions: VecDeque<Revision>, complete: Revision) -> Delivery {
-        Delivery { id, revisions, complete, large: None }
+    pub fn new(watch_id: i64, revisions: VecDeque<Revision>, complete: Revision) -> Delivery {
+        Delivery { watch_id, revisions, complete, large: None }
     }
 
-    /// Whether no other message may come before the next bytes of this delivery.
-    pub fn has_begun(&self) -> bool {
-        matches!(self.large, Some((LargeStage::Writing { .. } | LargeStage::Fragments { has_sent: true, .. }, _)))
+    /// Whether the client has got only a part of a revision. The stream must send the rest before any other response.
+    pub fn is_within_revision(&self) -> bool {
+        let stage = self.large.as_ref().map(|large| &large.stage);
+        matches!(stage, Some(LargeStage::Writing { .. } | LargeStage::Fragments { has_sent: true, .. }))
     }
 
-    pub fn write_some(
-        &mut self,
-        view: View<'_>,
-        watch: &Subscription,
-        writer: &mut Writer<'_>,
-    ) -> Result<Delivered, CallError> {
+    /// Sends one response, or does one slice of a large revision.
+    pub fn write_some(&mut self, source: EventSource<'_>, writer: &mut Writer<'_>) -> Result<Delivered, CallError> {
         let Some(&first) = self.revisions.front() else { return Ok(Delivered::Wholly) };
-        let lacks_previous = first <= view.oldest_revision() && self.misses_previous(view, watch, writer);
-        // A state from another node's snapshot may lag.
-        if first < view.first_watchable() || first > view.revision() || lacks_previous {
-            if self.has_begun() || first > view.revision() {
-                return Err(history_changed());
-            }
-            return Ok(Delivered::Compacted(first.next()));
+        // Since the search, a snapshot from another node may have taken this node back to an older revision.
+        if first > source.view.revision() {
+            return Err(history_changed());
         }
-        let had_begun = self.has_begun();
+        let was_within_revision = self.is_within_revision();
+        if first < source.view.first_watchable() || self.lacks_previous_value(first, source, writer.dialect) {
+            return if was_within_revision { Err(history_changed()) } else { Ok(Delivered::Compacted(first.next())) };
+        }
         let written = match self.large.take() {
-            None => self.write_small(view, watch, writer),
-            Some((stage, from)) => self.write_large(stage, &from, (view, watch), writer).map(|next| self.large = next),
+            None => self.write_whole_revisions(source, writer),
+            Some(large) => self.write_large(first, large, source, writer),
         };
         match written {
             Ok(()) if self.revisions.is_empty() => Ok(Delivered::Wholly),
             Ok(()) => Ok(Delivered::Partly),
-            Err(DeliveryError::Damaged(_)) if had_begun => Err(history_changed()),
+            Err(DeliveryError::Damaged(_)) if was_within_revision => Err(history_changed()),
             Err(DeliveryError::Damaged(revision)) => Ok(Delivered::Compacted(revision.next())),
             Err(DeliveryError::Call(error)) => Err(error),
         }
     }
 
-    /// Whether an event of the history's oldest revision needs its replaced version, which is gone. The gateway leaves it out.
-    fn misses_previous(&self, view: View<'_>, watch: &Subscription, writer: &mut Writer<'_>) -> bool {
-        let place = (self.revisions[0], &watch.range.start[..]);
-        let is_strict = writer.dialect == Dialect::Grpc || self.large.is_some();
-        watch.with_previous
-            && is_strict
-            && offer_events((view, watch), place, &mut 0, |event| event.is_creation())
-                .is_ok_and(|declined| declined.is_some())
+    /// Whether an event of `revision` needs a `prev_kv` that the history has dropped. The history knows the changes of
+    /// its oldest revision, but not the values that they have replaced. A creation has replaced nothing.
+    ///
+    /// The gateway sends such an event without `prev_kv`, unless it has already begun the revision as a large one.
+    fn lacks_previous_value(&self, revision: Revision, source: EventSource<'_>, dialect: Dialect) -> bool {
+        let needs_previous = source.watch.options.with_previous && (dialect == Dialect::Grpc || self.large.is_some());
+        if !needs_previous || revision > source.view.oldest_revision() {
+            return false;
+        }
+        let first_replacement =
+            source.offer_events(revision, &source.watch.range.start, &mut 0, |event| event.is_creation());
+        matches!(first_replacement, Ok(Some(_)))
     }
 
-    /// The revision for the header of a message that ends with the revision `last`.
-    fn header_revision(&self, last: Revision) -> Revision {
-        if self.revisions.is_empty() { last.max(self.complete) } else { last }
+    /// Sends a response whose events end with the revision `last`. If the delivery has no further events, the header
+    /// names the revision up to which the search has come.
+    fn send(&self, last: Revision, events: &[u8], writer: &mut Writer<'_>) {
+        let revision = if self.revisions.is_empty() { last.max(self.complete) } else { last };
+        writer.send(&writer.head(self.watch_id, revision), events);
     }
 
-    /// Writes one message with the next revisions, or finds that the first one is large.
-    fn write_small(
-        &mut self,
-        view: View<'_>,
-        watch: &Subscription,
-        writer: &mut Writer<'_>,
-    ) -> Result<(), DeliveryError> {
-        let only = self.revisions.front().copied().filter(|_| self.revisions.len() == 1);
-        let is_same = |last: &mut EncodedEvents| {
-            Some(last.revision) == only && last.options == watch.options() && last.range == watch.range
-        };
-        if let Some(encoded) = writer.last.take_if(is_same) {
-            self.revisions.clear();
-            writer.visits += 1;
-            writer.sent_events += encoded.count;
-            writer.send(&writer.head(self.id, self.header_revision(encoded.revision)), &encoded.events);
-            writer.last = Some(encoded);
+    /// Sends one response with as many whole revisions as fit. If not even the first one fits, it starts that one as a
+    /// large revision.
+    fn write_whole_revisions(&mut self, source: EventSource<'_>, writer: &mut Writer<'_>) -> Result<(), DeliveryError> {
+        let watch = source.watch;
+        let only_revision = self.revisions.front().copied().filter(|_| self.revisions.len() == 1);
+        if only_revision.is_some_and(|revision| self.reuse_last_events(revision, watch, writer)) {
             return Ok(());
         }
-        let (mut events, mut last) = (Vec::new(), None);
+        let mut events = Vec::new();
         let mut count = 0;
+        let mut last = None;
         while let Some(&revision) = self.revisions.front()
-            && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_time()))
+            && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_visits_left()))
         {
-            let whole_bytes = events.len();
-            let place = (revision, &watch.range.start[..]);
-            let mut offered = 0;
-            let take = |event: &EventView<'_>| {
-                offered += 1;
-                add(event, &mut events, writer.dialect)
-            };
-            if offer_events((view, watch), place, &mut writer.visits, take)?.is_some() {
-                events.truncate(whole_bytes);
+            let Some(appended) = append_revision(revision, source, &mut events, writer)? else {
                 if last.is_none() {
-                    let fragments = LargeStage::Fragments { events: Vec::new(), has_sent: false };
-                    let stage = if watch.takes_fragments { fragments } else { LargeStage::Measuring { bytes: 0 } };
-                    self.large = Some((stage, watch.range.start.clone()));
+                    self.large = Some(LargeRevision::new(watch));
                 }
                 break;
-            }
-            count += offered;
+            };
+            count += appended;
             last = self.revisions.pop_front();
         }
+        // The watch's filters may have removed all events.
         if let Some(last) = last.filter(|_| !events.is_empty()) {
-            writer.send(&writer.head(self.id, self.header_revision(last)), &events);
+            self.send(last, &events, writer);
             writer.sent_events += count;
-            writer.last = only.map(|revision| EncodedEvents {
+            writer.last = only_revision.map(|revision| EncodedEvents {
                 revision,
                 range: watch.range.clone(),
-                options: watch.options(),
+                options: watch.options,
                 events,
                 count,
             });
@@ -342,85 +184,155 @@ impl Delivery {
         Ok(())
     }
 
-    /// Returns the next stage and its first key. `None`: the revision is written.
+    /// If the writer's last response had the same events, sends them again for this watch, and returns true.
+    fn reuse_last_events(&mut self, revision: Revision, watch: &Subscription, writer: &mut Writer<'_>) -> bool {
+        let is_same = |last: &mut EncodedEvents| {
+            last.revision == revision && last.options == watch.options && last.range == watch.range
+        };
+        let Some(encoded) = writer.last.take_if(is_same) else { return false };
+        self.revisions.clear();
+        writer.visits += 1;
+        writer.sent_events += encoded.count;
+        self.send(revision, &encoded.events, writer);
+        writer.last = Some(encoded);
+        true
+    }
+
+    /// Does one slice of a large revision.
     fn write_large(
         &mut self,
-        stage: LargeStage,
-        from: &[u8],
-        source @ (_, watch): (View<'_>, &Subscription),
+        revision: Revision,
+        LargeRevision { stage, next_key }: LargeRevision,
+        source: EventSource<'_>,
         writer: &mut Writer<'_>,
-    ) -> Result<Option<(LargeStage, Bytes)>, DeliveryError> {
-        let place @ (revision, _) = (self.revisions[0], from);
-        let head = writer.head(self.id, revision);
-        let next = match stage {
-            LargeStage::Fragments { mut events, has_sent } => {
-                let mut is_full = false;
-                let next = offer_events(source, place, &mut writer.visits, |event| {
-                    is_full = !add(event, &mut events, writer.dialect);
-                    writer.sent_events += u64::from(!is_full);
-                    !is_full
-                })?;
-                if is_full || (next.is_none() && !events.is_empty()) {
-                    writer.send(&WatchResponse { fragment: is_full, ..head }, &std::mem::take(&mut events));
-                }
-                next.map(|next| (LargeStage::Fragments { events, has_sent: has_sent || is_full }, next))
-            }
-            LargeStage::Measuring { mut bytes } => {
-                let next = offer_events(source, place, &mut writer.visits, |event| {
-                    bytes += event.field_bytes();
-                    true
-                })?;
-                match next {
-                    Some(next) => Some((LargeStage::Measuring { bytes }, next)),
-                    None if bytes == 0 => None,
-                    None if bytes + head.encoded_len() > MESSAGE_BYTES_MAX => {
-                        return Err(DeliveryError::Call(too_large(bytes)));
-                    }
-                    None => {
-                        writer.begin(&head, bytes);
-                        Some((LargeStage::Writing { bytes_left: bytes }, watch.range.start.clone()))
-                    }
-                }
-            }
-            LargeStage::Writing { bytes_left } => write_measured(bytes_left, source, place, writer)?,
+    ) -> Result<(), DeliveryError> {
+        let slice = LargeSlice { watch_id: self.watch_id, revision, from: &next_key, source };
+        self.large = match stage {
+            LargeStage::Fragments { events, has_sent } => slice.write_fragment(events, has_sent, writer)?,
+            LargeStage::Measuring { bytes } => slice.measure(bytes, writer)?,
+            LargeStage::Writing { bytes_left } => slice.write_measured(bytes_left, writer)?,
         };
-        if next.is_none() {
+        if self.large.is_none() {
             self.revisions.pop_front();
         }
-        Ok(next)
+        Ok(())
     }
 }
 
-/// Appends `event` to `events`. Returns false if they would be too large for one buffer.
-fn add(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
+impl LargeRevision {
+    fn new(watch: &Subscription) -> LargeRevision {
+        let stage = if watch.takes_fragments {
+            LargeStage::Fragments { events: Vec::new(), has_sent: false }
+        } else {
+            LargeStage::Measuring { bytes: 0 }
+        };
+        LargeRevision { stage, next_key: watch.range.start.clone() }
+    }
+}
+
+/// One slice of a large revision, from the key `from` on. Each stage returns the remaining work, or `None` after the
+/// last event.
+struct LargeSlice<'a> {
+    watch_id: i64,
+    revision: Revision,
+    from: &'a [u8],
+    source: EventSource<'a>,
+}
+
+type RemainingWork = Result<Option<LargeRevision>, DeliveryError>;
+
+impl LargeSlice<'_> {
+    /// Adds to the `events` of the next fragment, and sends it if it is full or the last one.
+    fn write_fragment(self, mut events: Vec<u8>, has_sent: bool, writer: &mut Writer<'_>) -> RemainingWork {
+        let mut is_full = false;
+        let next_key = self.source.offer_events(self.revision, self.from, &mut writer.visits, |event| {
+            is_full = !append_if_fits(event, &mut events, writer.dialect);
+            writer.sent_events += u64::from(!is_full);
+            !is_full
+        })?;
+        if is_full || (next_key.is_none() && !events.is_empty()) {
+            // In etcd, `fragment` means that a further fragment follows.
+            let head = WatchResponse { fragment: is_full, ..writer.head(self.watch_id, self.revision) };
+            writer.send(&head, &std::mem::take(&mut events));
+        }
+        let stage = LargeStage::Fragments { events, has_sent: has_sent || is_full };
+        Ok(next_key.map(|next_key| LargeRevision { stage, next_key }))
+    }
+
+    /// Adds the length of further events to `bytes`. After the last event, it begins the response with the total
+    /// length.
+    fn measure(self, mut bytes: usize, writer: &mut Writer<'_>) -> RemainingWork {
+        let next_key = self.source.offer_events(self.revision, self.from, &mut writer.visits, |event| {
+            bytes += event.field_bytes();
+            true
+        })?;
+        if let Some(next_key) = next_key {
+            return Ok(Some(LargeRevision { stage: LargeStage::Measuring { bytes }, next_key }));
+        }
+        if bytes == 0 {
+            return Ok(None);
+        }
+        let head = writer.head(self.watch_id, self.revision);
+        if bytes + head.encoded_len() > MESSAGE_BYTES_MAX {
+            return Err(DeliveryError::Call(too_large(bytes)));
+        }
+        writer.begin(&head, bytes);
+        let first_key = self.source.watch.range.start.clone();
+        Ok(Some(LargeRevision { stage: LargeStage::Writing { bytes_left: bytes }, next_key: first_key }))
+    }
+
+    /// Appends further events to the response that [`LargeSlice::measure`] has begun.
+    fn write_measured(self, mut bytes_left: usize, writer: &mut Writer<'_>) -> RemainingWork {
+        let mut exceeds_length = false;
+        let next_key = self.source.offer_events(self.revision, self.from, &mut writer.visits, |event| {
+            if writer.out.len() >= 2 * OUTPUT_BYTES_TARGET {
+                return false;
+            }
+            let Some(rest) = bytes_left.checked_sub(event.field_bytes()) else {
+                exceeds_length = true;
+                return false;
+            };
+            bytes_left = rest;
+            writer.sent_events += 1;
+            event.encode(&mut Output(writer.out));
+            true
+        })?;
+        // The events can differ from the measured ones. Below `ETCD_LEVEL`, a version loses its lease when a write
+        // replaces it.
+        if exceeds_length || (next_key.is_none() && bytes_left > 0) {
+            return Err(DeliveryError::Call(history_changed()));
+        }
+        Ok(next_key.map(|next_key| LargeRevision { stage: LargeStage::Writing { bytes_left }, next_key }))
+    }
+}
+
+/// Appends all events of `revision` to `events`, and returns their number. If they don't fit into the buffer or into
+/// the slice, it appends nothing, and returns `None`.
+fn append_revision(
+    revision: Revision,
+    source: EventSource<'_>,
+    events: &mut Vec<u8>,
+    writer: &mut Writer<'_>,
+) -> Result<Option<u64>, DamagedRevision> {
+    let bytes_before = events.len();
+    let mut count = 0;
+    let next_key = source.offer_events(revision, &source.watch.range.start, &mut writer.visits, |event| {
+        count += 1;
+        append_if_fits(event, events, writer.dialect)
+    })?;
+    if next_key.is_some() {
+        events.truncate(bytes_before);
+        return Ok(None);
+    }
+    Ok(Some(count))
+}
+
+/// Appends `event` to `events`, unless they would become too large for one fragment. The first event always fits.
+fn append_if_fits(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
     let bytes_max = if dialect == Dialect::Grpc { FRAGMENT_BYTES_MAX } else { GATEWAY_FRAGMENT_BYTES_MAX };
     let fits = events.is_empty() || events.len() + event.field_bytes() <= bytes_max;
     if fits {
-        event.put(&mut Append(events));
+        event.encode(&mut Append(events));
     }
     fits
-}
-
-/// Writes the next events of a message whose length has gone out.
-fn write_measured(
-    bytes_left: usize,
-    source: (View<'_>, &Subscription),
-    place: (Revision, &[u8]),
-    Writer { out, visits, sent_events, .. }: &mut Writer<'_>,
-) -> Result<Option<(LargeStage, Bytes)>, DeliveryError> {
-    let mut left = Some(bytes_left);
-    let next = offer_events(source, place, visits, |event| {
-        if out.len() >= 2 * OUTPUT_BYTES_TARGET {
-            return false;
-        }
-        left = left.and_then(|left| left.checked_sub(event.field_bytes()));
-        *sent_events += u64::from(left.is_some());
-        left.inspect(|_| event.put(&mut Output(out))).is_some()
-    })?;
-    match (left, next) {
-        (Some(0), None) => Ok(None),
-        (Some(bytes_left), Some(next)) => Ok(Some((LargeStage::Writing { bytes_left }, next))),
-        // Below `ETCD_LEVEL`, a version loses its lease when it is replaced.
-        _ => Err(DeliveryError::Call(history_changed())),
-    }
 }

@@ -1,4 +1,4 @@
-//! Keeps the part that one stream has in the node's metrics of watches.
+//! Adds the watches and events of one stream to the node's metrics. Runs on an event loop of the HTTP port.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_interthread::counters::WatchCounters;
 
-/// A drop takes the stream's watches out of the gauges.
+/// Remembers how much this stream has added to each gauge. Dropping the meter subtracts those shares again.
 pub(super) struct WatchMeter {
     counters: Arc<WatchCounters>,
     watches: u64,
@@ -18,9 +18,10 @@ impl WatchMeter {
         WatchMeter { counters, watches: 0, slow_watches: 0 }
     }
 
+    /// `slow` is the number of watches that have unsent events.
     pub fn set_watches(&mut self, all: usize, slow: usize) {
-        replace_part(&self.counters.watches, &mut self.watches, all as u64);
-        replace_part(&self.counters.slow_watches, &mut self.slow_watches, slow as u64);
+        replace_share(&self.counters.watches, &mut self.watches, all as u64);
+        replace_share(&self.counters.slow_watches, &mut self.slow_watches, slow as u64);
     }
 
     pub fn count_events(&self, events: u64) {
@@ -36,10 +37,11 @@ impl Drop for WatchMeter {
     }
 }
 
-/// All loops share the gauge, so an unchanged part writes nothing. The addition wraps for a part that falls.
-fn replace_part(gauge: &AtomicU64, part: &mut u64, new: u64) {
-    if *part != new {
-        gauge.fetch_add(new.wrapping_sub(*part), Relaxed);
-        *part = new;
+/// Changes this stream's `share` of a gauge to `new`. All loops write to the same gauge, so it skips the write if
+/// nothing has changed. If the share falls, the addition wraps around, and so subtracts.
+fn replace_share(gauge: &AtomicU64, share: &mut u64, new: u64) {
+    if *share != new {
+        gauge.fetch_add(new.wrapping_sub(*share), Relaxed);
+        *share = new;
     }
 }

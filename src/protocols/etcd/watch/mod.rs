@@ -1,159 +1,165 @@
-//! The service Watch: any number of watches on one stream. The history is their only buffer.
+//! The service Watch. One stream carries any number of watches. Runs on an event loop of the HTTP port.
 //!
-//! The stream repeats these steps, and takes the first one that has work:
+//! The stream buffers no events. It reads them from the store's history when the client can take them, so a slow client
+//! costs no memory. [`WatchStream::advance`] takes the first of these jobs that has work:
 //!
-//! 1. It goes on with a message that is partly written.
-//! 2. It takes the client's messages, after a confirmation of the current revision.
-//! 3. It sends the events that the last search has found (`delivery`).
-//! 4. It searches the history for the next group of watches (`search`). The groups take turns, so no watch starves.
-//! 5. It sends progress, and waits for a change in the ranges of its watches.
+//! 1. Finish a large revision that is partly sent.
+//! 2. Take the client's messages, which create and cancel watches, or ask for progress.
+//! 3. Send the events that the last search has found.
+//! 4. Search the history for further events.
+//! 5. Send progress notifications, and wait for a change in the watched ranges.
 //!
-//! A client resumes after the revision of a progress message. So a watch gets progress only in step 5, when all events up to that
-//! revision are written, and never for a revision before its start.
+//! After a broken connection, a client resumes after the last revision that it has seen, even if that came in a
+//! progress notification. So the stream sends progress only in job 5, when it has sent all events up to that revision.
+//!
+//! | file | content |
+//! |---|---|
+//! | `subscription` | one watch, with its options |
+//! | `rights` | checks the user's right to read the watched keys |
+//! | `search` | finds the revisions at which each watch has events |
+//! | `delivery` | packs the events of one watch into responses |
+//! | `events`, `writer` | encodes events; writes responses |
+//! | `meter` | the stream's share of the metrics |
 
 mod delivery;
+mod events;
 mod meter;
 mod rights;
 mod search;
+mod subscription;
+mod writer;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raftkv_api::access::{Caller, Home};
+use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, Instruction, KeyRange};
 use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
-use raftkv_watch::{SetMember, WatchSet};
+use raftkv_watch::WatchSet;
 
-use self::delivery::{Delivered, Delivery, Writer};
+use self::delivery::{Delivered, Delivery};
+use self::events::EventSource;
 use self::meter::WatchMeter;
+use self::subscription::{Subscription, watched_range};
+use self::writer::Writer;
 use crate::access::ReadNeeds;
 use crate::call::OUTPUT_BYTES_TARGET;
-use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::range::selected_in;
 use crate::retries::retry_time;
-use crate::state::{Signal, await_set, confirmation, confirmed_revision};
+use crate::state::{Signal, await_set_change, confirmed_revision, request_confirmation};
 use crate::status::CallError;
-use crate::step::{
-    Answer, Context, HandlerStep, StepResult, WakeOn, ask, read_state, revision_of, routine_result, wait,
-};
+use crate::step::{Context, HandlerStep, StepResult, WakeOn, ask, read_state, revision_of, routine_result, wait};
 
-/// The id in an answer that belongs to no watch.
+/// The `watch_id` of a response that belongs to the whole stream, or to a refused watch.
 const NO_WATCH: i64 = -1;
 /// An idle stream checks at least this often that its node still applies the log.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// The stream ends if it can't read the state of its node for this time. A long election timeout extends it.
+/// The stream ends if the node's state stays unreadable for this time. A long election timeout extends it.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// Most messages of the client that one step takes.
+/// The most messages of the client that one step takes.
 const STEP_MESSAGES_MAX: usize = 1024;
 
-pub(crate) struct Subscription {
-    range: KeyRange,
-    /// The events leave out this many bytes of each key.
-    home_bytes: usize,
-    /// No search needs to look at an earlier revision for it.
-    from: Revision,
-    with_previous: bool,
-    with_puts: bool,
-    with_deletes: bool,
-    with_progress: bool,
-    takes_fragments: bool,
-    /// It has got no event since the last time for progress.
-    is_quiet: bool,
-}
-
-impl SetMember for Subscription {
-    fn range(&self) -> &KeyRange {
-        &self.range
-    }
-
-    fn from(&self) -> Revision {
-        self.from
-    }
-}
-
+/// One Watch call. Each step is a function:
+///
+/// | step | waits for | next step |
+/// |---|---|---|
+/// | `advance` | the next turn, while events are left | itself; `confirm_messages`; `on_caught_up` |
+/// | `confirm_messages` | a confirmation, or the authorization of a new watch | `take_messages` |
+/// | `take_messages` | the next turn | `advance` |
+/// | `on_caught_up` | the next turn, if it has sent progress | `advance`; else `await_events` |
+/// | `await_events` | a change, a message of the client, or a timeout | `on_signal` |
+/// | `on_signal` | a confirmation, if the node has been idle for long | `advance` |
 struct WatchStream {
     caller: Caller,
-    /// All watches have passed the rules after this number of changes of the users.
-    judged_changes: u64,
+    /// The number of changes of users and roles at the last check of all watches.
+    checked_access_changes: u64,
     set: WatchSet<Subscription>,
+    /// The search for an unused watch id begins here.
     next_id: i64,
+    /// The watches for which the last search has found events that are not sent yet.
     deliveries: VecDeque<Delivery>,
-    /// The number of progress requests without an answer, and the revision that their answers must reach.
-    owed_progress: (usize, Revision),
+    progress_requests: ProgressRequests,
+    /// The time for the next periodic progress notifications.
     progress_at: Moment,
+    /// The node's state has been unreadable since this time.
     stalled_since: Option<Moment>,
     meter: WatchMeter,
+}
+
+/// The client's requests for progress that have no response yet.
+#[derive(Default)]
+struct ProgressRequests {
+    count: usize,
+    /// The confirmed revision at the last request. The responses wait until the stream has sent all events up to it.
+    needed: Revision,
+}
+
+/// The result of one slice of sending events.
+enum EventsState {
+    MoreToSend,
+    CaughtUp,
 }
 
 pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
     let stream = WatchStream {
         caller: cx.caller(),
-        judged_changes: 0,
+        checked_access_changes: 0,
         set: WatchSet::new(&cx.node.watch_index()),
         next_id: 0,
         deliveries: VecDeque::new(),
-        owed_progress: (0, Revision::ZERO),
+        progress_requests: ProgressRequests::default(),
         progress_at: cx.node.now() + cx.node.limits().progress_interval,
         stalled_since: None,
         meter: WatchMeter::new(cx.node.watch_counters()),
     };
-    Box::new(stream).go_on(cx)
+    Box::new(stream).advance(cx)
 }
 
-fn answer(id: i64, revision: Revision, cx: &Context<'_>) -> WatchResponse {
+fn response_to(id: i64, revision: Revision, cx: &Context<'_>) -> WatchResponse {
     WatchResponse { header: cx.header(revision), watch_id: id, ..WatchResponse::default() }
 }
 
-/// Answers the request for a new watch.
+/// Refuses a new watch. As in etcd, the response is marked as both created and canceled.
 fn refuse(cancel_reason: String, revision: Revision, cx: &mut Context<'_>) {
-    cx.send(&WatchResponse { created: true, canceled: true, cancel_reason, ..answer(NO_WATCH, revision, cx) });
-}
-
-fn watched_by(asked: &WatchCreateRequest, home: &Home) -> KeyRange {
-    // The copies let the message go.
-    let [key, range_end] = [&asked.key, &asked.range_end].map(|bytes| Bytes::copy_from_slice(bytes));
-    let mut range = selected_in(home, &key.max(Bytes::from_static(&[0])), &range_end);
-    // The range of one key ends with that key and a zero, so both ends can share their memory.
-    if let Some(end) = range.end.as_ref().filter(|end| end.starts_with(&range.start)) {
-        range.start = end.slice(..range.start.len());
-    }
-    range
+    cx.send(&WatchResponse { created: true, canceled: true, cancel_reason, ..response_to(NO_WATCH, revision, cx) });
 }
 
 impl WatchStream {
-    fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         cx.call.gathered_bytes = self.set.bytes();
-        if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::has_begun) {
+        if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::is_within_revision) {
             return self.confirm_messages(cx);
         }
-        if self.set.watches().is_empty() && cx.is_gateway() {
+        if self.is_finished(cx) {
             return Ok(HandlerStep::Done);
         }
-        let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
-        let mut writer = Writer::new(header, dialect, &mut cx.call.out);
-        // `work` judges the range of each watch.
-        let work = read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?;
+        let mut writer = Writer::new(cx.node.header(), cx.call.options.dialect, &mut cx.call.out);
+        // The read demands only a login here, because `send_events` checks the rights of each watch itself.
+        let sent = read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.send_events(view, &mut writer))?;
         cx.node.count_visits(self.caller, writer.visits);
         self.meter.count_events(writer.sent_events);
         self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
-        match work.transpose()? {
-            None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
-            Some(work) => {
-                self.stalled_since = None;
-                match work {
-                    Work::Left => wait(WakeOn::Turn, |cx| self.go_on(cx)),
-                    Work::Done => self.rest(cx),
-                }
-            }
+        let Some(state) = sent.transpose()? else { return self.await_state(cx, WatchStream::advance) };
+        self.stalled_since = None;
+        match state {
+            EventsState::MoreToSend => self.advance_in_next_turn(),
+            EventsState::CaughtUp => self.on_caught_up(cx),
         }
     }
 
-    /// The node lacks its data, or works on a long command.
+    fn advance_in_next_turn(self: Box<Self>) -> StepResult {
+        wait(WakeOn::NextTurn, |cx| self.advance(cx))
+    }
+
+    /// A client of the gateway sends all its messages at the start. So its stream ends with its last watch.
+    fn is_finished(&self, cx: &Context<'_>) -> bool {
+        self.set.watches().is_empty() && cx.is_gateway()
+    }
+
+    /// The node's state is unreadable. Calls `then` after a pause, or ends the stream after [`STALL_MAX`].
     fn await_state(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
@@ -168,32 +174,38 @@ impl WatchStream {
 
     // ---- the client's messages ---------------------------------------------------------------------------------
 
-    /// A new watch and a progress message must not lag behind a revision that the client has seen at another node.
+    /// Gets a confirmed revision for the messages that have arrived so far. The client may have seen a newer revision
+    /// at another node. A watch "from now" must not begin before that revision, and a progress notification must not
+    /// name an older one.
     fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         let count = cx.call.inbox.len().min(STEP_MESSAGES_MAX);
+        // As in etcd, a client of gRPC can create and cancel watches without a leader.
         if cx.node.leaderless_since().is_some() && !cx.is_gateway() {
-            return self.take_messages(count, Revision::ZERO, cx);
+            return self.take_messages(count, None, cx);
         }
-        let count = match rights::first_for_verdict(count, cx) {
-            Some((0, range)) => return self.ask_verdict(range),
-            Some((earlier, _)) => earlier,
+        let count = match rights::first_watch_for_consensus(count, cx) {
+            Some((0, range)) => return self.authorize_by_consensus(range),
+            // Take only the messages before that watch. It then comes first in the next round.
+            Some((position, _)) => position,
             None => count,
         };
-        confirmation(move |answer, cx| self.on_confirmation(count, confirmed_revision(answer), cx))
+        request_confirmation(move |answer, cx| self.on_confirmation(count, confirmed_revision(answer), cx))
     }
 
-    /// The client's next message creates a watch of `range`.
-    fn ask_verdict(self: Box<Self>, range: KeyRange) -> StepResult {
+    /// The client's next message creates a watch of `range`. If consensus refuses that watch, the stream itself
+    /// continues.
+    fn authorize_by_consensus(self: Box<Self>, range: KeyRange) -> StepResult {
         ask(Instruction::RequireRead(range).into(), |answer, cx| match answer {
             Err(error) if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::RateLimited) => {
                 cx.call.inbox.pop_front();
                 refuse(CallError::from(error).as_cancel_reason(), cx.local_revision(), cx);
-                wait(WakeOn::Turn, |cx| self.go_on(cx))
+                self.advance_in_next_turn()
             }
             answer => self.on_confirmation(1, routine_result(answer).map(|result| result.revision), cx),
         })
     }
 
+    /// A stream of gRPC survives a failed confirmation. The revision 0 of a new store counts as unconfirmed too.
     fn on_confirmation(
         self: Box<Self>,
         count: usize,
@@ -202,32 +214,32 @@ impl WatchStream {
     ) -> StepResult {
         match confirmed {
             Err(status) if cx.is_gateway() => Err(status),
-            confirmed => self.take_messages(count, confirmed.unwrap_or_default(), cx),
+            confirmed => self.take_messages(count, confirmed.ok().filter(|revision| *revision > Revision::ZERO), cx),
         }
     }
 
-    fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> StepResult {
+    /// Handles the client's next `count` messages. `confirmed` is `None` if the confirmation has failed or was skipped.
+    fn take_messages(
+        mut self: Box<Self>,
+        count: usize,
+        confirmed: Option<Revision>,
+        cx: &mut Context<'_>,
+    ) -> StepResult {
         let Some((local, compacted)) = cx.read(&ReadNeeds::Login, |view| (view.revision(), view.compacted()))? else {
             return self.await_state(cx, move |stream, cx| stream.take_messages(count, confirmed, cx));
         };
-        let now = local.max(confirmed).max(Revision(1));
+        let present = local.max(confirmed.unwrap_or_default()).max(Revision(1));
         self.set.restart_if_empty(local);
+        // As in etcd, a watch that starts before the last compaction is first created, and then canceled.
         let mut too_old = Vec::new();
         for _ in 0..count {
             match cx.next_message::<WatchRequest>()?.and_then(|message| message.request_union) {
-                Some(RequestUnion::CreateRequest(asked)) => {
-                    let is_compacted = revision_of(asked.start_revision).is_some_and(|from| Some(from) < compacted);
-                    too_old.extend(self.on_create(&asked, now, cx).filter(|_| is_compacted));
+                Some(RequestUnion::CreateRequest(request)) => {
+                    let is_compacted = revision_of(request.start_revision).is_some_and(|from| Some(from) < compacted);
+                    too_old.extend(self.on_create(&request, present, cx).filter(|_| is_compacted));
                 }
-                Some(RequestUnion::CancelRequest(asked)) => {
-                    let has_existed = self.remove(asked.watch_id);
-                    if has_existed {
-                        cx.send(&WatchResponse { canceled: true, ..answer(asked.watch_id, now, cx) });
-                    }
-                }
-                // Without a confirmation, the answer could lag behind other nodes. A client that needs progress asks again.
-                Some(RequestUnion::ProgressRequest(_)) if confirmed == Revision::ZERO => {}
-                Some(RequestUnion::ProgressRequest(_)) => self.owed_progress = (self.owed_progress.0 + 1, confirmed),
+                Some(RequestUnion::CancelRequest(request)) => self.on_cancel(request.watch_id, present, cx),
+                Some(RequestUnion::ProgressRequest(_)) => self.on_progress_request(confirmed),
                 None if cx.is_gateway() => {
                     return Err(CallError::invalid(
                         "a message needs create_request, cancel_request or progress_request",
@@ -236,64 +248,68 @@ impl WatchStream {
                 None => {}
             }
         }
-        let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
-        let mut writer = Writer::new(header, dialect, &mut cx.call.out);
-        too_old.into_iter().for_each(|id| self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer));
+        let mut writer = Writer::new(cx.node.header(), cx.call.options.dialect, &mut cx.call.out);
+        for id in too_old {
+            self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer);
+        }
         self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
-        wait(WakeOn::Turn, |cx| self.go_on(cx))
+        self.advance_in_next_turn()
     }
 
-    /// Returns the id of the new watch.
-    fn on_create(&mut self, asked: &WatchCreateRequest, now: Revision, cx: &mut Context<'_>) -> Option<i64> {
-        let range = watched_by(asked, cx.home());
-        let created = match cx.enforce(&ReadNeeds::Range(range.clone())) {
-            Err(refusal) => Err(refusal.as_cancel_reason()),
-            Ok(()) => self.create(asked, range, now, cx).map_err(str::to_string),
-        };
-        let id = created.map_err(|reason| refuse(reason, now, cx)).ok()?;
-        cx.send(&WatchResponse { created: true, ..answer(id, now, cx) });
-        Some(id)
+    /// Creates a watch or refuses it, and responds. Returns the id of the new watch.
+    fn on_create(&mut self, request: &WatchCreateRequest, present: Revision, cx: &mut Context<'_>) -> Option<i64> {
+        match self.create(request, present, cx) {
+            Ok(id) => {
+                cx.send(&WatchResponse { created: true, ..response_to(id, present, cx) });
+                Some(id)
+            }
+            Err(reason) => {
+                refuse(reason, present, cx);
+                None
+            }
+        }
     }
 
-    fn create(
-        &mut self,
-        asked: &WatchCreateRequest,
-        range: KeyRange,
-        now: Revision,
-        cx: &Context<'_>,
-    ) -> Result<i64, &'static str> {
-        if asked.start_revision < 0 && !cx.is_gateway() {
-            return Err("etcdserver: mvcc: required revision has been compacted");
+    fn on_cancel(&mut self, id: i64, present: Revision, cx: &mut Context<'_>) {
+        let has_existed = self.remove(id);
+        if has_existed {
+            cx.send(&WatchResponse { canceled: true, ..response_to(id, present, cx) });
+        }
+    }
+
+    /// Without a confirmation, the response could name an older revision than another node has shown. So the stream
+    /// then ignores the request. A client that needs progress asks again.
+    fn on_progress_request(&mut self, confirmed: Option<Revision>) {
+        if let Some(needed) = confirmed {
+            self.progress_requests.count += 1;
+            self.progress_requests.needed = needed;
+        }
+    }
+
+    /// Adds a watch to the set, and returns its id. An error is the `cancel_reason` for the client.
+    fn create(&mut self, request: &WatchCreateRequest, present: Revision, cx: &Context<'_>) -> Result<i64, String> {
+        let range = watched_range(request, cx.home());
+        cx.enforce(&ReadNeeds::Range(range.clone())).map_err(|refusal| refusal.as_cancel_reason())?;
+        if request.start_revision < 0 && !cx.is_gateway() {
+            return Err("etcdserver: mvcc: required revision has been compacted".into());
         }
         if !range.contains(&range.start) {
-            return Err("mvcc: watcher range is empty");
+            return Err("mvcc: watcher range is empty".into());
         }
         if self.set.watches().len() >= WATCH_SET_WATCHES_MAX {
             const { assert!(WATCH_SET_WATCHES_MAX == 100_000, "the message names the limit") };
             cx.node.count_refusal(raftkv_api::CapacityLimit::Watches);
-            return Err("raftkv: a stream has at most 100000 watches; open another stream");
+            return Err("raftkv: a stream has at most 100000 watches; open another stream".into());
         }
-        let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };
+        let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         if self.set.watches().contains_key(&id) {
-            return Err("mvcc: duplicate watch ID provided on the WatchStream");
+            return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
-        let lacks = |filter: FilterType| !asked.filters.contains(&filter.into());
-        let subscription = Subscription {
-            range,
-            home_bytes: cx.home().0.len(),
-            from: revision_of(asked.start_revision).unwrap_or(now.next()),
-            with_previous: asked.prev_kv,
-            with_puts: lacks(FilterType::Noput),
-            with_deletes: lacks(FilterType::Nodelete),
-            with_progress: asked.progress_notify,
-            takes_fragments: asked.fragment || cx.is_gateway(),
-            is_quiet: true,
-        };
-        self.set.add(id, subscription);
+        self.set.add(id, Subscription::new(request, range, present, cx));
         Ok(id)
     }
 
-    fn free_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         let id = (self.next_id..).find(|id| !self.set.watches().contains_key(id)).expect("most ids are free");
         self.next_id = id + 1;
         id
@@ -304,12 +320,13 @@ impl WatchStream {
         if !self.set.remove(id) {
             return false;
         }
-        // A later watch may get the same id.
-        self.deliveries.retain(|delivery| delivery.id != id);
+        // Drop the unsent events too. Otherwise a new watch with the same id would get them.
+        self.deliveries.retain(|delivery| delivery.watch_id != id);
         true
     }
 
-    /// A watch can begin again at the revision `first`.
+    /// Cancels a watch whose events the history has dropped. The response tells the client that a new watch can begin
+    /// at `first`.
     fn cancel_compacted(&mut self, id: i64, first: Revision, writer: &mut Writer<'_>) {
         if self.remove(id) {
             let compact_revision = first.0.cast_signed();
@@ -320,66 +337,91 @@ impl WatchStream {
 
     // ---- events ------------------------------------------------------------------------------------------------
 
-    /// Does one slice of steps 1, 3 and 4.
-    fn work(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<Work, CallError> {
-        let first = view.first_watchable().max(view.compacted().unwrap_or_default());
-        while writer.has_time() && writer.out.len() < OUTPUT_BYTES_TARGET {
-            if self.judged_changes != view.access().changes() {
-                self.judge_again(view, writer)?;
+    /// Does one slice of the jobs 1, 3 and 4. The slice ends when its visits are used up, or when the output is full.
+    fn send_events(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<EventsState, CallError> {
+        let first_watchable = view.first_watchable().max(view.compacted().unwrap_or_default());
+        while writer.has_visits_left() && writer.out.len() < OUTPUT_BYTES_TARGET {
+            if self.checked_access_changes != view.access().changes() {
+                self.recheck_rights(view, writer)?;
             }
             if let Some(delivery) = self.deliveries.front_mut() {
-                let (id, watch) = (delivery.id, self.set.get_mut(delivery.id).expect("its end removes its deliveries"));
+                let id = delivery.watch_id;
+                let watch = self.set.get_mut(id).expect("a removed watch loses its deliveries");
                 watch.is_quiet = false;
-                match delivery.write_some(view, watch, writer)? {
+                match delivery.write_some(EventSource { view, watch }, writer)? {
                     Delivered::Partly => {}
                     Delivered::Wholly => drop(self.deliveries.pop_front()),
-                    Delivered::Compacted(needed) => self.cancel_compacted(id, first.max(needed), writer),
+                    Delivered::Compacted(first) => self.cancel_compacted(id, first.max(first_watchable), writer),
                 }
                 continue;
             }
-            let Some((deliveries, compacted)) = search::find_events(&mut self.set, view, &mut writer.visits) else {
-                return Ok(Work::Done);
+            let Some(found) = search::find_events(&mut self.set, view, &mut writer.visits) else {
+                return Ok(EventsState::CaughtUp);
             };
-            self.deliveries = deliveries;
-            compacted.into_iter().for_each(|id| self.cancel_compacted(id, first, writer));
+            self.deliveries = found.deliveries;
+            for id in found.compacted {
+                self.cancel_compacted(id, first_watchable, writer);
+            }
         }
-        Ok(Work::Left)
+        Ok(EventsState::MoreToSend)
     }
 
-    // ---- progress ----------------------------------------------------------------------------------------------
+    // ---- progress and waiting ----------------------------------------------------------------------------------
 
-    /// All events up to the revision of the node are written.
-    fn rest(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
+    /// The stream has sent all events up to the node's revision, so it may report progress.
+    fn on_caught_up(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         let complete = self.set.complete_revision().max(Revision(1));
-        let (owed, needed) = &mut self.owed_progress;
-        if *owed > 0 && complete >= *needed && self.set.watches().values().all(|watch| watch.from <= complete.next()) {
-            let count = STEP_MESSAGES_MAX.min(*owed);
-            *owed -= count;
-            (0..count).for_each(|_| cx.send(&answer(NO_WATCH, complete, cx)));
-            return wait(WakeOn::Turn, |cx| self.go_on(cx));
+        if self.may_answer_progress_requests(complete) {
+            self.answer_progress_requests(complete, cx);
+            return self.advance_in_next_turn();
         }
         let now = cx.node.now();
         if now >= self.progress_at {
             self.progress_at = now + cx.node.limits().progress_interval;
-            for (id, watch) in self.set.iter_mut() {
-                if std::mem::replace(&mut watch.is_quiet, true) && watch.with_progress && watch.from <= complete.next()
-                {
-                    cx.send(&answer(id, complete, cx));
-                }
-            }
-            return wait(WakeOn::Turn, |cx| self.go_on(cx));
+            self.notify_quiet_watches(complete, cx);
+            return self.advance_in_next_turn();
         }
-        if self.set.watches().is_empty() && cx.is_gateway() {
+        if self.is_finished(cx) {
             return Ok(HandlerStep::Done);
         }
-        // Progress that waits for a revision must notice the changes of all keys.
-        let set = (self.owed_progress.0 == 0).then(|| self.set.id());
+        self.await_events(now)
+    }
+
+    fn may_answer_progress_requests(&self, complete: Revision) -> bool {
+        self.progress_requests.count > 0
+            && complete >= self.progress_requests.needed
+            && self.set.watches().values().all(|watch| watch.may_get_progress(complete))
+    }
+
+    fn answer_progress_requests(&mut self, complete: Revision, cx: &mut Context<'_>) {
+        let count = self.progress_requests.count.min(STEP_MESSAGES_MAX);
+        self.progress_requests.count -= count;
+        for _ in 0..count {
+            cx.send(&response_to(NO_WATCH, complete, cx));
+        }
+    }
+
+    /// Sends the periodic progress notification to each watch that wants it and has had no event in this interval.
+    fn notify_quiet_watches(&mut self, complete: Revision, cx: &mut Context<'_>) {
+        for (id, watch) in self.set.iter_mut() {
+            if watch.is_quiet && watch.with_progress && watch.may_get_progress(complete) {
+                cx.send(&response_to(id, complete, cx));
+            }
+            watch.is_quiet = true;
+        }
+    }
+
+    fn await_events(self: Box<Self>, now: Moment) -> StepResult {
+        // An open request for progress waits for a revision, which a change of any key can bring. So the stream then
+        // wakes for all keys, and otherwise only for the ranges of its set.
+        let set = (self.progress_requests.count == 0).then(|| self.set.id());
         let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
         let from = self.set.complete_revision().next();
         let until = self.progress_at.min(now + IDLE_MAX);
-        await_set(range, set, from, until.since(now), move |signal, cx| self.on_signal(signal, from, until, cx))
+        await_set_change(range, set, from, until.since(now), move |signal, cx| self.on_signal(signal, from, until, cx))
     }
 
+    /// The wait for a change from the revision `from` on has ended. `until` was its deadline.
     fn on_signal(
         mut self: Box<Self>,
         signal: Signal,
@@ -388,23 +430,21 @@ impl WatchStream {
         cx: &mut Context<'_>,
     ) -> StepResult {
         self.set.skip_to(signal.quiet_before);
-        if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < until {
-            return self.go_on(cx);
-        }
-        // A node that has stopped applying the log looks like an idle one. Only a read exposes it.
-        let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
+        let has_applied_nothing = signal.revision.is_some_and(|revision| revision < from);
+        if has_applied_nothing && cx.node.now() >= until { self.check_node_applies(from) } else { self.advance(cx) }
+    }
+
+    /// The node has made no revision during a whole wait. Either the cluster is idle, or this node has stopped applying
+    /// the log. A confirmation tells these apart, because it times out in the second case. The stream then ends, and
+    /// the client moves to another node.
+    fn check_node_applies(self: Box<Self>, from: Revision) -> StepResult {
+        request_confirmation(move |answer, cx| match answer {
             Err(error)
                 if error.code == ErrorCode::Timeout && cx.node.intact_revision().is_some_and(|own| own < from) =>
             {
                 Err(error.into())
             }
-            _ => self.go_on(cx),
-        };
-        confirmation(on_answer)
+            _ => self.advance(cx),
+        })
     }
-}
-
-enum Work {
-    Left,
-    Done,
 }

@@ -1,47 +1,56 @@
-//! Judges the watches of a stream: each at its creation, and all again after each change of the users.
+//! Checks that the user of a stream may read the keys of its watches. Runs on an event loop of the HTTP port.
+//!
+//! Each watch is checked when it is created. A watch may then live for days. So after each change of users or roles,
+//! the stream checks all its watches again before it sends a further event.
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
 use raftkv_base::Revision;
 use raftkv_kv::View;
 
-use super::delivery::Writer;
-use super::{WatchStream, watched_by};
-use crate::access::{ReadNeeds, need_to_read, needs_verdict};
+use super::WatchStream;
+use super::subscription::watched_range;
+use super::writer::Writer;
+use crate::access::{ReadNeeds, need_to_read, needs_consensus_check};
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchRequest, WatchResponse};
 use crate::status::CallError;
 use crate::step::{Context, decode};
 
-/// The place and the keys of the first new watch that consensus must see, among the first `count` messages of the client.
-pub(super) fn first_for_verdict(count: usize, cx: &Context<'_>) -> Option<(usize, KeyRange)> {
+/// Looks through the client's next `count` messages for the first new watch that consensus must authorize. Returns the
+/// position of its message, and its range.
+pub(super) fn first_watch_for_consensus(count: usize, cx: &Context<'_>) -> Option<(usize, KeyRange)> {
+    if !cx.has_users() {
+        return None;
+    }
     let range_of = |message: &Bytes| match decode::<WatchRequest>(message.clone()).ok()?.request_union? {
-        RequestUnion::CreateRequest(asked) => Some(watched_by(&asked, cx.home())),
+        RequestUnion::CreateRequest(request) => Some(watched_range(&request, cx.home())),
         RequestUnion::CancelRequest(_) | RequestUnion::ProgressRequest(_) => None,
     };
-    let messages = cx.call.inbox.iter().take(if cx.has_users() { count } else { 0 });
-    messages.enumerate().find_map(|(at, message)| {
-        Some((at, range_of(message).filter(|range| needs_verdict(|| ReadNeeds::Range(range.clone()), cx))?))
+    cx.call.inbox.iter().take(count).enumerate().find_map(|(position, message)| {
+        let range = range_of(message)?;
+        needs_consensus_check(|| ReadNeeds::Range(range.clone()), cx).then_some((position, range))
     })
 }
 
 impl WatchStream {
-    /// Cancels each watch that the rules of `view` refuse.
-    pub(super) fn judge_again(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<(), CallError> {
+    /// Cancels each watch that the access rules in `view` refuse.
+    pub(super) fn recheck_rights(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<(), CallError> {
         let authorizer = view.authorizer(self.caller);
-        let verdict = |range: &KeyRange| authorizer.enforce(&need_to_read(range)).map_err(CallError::from);
-        // No cancel fits into a message that is partly written. So only the end of the stream can stop that message.
-        if let Some(delivery) = self.deliveries.front().filter(|delivery| delivery.has_begun()) {
-            return verdict(&self.set.watches()[&delivery.id].range);
+        let check = |range: &KeyRange| authorizer.enforce(&need_to_read(range)).map_err(CallError::from);
+        // A cancellation can't be sent in the middle of a large revision. So check only the watch of that revision now,
+        // and end the whole stream if it has lost its right. The other watches are checked after the revision.
+        if let Some(delivery) = self.deliveries.front().filter(|delivery| delivery.is_within_revision()) {
+            return check(&self.set.watches()[&delivery.watch_id].range);
         }
         let refused: Vec<_> =
-            self.set.watches().iter().filter_map(|(id, watch)| Some((*id, verdict(&watch.range).err()?))).collect();
+            self.set.watches().iter().filter_map(|(id, watch)| Some((*id, check(&watch.range).err()?))).collect();
         for (id, refusal) in refused {
             self.remove(id);
             let cancel_reason = refusal.as_cancel_reason();
             writer.send(&WatchResponse { canceled: true, cancel_reason, ..writer.head(id, Revision::ZERO) }, &[]);
         }
-        self.judged_changes = view.access().changes();
+        self.checked_access_changes = view.access().changes();
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
-//! Writes answers in protobuf's JSON mapping: bytes in base64, 64-bit numbers as strings, and no field that has its default. Pure.
+//! Writes answers in protobuf's JSON mapping: bytes in base64, 64-bit numbers as strings, and no field that has its
+//! default. Pure.
 //!
-//! It reads the node's own encoding as it comes, so an answer of any size needs little memory. In that encoding, the items of a
-//! list follow each other, and no list is packed.
+//! It reads the node's own encoding as it comes, so an answer of any size needs little memory. In that encoding, the
+//! items of a list follow each other, and no list is packed.
 
 use std::fmt::Write;
 
@@ -79,7 +80,7 @@ impl JsonWriter {
             FieldType::Bool => write!(out, "{}", number != 0),
             FieldType::Int64 => write!(out, "\"{}\"", number.cast_signed()),
             FieldType::Uint64 => write!(out, "\"{number}\""),
-            FieldType::Small => write!(out, "{}", number.cast_signed()),
+            FieldType::Number32 => write!(out, "{}", number.cast_signed()),
             FieldType::Enum(choices) => match choices.values.iter().find(|choice| choice.number == number) {
                 Some(choice) => write!(out, "\"{}\"", choice.name),
                 None => write!(out, "{number}"),

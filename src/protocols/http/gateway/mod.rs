@@ -1,13 +1,14 @@
-//! etcd's JSON gateway: `/version` and `/v3/`. It translates between JSON and the messages of a [`Call`].
+//! etcd's JSON gateway, which serves `/version` and the paths below `/v3/`. It runs the same [`Call`] as gRPC does, and
+//! translates between JSON and that call's protobuf messages. Runs on an event loop of the HTTP port.
 //!
 //! | file | content |
 //! |---|---|
-//! | `requests`, `answers` | JSON to protobuf, and back; both follow the descriptors |
+//! | `requests`, `answers` | JSON to protobuf, and back; both follow the protobuf descriptors |
 //! | `error` | the JSON of errors |
 //!
-//! An answer has a `Content-Length` unless it is very large, or finds no memory. A stream has one chunk for each
-//! message, because some clients parse each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the
-//! connection. HTTP/2 has its own frames.
+//! A single answer has a `Content-Length`, unless it is very large or the port is short of memory. Then it goes out in
+//! chunks. A stream has exactly one chunk for each message, because some clients parse each chunk by itself. HTTP/1.0
+//! has no chunks, so its body ends with the connection. HTTP/2 needs none, because it has frames.
 
 mod answers;
 mod error;
@@ -26,7 +27,7 @@ use raftkv_etcd::{
 use raftkv_net::PortState;
 
 use super::etcd_node::EtcdNode;
-use super::events::{check_room, stream_head};
+use super::events::{check_long_lived_limit, stream_head};
 use super::grpc::parse_timeout;
 use super::login::is_basic;
 use super::metrics::CallMeter;
@@ -38,10 +39,12 @@ use super::routes::HttpStep;
 use crate::limits::{GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 
 const JSON: &str = "application/json";
-/// The longest answer that is gathered for its `Content-Length`. Base64 and names enlarge it.
+/// The longest JSON text that the gateway collects in order to send a `Content-Length`. The factor allows for base64
+/// and field names.
 const GATHERED_BYTES_MAX: usize = GATEWAY_RANGE_BYTES_MAX / 2 * 3;
 
-/// The paths of [`crate::ListenerRules::has_administration`], each with its method of gRPC.
+/// The paths that only a listener with [`crate::ListenerRules::has_administration`] serves, each with its method of
+/// gRPC.
 const ADMINISTRATION: [(&str, &str); 7] = [
     ("cluster/member/add", "/etcdserverpb.Cluster/MemberAdd"),
     ("cluster/member/update", "/etcdserverpb.Cluster/MemberUpdate"),
@@ -53,14 +56,15 @@ const ADMINISTRATION: [(&str, &str); 7] = [
 ];
 
 pub struct GatewayCall {
-    /// The other site that may read the answer.
+    /// The foreign origin that may read the answer, by the rules of CORS.
     pub(crate) allowed_origin: Option<Arc<str>>,
     call: Call,
     /// `None` before the first run, and after the end.
     meter: Option<CallMeter>,
     shape: CallShape,
     version: HttpVersion,
-    /// The header `Authorization` has the scheme Basic, which the call takes for a wrong token.
+    /// The client has sent a password with the scheme Basic. The call treats it as a wrong token, and the error then
+    /// explains that.
     has_basic_login: bool,
     writer: JsonWriter,
     /// The JSON that is not in the connection's output yet.
@@ -73,7 +77,7 @@ pub struct GatewayCall {
     end: Option<Result<(), CallError>>,
 }
 
-/// The rest of a path that belongs to the gateway.
+/// Returns the part of `path` after the gateway's prefix, or `None` if the path does not belong to the gateway.
 pub fn method_of(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"))
 }
@@ -99,17 +103,18 @@ pub fn serve(request: &HttpRequest, port: &PortState, site: &Site) -> HttpStep {
 impl GatewayCall {
     fn new(request: &HttpRequest, port: &PortState, site: &Site) -> Result<GatewayCall, CallError> {
         let method = find_method(method_of(&request.path).unwrap_or_default(), site)?;
-        let [asked, answered] = SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
+        let [request_type, response_type] =
+            SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
         let shape = method.shape();
         if shape.is_endless() {
-            check_room(shape, port, site)?;
+            check_long_lived_limit(shape, port, site)?;
         }
         let count_max = match shape {
             CallShape::Watch => GATEWAY_WATCHES_MAX,
             CallShape::Dialogue => GATEWAY_OPERATIONS_MAX,
             _ => 1,
         };
-        let mut messages = requests::encode_all(&request.body, asked, count_max)?;
+        let mut messages = requests::encode_all(&request.body, request_type, count_max)?;
         if messages.is_empty() && shape != CallShape::Dialogue {
             messages.push(Default::default());
         }
@@ -128,7 +133,7 @@ impl GatewayCall {
             shape,
             version: request.version,
             has_basic_login: request.header("authorization").is_some_and(is_basic),
-            writer: JsonWriter::new(answered, shape.has_output_stream()),
+            writer: JsonWriter::new(response_type, shape.has_output_stream()),
             text: String::new(),
             is_streaming: false,
             awaits_memory_until: None,
@@ -142,8 +147,8 @@ impl GatewayCall {
         self.shape.is_endless()
     }
 
-    pub fn is_queued(&self) -> bool {
-        self.shape == CallShape::Queued
+    pub fn is_blocking(&self) -> bool {
+        self.shape == CallShape::Blocking
     }
 
     pub fn is_streaming(&self) -> bool {
@@ -165,46 +170,55 @@ impl GatewayCall {
         self.call.cancel(node);
     }
 
-    /// Does a bounded amount of work.
+    /// Runs the call once, and translates its new output into JSON.
     pub fn advance(&mut self, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
-        // The call stands still while its answer waits for memory.
-        let wakes_at = (!self.must_await_memory(node)).then(|| self.run(node));
-        let Some(wakes_at) = wakes_at.filter(|_| !self.must_await_memory(node)) else {
+        // The call must not run while its answer waits for memory, because it would copy values into its output.
+        if self.must_await_memory(node) {
             return HttpProgress::Waits(node.now() + PAUSE);
-        };
+        }
+        let wakes_at = self.run(node);
+        // This run may have begun a large answer.
+        if self.must_await_memory(node) {
+            return HttpProgress::Waits(node.now() + PAUSE);
+        }
         let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
             if matches!(self.shape, CallShape::Download | CallShape::Subscription | CallShape::Watch) {
                 self.send_text(out);
             }
         }
-        let has_messages = self.is_streaming && self.shape.has_output_stream();
-        let has_room = self.text.len() <= reserved_bytes || node.has_memory();
-        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_room;
-        match self.end.take() {
-            Some(Ok(())) if !self.is_streaming => {
-                let response = HttpResponse::new(200, JSON, std::mem::take(&mut self.text));
-                HttpProgress::Responds(self.with_origin(response))
-            }
-            Some(Err(status)) if !self.is_streaming => {
-                HttpProgress::Responds(self.with_origin(error::response(&status)))
-            }
-            Some(Err(_)) if !has_messages || self.writer.is_within_message() => HttpProgress::Aborted,
-            Some(end) => {
-                self.text.extend(end.err().map(|status| error::in_stream(&status)));
-                self.send_text(out);
-                if self.version == HttpVersion::Http11 {
-                    out.body().extend_from_slice(b"0\r\n\r\n");
-                }
-                HttpProgress::Streamed
-            }
-            None => {
-                if self.text.len() >= ENCODED_BYTES_TARGET && !may_gather && !self.shape.has_output_stream() {
-                    self.send_text(out);
-                }
-                if self.call.is_ready() { HttpProgress::Works } else { HttpProgress::Waits(wakes_at) }
-            }
+        if let Some(end) = self.end.take() {
+            return self.finish(end, out);
         }
+        let has_memory = self.text.len() <= reserved_bytes || node.has_memory();
+        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_memory;
+        if self.text.len() >= ENCODED_BYTES_TARGET && !may_gather && !self.shape.has_output_stream() {
+            self.send_text(out);
+        }
+        if self.call.is_ready() { HttpProgress::Works } else { HttpProgress::Waits(wakes_at) }
+    }
+
+    /// Completes the HTTP response of a call that has ended.
+    fn finish(&mut self, end: Result<(), CallError>, out: &mut dyn ResponseSink) -> HttpProgress {
+        if !self.is_streaming {
+            let response = match end {
+                Ok(()) => HttpResponse::new(200, JSON, std::mem::take(&mut self.text)),
+                Err(status) => error::response(&status),
+            };
+            return HttpProgress::Responds(self.with_origin(response));
+        }
+        if let Err(status) = end {
+            // The HTTP status has gone out already. An error can follow only as a further message of a stream.
+            if !self.shape.has_output_stream() || self.writer.is_within_message() {
+                return HttpProgress::Aborted;
+            }
+            self.text.push_str(&error::in_stream(&status));
+        }
+        self.send_text(out);
+        if self.version == HttpVersion::Http11 {
+            out.body().extend_from_slice(b"0\r\n\r\n");
+        }
+        HttpProgress::Streamed
     }
 
     fn with_origin(&self, response: HttpResponse) -> HttpResponse {
@@ -214,7 +228,8 @@ impl GatewayCall {
         }
     }
 
-    /// Reserves the memory for the whole text of a large answer, or waits for that memory until the node's timeout.
+    /// Reserves the memory for the whole text of a large answer. Returns true if the port has no memory, and the call
+    /// must wait. After the node's timeout, the call continues without a reservation, and sends its answer in chunks.
     fn must_await_memory(&mut self, node: &dyn CallHost) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
         if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {

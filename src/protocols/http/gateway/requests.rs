@@ -1,7 +1,7 @@
 //! Reads requests in protobuf's JSON mapping, and encodes them. Pure.
 //!
-//! A field has its name from `proto/etcd`, or that name in camel case. An absent field and `null` mean the default. Unknown
-//! fields are ignored, because etcd ignores them and its clients send some.
+//! A field has its name from `proto/etcd`, or that name in camel case. An absent field and `null` mean the default.
+//! Unknown fields are ignored, because etcd ignores them and its clients send some.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -54,7 +54,7 @@ enum Encoded {
 fn put_field(field: &FieldDescriptor, value: &Value, out: &mut Vec<u8>) -> Result<(), CallError> {
     let encoded = match field.field_type() {
         FieldType::Bool => value.as_bool().map(|flag| Encoded::Number(flag.into())),
-        FieldType::Int64 | FieldType::Small => {
+        FieldType::Int64 | FieldType::Number32 => {
             let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
             number.map(|number| Encoded::Number(number.cast_unsigned()))
         }
@@ -95,7 +95,7 @@ fn wrong_form(field: &FieldDescriptor) -> CallError {
         }
         FieldType::Message(_) => "an object".to_string(),
         FieldType::Bool => "true or false".to_string(),
-        FieldType::Int64 | FieldType::Uint64 | FieldType::Small => "a whole number of 64 bits".to_string(),
+        FieldType::Int64 | FieldType::Uint64 | FieldType::Number32 => "a whole number of 64 bits".to_string(),
         FieldType::Text => "a string".to_string(),
         FieldType::Bytes => "a string in base64, with padding".to_string(),
         FieldType::Enum(choices) => {

@@ -1,4 +1,5 @@
-//! The headers of a request in gRPC, and the headers and trailers of its answer. Pure.
+//! Reads the headers of a gRPC request, and builds the headers and trailers of its response. Runs on an event loop of
+//! the HTTP port. Pure.
 
 use std::time::Duration;
 
@@ -8,20 +9,20 @@ use raftkv_etcd::{Call, CallError, CallOptions, CallShape, Code, Dialect, Method
 use raftkv_http2::{FIELD_BYTES_MAX, Header, HeaderBlock};
 
 use super::inbound::{Compression, Inbound};
-use super::{GrpcStream, Response};
+use super::{CallPhase, GrpcStream, Response};
 use crate::http2::TrafficClass;
 
 const CONTENT_TYPE: Header<'_> = ("content-type", "application/grpc");
 pub const RESPONSE: HeaderBlock<'_> = HeaderBlock::Static(&[(":status", "200"), CONTENT_TYPE]);
-/// The trailer with raftkv's own code and sentence.
+/// The trailer for raftkv's own explanation of an error. `grpc-message` must hold etcd's message.
 const CAUSE: &str = "raftkv-cause";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-/// Clients limit the size of all trailers together to 8 KiB.
+/// A longer error message is truncated, because clients accept only 8 KiB of trailers.
 const SENTENCE_CHARACTERS_MAX: usize = 600;
-/// The names and values of all headers of a call. A call with more fails.
+/// The most bytes in the names and values of a call's headers. A call with more fails.
 const METADATA_BYTES_MAX: usize = 256 * 1024;
 
-/// The headers of a request that affect its call. Other metadata is ignored.
+/// Collects the headers that affect a call, while they arrive. It ignores all other metadata.
 #[derive(Default)]
 pub struct GrpcHead {
     bytes: usize,
@@ -35,7 +36,7 @@ pub struct GrpcHead {
     compression: Compression,
 }
 
-/// The answer to headers that begin no call.
+/// The error for a request whose headers are no valid call.
 pub struct Refusal {
     pub status: CallError,
     pub http_status: &'static str,
@@ -58,7 +59,7 @@ pub fn parse_timeout(value: &[u8]) -> Option<Duration> {
 }
 
 impl GrpcHead {
-    /// Whether the path or the content type belongs to gRPC.
+    /// Whether the request is meant as gRPC, judging by its path or by its content type.
     pub fn is_call(&self) -> bool {
         self.is_grpc || matches!(self.method, Some(Ok(_)))
     }
@@ -72,6 +73,7 @@ impl GrpcHead {
         self.bytes
     }
 
+    /// Takes one header.
     pub fn note(&mut self, name: &[u8], value: &[u8]) {
         let field_bytes = name.len() + value.len();
         self.bytes = self.bytes.saturating_add(field_bytes);
@@ -79,7 +81,7 @@ impl GrpcHead {
             self.is_too_large = true;
             return;
         }
-        // A pattern would compare the name byte by byte.
+        // `==` is faster here than `match`, which would compare the name byte by byte.
         if name == b":method" {
             self.is_post = value == b"POST";
         } else if name == b":path" {
@@ -107,7 +109,8 @@ impl GrpcHead {
         self.token = Some(Call::token_in(value));
     }
 
-    /// A stream is large, so only one expression builds it. The compiler can then write it to its final place.
+    /// Creates the stream after the last header. A `GrpcStream` is large, so a single expression builds it, even for a
+    /// refused request. The compiler can then build it directly in its allocation, without a copy.
     #[inline(always)]
     pub fn open(&mut self) -> GrpcStream {
         let method = match self.method {
@@ -115,6 +118,7 @@ impl GrpcHead {
             _ => None,
         };
         let refusal = method.is_none().then(|| self.refusal());
+        // A refused call fails before it runs, so any method will do.
         let method = method.unwrap_or(Method::PUT);
         let options = CallOptions { dialect: Dialect::Grpc, requires_leader: self.requires_leader };
         let is_bulk = method == Method::RANGE || method.shape() == CallShape::Download;
@@ -127,8 +131,7 @@ impl GrpcHead {
             timeout: self.timeout,
             refusal,
             response: Response::Unsent,
-            end: None,
-            is_admitted: false,
+            phase: CallPhase::New,
             meter: None,
         }
     }
@@ -149,6 +152,7 @@ impl GrpcHead {
     }
 }
 
+/// Calls `send` with the trailers for the call's status.
 pub fn with_trailers(end: &Result<(), CallError>, send: &mut dyn FnMut(HeaderBlock<'_>)) {
     match end {
         Ok(()) => send(HeaderBlock::Static(&[("grpc-status", "0")])),
@@ -167,7 +171,7 @@ fn with_error_trailers(status: &CallError, send: &mut dyn FnMut(HeaderBlock<'_>)
     send(HeaderBlock::Borrowed(&trailers[..if cause.is_empty() { 2 } else { 3 }]));
 }
 
-/// An answer without messages has its trailers among its headers.
+/// Calls `send` with a response that has no messages. gRPC puts its headers and its trailers into one block.
 pub fn with_whole_response(http_status: &str, end: &Result<(), CallError>, mut send: impl FnMut(&[Header<'_>])) {
     let headers = [(":status", http_status), CONTENT_TYPE, ("grpc-accept-encoding", "gzip")];
     with_trailers(end, &mut |trailers| send(&[&headers, trailers.headers()].concat()));

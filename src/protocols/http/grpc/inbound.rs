@@ -1,4 +1,10 @@
-//! Finds the messages in the input of a stream. Pure. `raftkv_etcd` describes their prefix.
+//! Splits the input of a gRPC stream into messages, decompresses them, and passes them to the call. Each message has a
+//! prefix with its length and a flag for compression (see `encoding.rs` in the crate `etcd`). Runs on an event loop of
+//! the HTTP port. Pure.
+//!
+//! A small message fits into the stream's initial flow-control window, so the client sends it at once. A large message
+//! stalls there until the stream has reserved memory for all of it, and has opened a larger window. So the port never
+//! takes on more large messages than it can complete.
 
 use std::io::Read;
 
@@ -8,11 +14,12 @@ use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
 use crate::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
-/// A longer message needs reserved memory, and a larger window. HTTP/2 renews a window only after half of it is used.
+/// A longer message counts as large. The limit is half of the window, because HTTP/2 renews a window only after half of
+/// it is used.
 const SMALL_MESSAGE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
-/// A stream decompresses no further message after this much work in one run, or while its call has this much unread input.
+/// Decompression pauses after this many bytes in one run of the stream, and while the call has this much unread input.
 const DECOMPRESSED_BYTES_TARGET: usize = 128 * 1024;
-/// The start of a decompressor counts as this much work.
+/// Starting a decompressor counts as this many bytes of work.
 const DECOMPRESSOR_WORK_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -23,29 +30,40 @@ pub enum Compression {
     Gzip,
 }
 
-/// The reason why the call has not got the remaining input.
+/// Why [`Inbound::pass_to`] has stopped.
 pub enum InputState {
-    /// Only the client can bring the next message.
+    /// No complete message is left.
     Empty,
-    /// The next message needs [`Inbound::reserve`].
+    /// The next message is large, and needs [`Inbound::reserve`].
     NeedsMemory,
-    NeedsTurn,
+    /// The stream has decompressed enough for now.
+    NeedsPause,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum InputPhase {
+    #[default]
+    Open,
+    /// The client has sent all its input.
+    Ended,
+    /// A message was invalid. The stream discards all further input.
+    Failed,
 }
 
 #[derive(Default)]
 pub struct Inbound {
     compression: Compression,
-    /// The next message is small, but its decompressed form is large.
-    expands: bool,
+    phase: InputPhase,
     input: BytesMut,
-    has_ended: bool,
-    has_failed: bool,
+    /// The next message is small, but turned out to be large after decompression.
+    decompresses_to_large: bool,
+    /// The call has got at least one message.
     has_passed: bool,
-    /// The length of the passed messages for which the client has got no new window.
+    /// The length of the messages that the call has got, and for which the client's window is not renewed yet.
     passed_bytes: usize,
     /// The input that the metrics have not counted yet.
     uncounted_bytes: usize,
-    /// The memory for the large message that has got its window.
+    /// The memory that is reserved for the next message, or 0.
     reserved_bytes: usize,
 }
 
@@ -56,7 +74,7 @@ impl Inbound {
 
     pub fn on_data(&mut self, data: &[u8]) {
         self.uncounted_bytes += data.len();
-        if self.has_failed {
+        if self.phase == InputPhase::Failed {
             return;
         }
         let bytes = self.input.len() + data.len();
@@ -68,7 +86,8 @@ impl Inbound {
         self.input.extend_from_slice(data);
     }
 
-    /// Hundreds of streams can wait with a full window. A buffer that doubles would take up to twice that memory.
+    /// Grows the buffer to exactly one window. Hundreds of streams can wait with a full window, and the usual doubling
+    /// of a buffer would take up to twice their memory.
     #[cold]
     fn grow_to_window(&mut self) {
         let mut grown = BytesMut::with_capacity(GRPC_STREAM_WINDOW_BYTES);
@@ -77,7 +96,9 @@ impl Inbound {
     }
 
     pub fn on_end(&mut self) {
-        self.has_ended = true;
+        if self.phase == InputPhase::Open {
+            self.phase = InputPhase::Ended;
+        }
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -105,32 +126,38 @@ impl Inbound {
     }
 
     /// The length of the next message, with its prefix.
-    fn next_bytes(&self) -> Option<usize> {
+    fn next_message_bytes(&self) -> Option<usize> {
         Some(PREFIX_BYTES + self.input.get(1..PREFIX_BYTES)?.get_u32() as usize)
+    }
+
+    /// The input must hold the prefix of the next message.
+    fn is_next_compressed(&self) -> bool {
+        self.input[0] != 0
     }
 
     /// Gives `call` the complete messages, and the end of the input. Adds the cost of decompression to `work_bytes`.
     pub fn pass_to(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
         let passed = self.pass_messages(call, work_bytes);
         if passed.is_err() {
-            *self = Inbound { has_failed: true, ..Inbound::default() };
+            *self = Inbound { phase: InputPhase::Failed, ..Inbound::default() };
         }
         passed
     }
 
     fn pass_messages(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
-        while let Some(bytes) = self.next_bytes() {
+        let has_ended = self.phase == InputPhase::Ended;
+        while let Some(bytes) = self.next_message_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
-                if bytes > SMALL_MESSAGE_BYTES_MAX && self.reserved_bytes == 0 && !self.has_ended {
+                if bytes > SMALL_MESSAGE_BYTES_MAX && self.reserved_bytes == 0 && !has_ended {
                     return Ok(InputState::NeedsMemory);
                 }
                 break;
             }
-            if self.input[0] == 0 {
+            if !self.is_next_compressed() {
                 call.on_message(self.take_message(bytes));
             } else if call.unread_bytes().max(*work_bytes) >= DECOMPRESSED_BYTES_TARGET {
-                return Ok(InputState::NeedsTurn);
+                return Ok(InputState::NeedsPause);
             } else {
                 let Some(message) = self.decompress(bytes, work_bytes)? else { return Ok(InputState::NeedsMemory) };
                 call.on_message(message);
@@ -139,10 +166,10 @@ impl Inbound {
             self.reserved_bytes = 0;
             self.passed_bytes += bytes;
         }
-        if self.has_ended && self.is_within_message() {
+        if has_ended && self.is_within_message() {
             return Err(CallError::new(Code::Internal, "the request ends within a message"));
         }
-        if self.has_ended {
+        if has_ended {
             call.on_input_end();
         }
         Ok(InputState::Empty)
@@ -155,10 +182,11 @@ impl Inbound {
         message.freeze()
     }
 
-    /// Takes the next message, unless its decompressed form needs reserved memory.
+    /// Takes the next message out of the input, and decompresses it. Returns `None`, and leaves the message there, if
+    /// the result is large and has no reserved memory yet.
     #[cold]
     fn decompress(&mut self, bytes: usize, work_bytes: &mut usize) -> Result<Option<Bytes>, CallError> {
-        if self.expands && self.reserved_bytes == 0 {
+        if self.decompresses_to_large && self.reserved_bytes == 0 {
             return Ok(None);
         }
         let bytes_max = if self.reserved_bytes > 0 { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
@@ -174,11 +202,12 @@ impl Inbound {
                 format!("grpc: received message after decompression larger than max {GRPC_MESSAGE_BYTES_MAX}");
             return Err(CallError::new(Code::ResourceExhausted, message));
         }
-        self.expands = message.len() > bytes_max;
-        if self.expands {
+        self.decompresses_to_large = message.len() > bytes_max;
+        if self.decompresses_to_large {
             return Ok(None);
         }
-        // Thousands of empty members would take much time, and no client of gRPC sends a second member.
+        // gzip allows several members in a row, but no client of gRPC sends more than one. Thousands of empty members
+        // would block the loop.
         if !rest.is_empty() {
             return Err(CallError::new(Code::Internal, "a compressed message must be one gzip member"));
         }
@@ -186,16 +215,18 @@ impl Inbound {
         Ok(Some(message.into_boxed_slice().into()))
     }
 
-    /// Takes the memory for the next message, and returns the window that it needs.
+    /// Reserves the memory for the next message, and returns the flow-control window that the client needs to send it.
+    /// The size of a compressed message is unknown, so it reserves the maximum.
     pub fn reserve(&mut self) -> u32 {
-        let bytes = self.next_bytes().expect("the message that needs memory has its prefix");
-        self.reserved_bytes = if self.input[0] == 0 { bytes } else { GRPC_MESSAGE_BYTES_MAX };
+        let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
+        self.reserved_bytes = if self.is_next_compressed() { GRPC_MESSAGE_BYTES_MAX } else { bytes };
         self.input.reserve(bytes.saturating_sub(self.input.len()));
         (2 * bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32
     }
 }
 
-/// The sentences are those of gRPC's server for Go.
+/// Checks the length and the compression flag of a message. The errors begin like those of gRPC's server for Go, which
+/// etcd uses.
 fn check_prefix(flags: u8, bytes: usize, compression: Compression) -> Result<(), CallError> {
     if bytes > GRPC_MESSAGE_BYTES_MAX {
         let message = format!("grpc: received message larger than max ({bytes} vs. {GRPC_MESSAGE_BYTES_MAX})");

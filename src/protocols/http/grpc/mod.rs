@@ -1,9 +1,10 @@
-//! One stream of HTTP/2 that carries a call of `raftkv_etcd` in gRPC.
+//! Carries one call of etcd's services on one stream of HTTP/2, in gRPC. It passes the client's messages to the
+//! [`Call`], runs the call, and sends its output and its status. Runs on an event loop of the HTTP port.
 //!
 //! | file | content |
 //! |---|---|
-//! | `inbound` | finds the messages in the input of a stream, and decompresses them |
-//! | `headers` | the headers of a request, and the trailers of an answer |
+//! | `headers` | reads the headers of a request; writes the headers and trailers of a response |
+//! | `inbound` | splits the stream's input into messages, and decompresses them |
 
 mod headers;
 mod inbound;
@@ -18,8 +19,8 @@ use raftkv_etcd::{Call, CallError, CallProgress, CallShape};
 use raftkv_http2::HeaderBlock;
 
 use super::etcd_node::EtcdNode;
-use super::events::check_room;
-use super::http2::{StreamTurn, TrafficClass};
+use super::events::check_long_lived_limit;
+use super::http2::{StreamRun, TrafficClass};
 use super::metrics::CallMeter;
 
 const TLS_REQUIRED: &str = "this node requires https, and a client's certificate unless it has --tls-mode login: \
@@ -31,20 +32,31 @@ pub struct GrpcStream {
     shape: CallShape,
     class: TrafficClass,
     needs_certificate: bool,
+    /// The client's `grpc-timeout`.
     timeout: Option<Duration>,
+    /// Set if the headers are no valid call. `call` is then a placeholder, which fails with this error.
     refusal: Option<Box<headers::Refusal>>,
+    phase: CallPhase,
     response: Response,
-    /// The result of the call, which follows its output.
-    end: Option<Result<(), CallError>>,
-    is_admitted: bool,
-    /// `None` before the first run, after the end, and if the headers begin no call.
+    /// Measures the call for the metrics while it runs.
     meter: Option<CallMeter>,
 }
 
+enum CallPhase {
+    /// The stream has not run yet.
+    New,
+    Running,
+    /// The trailers carry this status, after the call's remaining output.
+    Ended(Result<(), CallError>),
+}
+
+/// How much of the response HTTP/2 has got.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Response {
     Unsent,
+    /// The headers.
     Begun,
+    /// The trailers.
     Complete,
 }
 
@@ -62,9 +74,10 @@ impl GrpcStream {
     }
 
     pub fn is_running(&self) -> bool {
-        self.end.is_none() && self.is_admitted
+        matches!(self.phase, CallPhase::Running)
     }
 
+    /// Whether the client still has to send a part of a message, or the only request of its call.
     pub fn owes_input(&self) -> bool {
         self.inbound.is_within_message() || (!self.shape.has_input_stream() && !self.inbound.has_passed())
     }
@@ -73,21 +86,22 @@ impl GrpcStream {
         self.call.output()
     }
 
+    /// All output has gone out. If the call has ended, this passes its trailers to `end`.
     pub fn on_output_sent(&mut self, end: &mut dyn FnMut(HeaderBlock<'_>)) {
-        if let Some(result) = &self.end {
+        if let CallPhase::Ended(result) = &self.phase {
             self.response = Response::Complete;
             headers::with_trailers(result, end);
         }
     }
 
-    /// The node is about to stop. A stream that would never end does so now.
+    /// The node is about to stop, or has been removed. Ends a call that would otherwise stay open for ever.
     pub fn on_drain(&mut self, node: &mut EtcdNode<'_, '_>) {
         if matches!(self.shape, CallShape::Watch | CallShape::Subscription | CallShape::Dialogue) {
             self.call.fail(node, CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one"));
         }
     }
 
-    /// The stream has closed before the end of its call.
+    /// Cancels a running call whose stream has closed.
     pub fn cancel(self, node: &mut EtcdNode<'_, '_>) {
         if let Some(meter) = self.meter {
             meter.cancel(node.context);
@@ -95,40 +109,44 @@ impl GrpcStream {
         self.call.cancel(node);
     }
 
-    /// Runs the call, and tells HTTP/2 what it has done.
-    pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
-        if let Err(status) = self.admit(&turn.node) {
-            self.call.fail(&mut turn.node, status);
-        }
-        let received_bytes = self.inbound.take_uncounted_bytes();
-        self.pass_input(turn);
-        let before = self.call.output().len();
-        let must_wait = turn.has_backpressure && before == 0 && !self.call.has_ended();
-        let progress = if must_wait { CallProgress::Pauses } else { self.call.run(&mut turn.node) };
-        match progress {
-            CallProgress::Waits => {}
-            CallProgress::Pauses => turn.must_pause = true,
-            CallProgress::Ended(end) => {
-                if let Some(meter) = self.meter.take() {
-                    meter.end(&end, turn.node.context);
-                }
-                self.end = Some(end);
+    /// Gives the call its input, runs it, and tells HTTP/2 about its new output.
+    pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
+        if let CallPhase::New = self.phase {
+            self.phase = CallPhase::Running;
+            if let Err(status) = self.admit(&run.node) {
+                self.call.fail(&mut run.node, status);
             }
         }
-        if self.shape.has_input_stream() && self.call.unread_bytes() == 0 {
-            turn.http2.consume(turn.id, self.inbound.take_passed_bytes());
+        let received_bytes = self.inbound.take_uncounted_bytes();
+        self.pass_input(run);
+        let unsent_bytes = self.call.output().len();
+        // Under backpressure, a call must not begin new output. A call that is in the middle of its output may
+        // continue.
+        let must_wait = run.has_backpressure && unsent_bytes == 0 && !self.call.has_ended();
+        let progress = if must_wait { CallProgress::Pauses } else { self.call.run(&mut run.node) };
+        match progress {
+            CallProgress::Waits => {}
+            CallProgress::Pauses => run.must_pause = true,
+            CallProgress::Ended(end) => {
+                if let Some(meter) = self.meter.take() {
+                    meter.end(&end, run.node.context);
+                }
+                self.phase = CallPhase::Ended(end);
+            }
         }
-        let sent_bytes = self.call.output().len() - before;
-        turn.work_bytes += sent_bytes;
-        turn.node.context.call_counters().count_traffic(received_bytes, sent_bytes);
-        self.pass_output(turn);
+        // Renew the client's flow-control window only when the call has read all messages. That bounds the unread
+        // input.
+        if self.shape.has_input_stream() && self.call.unread_bytes() == 0 {
+            run.http2.consume(run.id, self.inbound.take_passed_bytes());
+        }
+        let sent_bytes = self.call.output().len() - unsent_bytes;
+        run.work_bytes += sent_bytes;
+        run.node.context.call_counters().count_traffic(received_bytes, sent_bytes);
+        self.pass_output(run);
     }
 
     /// Checks a new stream against the rules of the port, and starts its timeout.
     fn admit(&mut self, node: &EtcdNode<'_, '_>) -> Result<(), CallError> {
-        if std::mem::replace(&mut self.is_admitted, true) {
-            return Ok(());
-        }
         if let Some(refusal) = &self.refusal {
             return Err(refusal.status.clone());
         }
@@ -138,7 +156,7 @@ impl GrpcStream {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
         if self.is_long_lived() {
-            check_room(self.shape, &node.context.port, node.site)?;
+            check_long_lived_limit(self.shape, &node.context.port, node.site)?;
         }
         if let Some(timeout) = self.timeout {
             self.call.set_deadline(node.context.port.now + timeout);
@@ -146,33 +164,38 @@ impl GrpcStream {
         Ok(())
     }
 
-    /// Gives the complete messages to the call, and the window for a large one to the client.
-    fn pass_input(&mut self, turn: &mut StreamTurn<'_, '_>) {
+    /// Gives the complete messages to the call. If the next message is large, it reserves the memory and then opens the
+    /// window for it.
+    fn pass_input(&mut self, run: &mut StreamRun<'_, '_>) {
         loop {
-            match self.inbound.pass_to(&mut self.call, &mut turn.work_bytes) {
+            match self.inbound.pass_to(&mut self.call, &mut run.work_bytes) {
                 Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) if turn.room.try_take(&turn.node) => {
-                    turn.http2.set_window(turn.id, self.inbound.reserve())
+                Ok(InputState::NeedsMemory) if run.upload.try_admit(&run.node) => {
+                    run.http2.set_window(run.id, self.inbound.reserve())
                 }
-                Ok(InputState::NeedsMemory | InputState::NeedsTurn) => break,
-                Err(status) => return self.call.fail(&mut turn.node, status),
+                Ok(InputState::NeedsMemory | InputState::NeedsPause) => break,
+                Err(status) => return self.call.fail(&mut run.node, status),
             }
         }
-        turn.must_pause = true;
+        run.must_pause = true;
     }
 
-    fn pass_output(&mut self, StreamTurn { id, http2, .. }: &mut StreamTurn<'_, '_>) {
-        match (self.response, self.call.output().is_empty(), &self.end) {
-            (Response::Complete, ..) | (_, true, None) => {}
-            (Response::Begun, ..) => http2.resume(*id),
-            (Response::Unsent, false, _) => {
-                self.response = Response::Begun;
-                http2.respond(*id, headers::RESPONSE);
-            }
-            (Response::Unsent, true, Some(end)) => {
+    fn pass_output(&mut self, StreamRun { id, http2, .. }: &mut StreamRun<'_, '_>) {
+        let has_output = !self.call.output().is_empty();
+        let end = if let CallPhase::Ended(end) = &self.phase { Some(end) } else { None };
+        match (self.response, end) {
+            (Response::Complete, _) => {}
+            (_, None) if !has_output => {}
+            (Response::Begun, _) => http2.resume(*id),
+            // The call has ended without a message, so one header block is the whole response.
+            (Response::Unsent, Some(end)) if !has_output => {
                 self.response = Response::Complete;
                 let http_status = self.refusal.as_ref().map_or("200", |refusal| refusal.http_status);
                 headers::with_whole_response(http_status, end, |headers| http2.respond_and_end(*id, headers));
+            }
+            (Response::Unsent, _) => {
+                self.response = Response::Begun;
+                http2.respond(*id, headers::RESPONSE);
             }
         }
     }

@@ -1,6 +1,12 @@
-//! Gathers the header fields of the next stream, and decides between gRPC and plain HTTP. Pure.
+//! Collects the headers of a new stream while they arrive, and then opens the stream as gRPC or as plain HTTP. Runs on
+//! an event loop of the HTTP port. Pure.
 //!
-//! libnghttp2 checks no field here, so this file checks those of plain HTTP. A call of gRPC copies only the fields that it needs.
+//! The kind of a request is unknown until its path or its content type has arrived. So every header goes to
+//! [`GrpcHead`], which copies almost nothing. This file copies a header for plain HTTP only while the request may still
+//! be a plain one. A typical call of gRPC then allocates nothing here.
+//!
+//! The crate `raftkv_http2` turns off the library's checks of headers. So this file validates the headers of plain
+//! requests.
 
 use std::mem::take;
 
@@ -15,16 +21,19 @@ use crate::response::HttpError;
 
 #[derive(Default)]
 pub struct RequestHead {
+    /// The stream whose headers are being collected.
     stream: StreamId,
     grpc: GrpcHead,
-    /// It may come before the path, so it has a buffer that all streams reuse.
+    /// The header `:authority`. It may arrive before the kind of the request is known, so its buffer is reused for all
+    /// streams.
     authority: Vec<u8>,
     plain: Option<Box<PlainHead>>,
 }
 
 #[derive(Default)]
 struct PlainHead {
-    /// `None`: the method is POST, or is missing.
+    /// `None` if the method is missing, or if it is POST. [`GrpcHead`] notes POST, so that a call of gRPC needs no
+    /// `PlainHead`.
     method: Option<String>,
     target: Option<String>,
     headers: HeaderList,
@@ -32,8 +41,9 @@ struct PlainHead {
 }
 
 impl RequestHead {
+    /// Takes one header.
     pub fn note(&mut self, stream: StreamId, name: &[u8], value: &[u8]) {
-        // HTTP/2 may have refused the last request after some of its headers.
+        // Start afresh for each stream. The library may have refused the previous one in the middle of its headers.
         if stream != self.stream {
             self.reset(stream);
         }
@@ -60,8 +70,9 @@ impl RequestHead {
         self.plain = None;
     }
 
+    /// Creates the responder after the last header.
     pub fn open(&mut self, stream: StreamId) -> Responder {
-        // A stream may have no headers at all.
+        // If the stream has had no header at all, the collected ones belong to the previous stream.
         if stream != self.stream {
             self.reset(stream);
         }

@@ -1,25 +1,34 @@
-//! One connection in HTTP/2. Each stream carries one call of gRPC, or one plain request.
+//! One connection in HTTP/2. Each stream carries one call of gRPC, or one *plain* request for any other path. Runs on
+//! an event loop of the HTTP port.
+//!
+//! The crate `raftkv_http2` wraps libnghttp2, which parses and writes the frames. When bytes arrive, its callbacks only
+//! note the events in the streams. [`Http2Connection::advance`] later runs the streams that are ready, and then sends
+//! their output.
 //!
 //! | file | content |
 //! |---|---|
-//! | `streams` | the open streams, as HTTP/2 sees them |
-//! | `head`, `responder` | the headers of a new stream; the protocol that they choose |
-//! | `plain` | a stream with a request for any path of HTTP/1 |
-//! | `table` | finds a stream by its id |
-//! | `turns` | the order in which the streams send |
-//! | `uploads` | when a large request gets its window |
+//! | `streams`, `table` | the open streams and their memory; finds a stream by its id |
+//! | `head` | collects the headers of a new stream, and chooses between gRPC and plain HTTP |
+//! | `responder` | one interface for both kinds of streams |
+//! | `plain` | a stream with a plain request |
+//! | `round_robin` | the order in which the streams send |
+//! | `uploads` | decides when a client may send a large request |
 //!
-//! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory, and
-//! when the message would not merely wait for the scheduler. A call writes only a little ahead of its client. While the calls of a
-//! connection hold too much unsent output, the others wait.
-//! A stream that makes no progress is reset, unless it is a stream of events and harms no other call.
+//! Four rules bound the memory of a connection:
+//!
+//! - A client may send a small request at once. For a large one, it must wait until the connection opens the stream's
+//!   window.
+//! - Each call produces only a little more output than its client has read.
+//! - While the connection has too much unsent output, no further call begins its answer. This is the *backpressure*.
+//! - A stream whose client stops sending or reading is reset. A stream of events may stay unread, unless there is
+//!   backpressure.
 
 mod head;
 mod plain;
 mod responder;
+mod round_robin;
 mod streams;
 mod table;
-mod turns;
 mod uploads;
 
 use std::sync::Arc;
@@ -32,7 +41,7 @@ use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use responder::Responder;
-pub use responder::{StreamTurn, TrafficClass};
+pub use responder::{StreamRun, TrafficClass};
 use streams::{OpenStreams, Stream};
 
 use super::etcd_node::{EtcdNode, KnownUsers};
@@ -42,16 +51,17 @@ use crate::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
 
-/// A connection runs this many calls, or does this much work, before the next one has its turn.
+/// In one turn of the loop, a connection runs at most this many streams, and stops after this many bytes of work.
 const TURN_CALLS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 256 * 1024;
-/// The connection reads nothing while more frames wait for its client.
+/// The connection stops reading while this many frames wait to be sent. Otherwise a client could pile up replies, such
+/// as those to PING, without ever reading them.
 const QUEUED_FRAMES_MAX: usize = 4096;
-/// An estimate of the memory of a frame that waits. The library's session, about 32 KiB, does not count as a buffer: the limit on
-/// connections bounds that memory.
+/// The estimated memory of a queued frame. The library's session of about 32 KiB is not counted against the buffer
+/// budget, because the limit on connections already bounds that memory.
 const FRAME_BYTES: usize = 256;
 const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
-/// The heads of the three frames of a short answer, with its compressed headers and its trailer.
+/// The overhead of a short answer: the heads of its three frames, its compressed headers, and its trailer.
 const FRAMING_BYTES: usize = 48;
 /// A stream that has stalled for this many sweeps is reset.
 const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
@@ -62,16 +72,19 @@ pub struct Http2Connection {
     last_user: HttpUser,
     http2: Connection,
     streams: OpenStreams,
-    /// The streams that wait for the end of a pause, for memory, or for other streams' output.
+    /// The streams that run again after the next pause. They wait for a leader, for memory, or for the end of the
+    /// backpressure.
     pausing: Vec<StreamId>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
     active_at: Moment,
-    /// A removed node sends nothing before the first request. gRPC's balancers wait for the server's settings, and so choose other
-    /// nodes. An operator's curl or browser does not wait.
+    /// A removed node sends not even its SETTINGS frame before the first request. gRPC's load balancers wait for that
+    /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
+    /// answer.
     withholds_settings: bool,
-    /// The connection counts in [`Site::uploading_connections`].
+    /// The connection is counted in [`Site::uploading_connections`].
     is_uploading: bool,
+    /// How the connection has ended, or `None` while it is open.
     end: Option<ConnectionPhase>,
 }
 
@@ -100,6 +113,8 @@ impl Http2Connection {
         }
     }
 
+    /// Cancels the calls whose streams have closed. The library's callback can't do that, because it has no access to
+    /// the node.
     fn cancel_closed(&mut self, context: &mut RequestContext<'_>) {
         for (id, responder) in self.streams.canceled.drain(..) {
             responder.cancel(&mut EtcdNode {
@@ -111,11 +126,12 @@ impl Http2Connection {
         }
     }
 
-    /// Sends the client to another node. The streams that would never end do so now.
+    /// Sends GOAWAY, so that the client opens its next streams at another node. It also ends the calls that would stay
+    /// open for ever.
     fn go_away(&mut self, context: &mut RequestContext<'_>) {
         self.streams.go_away();
         self.http2.go_away();
-        self.streams.change_all(|id, stream| {
+        self.streams.with_each_stream(|id, stream| {
             if let Responder::Grpc(stream) = &mut stream.responder {
                 stream.on_drain(&mut EtcdNode {
                     site: &self.site,
@@ -130,7 +146,7 @@ impl Http2Connection {
     fn end_pauses(&mut self) {
         self.pausing.sort_unstable();
         for id in self.pausing.drain(..) {
-            self.streams.change(id, |stream| {
+            self.streams.with_stream(id, |stream| {
                 stream.is_pausing = false;
                 if let Responder::Grpc(stream) = &mut stream.responder {
                     stream.call.on_pause_end();
@@ -140,9 +156,10 @@ impl Http2Connection {
         }
     }
 
+    /// Checks the timeouts of all calls, and resets the streams whose client has stalled for too long.
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
         let backpressure = self.streams.backpressure(&context.port);
-        self.streams.change_all(|id, stream| {
+        self.streams.with_each_stream(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
                 context,
@@ -155,6 +172,7 @@ impl Http2Connection {
         });
     }
 
+    /// Tells the other connections whether this one has reserved memory for a large request.
     fn publish_uploads(&mut self) {
         let is_uploading = self.streams.reserved_bytes() > 0;
         if is_uploading && !self.is_uploading {
@@ -165,52 +183,53 @@ impl Http2Connection {
         self.is_uploading = is_uploading;
     }
 
-    /// A count writes almost nothing, so the visited keys end the turn too.
+    /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
+    /// keys, because a read such as a count can visit many keys and produce almost no output.
     fn run_ready(&mut self, context: &mut RequestContext<'_>) {
         let work_bytes_max = context.work_bytes() + TURN_BYTES_MAX;
-        let mut made_bytes = 0;
+        let mut produced_bytes = 0;
         for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
-            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
-            if made_bytes + context.work_bytes() >= work_bytes_max {
+            produced_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
+            if produced_bytes + context.work_bytes() >= work_bytes_max {
                 break;
             }
         }
     }
 
-    /// Runs a stream. Returns [`StreamTurn::work_bytes`].
+    /// Runs a stream. Returns [`StreamRun::work_bytes`].
     fn run(&mut self, id: StreamId, context: &mut RequestContext<'_>) -> usize {
         let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
         let backpressure = streams.backpressure(&context.port);
-        let mut turn = StreamTurn {
+        let mut run = StreamRun {
             id,
             http2,
             last_user,
             has_backpressure: false,
-            room: streams.offer_room(id),
+            upload: streams.upload_admission(id),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
             is_long_lived: false,
             work_bytes: 0,
         };
-        streams.change(id, |stream: &mut Stream| {
+        streams.with_stream(id, |stream: &mut Stream| {
             stream.is_ready = false;
-            turn.has_backpressure = backpressure[stream.class as usize];
-            stream.responder.run(&mut turn);
-            if turn.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
+            run.has_backpressure = backpressure[stream.class as usize];
+            stream.responder.run(&mut run);
+            if run.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
                 pausing.push(id);
             }
         });
-        if turn.room.is_awaited() {
-            streams.await_room(id);
+        if run.upload.was_denied() {
+            streams.queue_upload(id);
         }
-        if turn.is_long_lived {
+        if run.is_long_lived {
             streams.mark_long_lived(id);
         }
-        turn.work_bytes
+        run.work_bytes
     }
 
     fn send(&mut self, out: &mut BytesMut) -> Result<(), Broken> {
-        // A growing buffer would copy the output several times.
+        // Reserve the capacity at once. A buffer that grows step by step would copy the output several times.
         if self.http2.wants_to_send() {
             let body_bytes = self.streams.unsent_bytes().min(TURN_BYTES_MAX + DATA_FRAME_BYTES_MAX);
             let frames = self.http2.queued_frames() + body_bytes.div_ceil(DATA_FRAME_BYTES_MAX);
@@ -245,7 +264,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn on_answer(&mut self, tag: CallTag, answer: Answer) {
-        self.streams.change(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
+        self.streams.with_stream(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
     }
 
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
@@ -281,7 +300,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn announce_close(&mut self, out: &mut BytesMut) {
-        // The library ends a connection only after a GOAWAY.
+        // If the library has ended the connection, a GOAWAY has already passed, and the client needs no second one.
         if !self.http2.is_over() && !self.withholds_settings {
             self.http2.write_last_frame(out);
         }

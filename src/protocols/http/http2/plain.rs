@@ -1,12 +1,13 @@
-//! One stream of HTTP/2 that is no call of gRPC. It gathers the request, and carries the answer of its [`HttpExchange`].
+//! One stream of HTTP/2 that carries a plain HTTP request instead of gRPC. It collects the request's body, and then
+//! lets an [`HttpExchange`] answer it, as a connection in HTTP/1 does. Runs on an event loop of the HTTP port.
 //!
 //! | phase | event | next phase |
 //! |---|---|---|
-//! | receiving | the end of the request, or a fault in it | answering |
-//! | answering | the end of the answer | answered; the stream closes after its output |
-//! | answering | the refusal of an incomplete request | lingering |
-//! | lingering | the end of the request, or the deadline | answered |
-//! | answering | a failure within a streamed answer | aborted; the stream is reset |
+//! | receiving | the request is complete, or turns out to be invalid | answering |
+//! | answering | the answer is complete | answered; the stream closes after its output |
+//! | answering | the answer is an error, and the client is still sending | lingering |
+//! | lingering | the client stops sending, or [`LINGER_MAX`] passes | answered |
+//! | answering | a streamed answer fails after it has begun | aborted; the stream is reset |
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use raftkv_api::Answer;
 use raftkv_base::Moment;
 use raftkv_http2::{Header, HeaderBlock};
 
-use super::responder::{StreamTurn, TrafficClass};
+use super::responder::{StreamRun, TrafficClass};
 use crate::etcd_node::EtcdNode;
 use crate::exchange::HttpExchange;
 use crate::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
@@ -25,7 +26,8 @@ use crate::request::{HttpRequest, within_limit};
 use crate::response::{HttpError, HttpProgress, HttpResponse, ResponseSink};
 use crate::routes::{is_probe, is_watch};
 
-/// A refused request has this time to end. Then its stream is reset. curl drops an answer that arrives together with a reset.
+/// Closing a stream whose client is still sending resets it. curl drops an answer that arrives together with a reset.
+/// So after an early error, the client gets this much time to finish sending.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
 pub struct PlainStream {
@@ -33,9 +35,10 @@ pub struct PlainStream {
     class: TrafficClass,
     exchange: HttpExchange,
     output: PlainOutput,
+    /// False for a request with the method HEAD.
     wants_body: bool,
-    input_ended: bool,
-    /// `None`: the next step needs no further event.
+    has_input_ended: bool,
+    /// The time of the next step, unless an event comes first. It is `None` if the stream can take that step at once.
     wakes_at: Option<Moment>,
 }
 
@@ -47,11 +50,14 @@ enum PlainPhase {
     Aborted,
 }
 
+/// A request whose body is still arriving.
 struct Upload {
     request: Result<HttpRequest, HttpError>,
+    /// The request's `Content-Length`.
     declared_bytes: Option<usize>,
-    /// The length of a large body that has got its window.
+    /// The memory that is reserved for a large body, or 0.
     reserved_bytes: usize,
+    /// The client waits for the status 100 before it sends the body.
     owes_continue: bool,
 }
 
@@ -90,21 +96,22 @@ impl Upload {
         }
     }
 
-    /// Lets the client send the rest of the body. A large body gets its window only when the port has memory.
-    fn open_body_window(&mut self, turn: &mut StreamTurn<'_, '_>) {
+    /// Lets the client send the rest of the body. A body that has filled half of the initial window counts as large,
+    /// and gets a larger window only after its admission.
+    fn open_body_window(&mut self, run: &mut StreamRun<'_, '_>) {
         let Ok(request) = &mut self.request else { return };
         if take(&mut self.owes_continue) {
-            turn.http2.send_continue(turn.id);
+            run.http2.send_continue(run.id);
         }
         if self.reserved_bytes > 0 || 2 * request.body.len() < GRPC_STREAM_WINDOW_BYTES {
             return;
         }
-        if turn.room.try_take(&turn.node) {
+        if run.upload.try_admit(&run.node) {
             self.reserved_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
             request.body.reserve(self.reserved_bytes - request.body.len());
-            turn.http2.set_window(turn.id, 2 * self.reserved_bytes as u32);
+            run.http2.set_window(run.id, 2 * self.reserved_bytes as u32);
         } else {
-            turn.must_pause = true;
+            run.must_pause = true;
         }
     }
 
@@ -113,7 +120,7 @@ impl Upload {
         if self.declared_bytes.is_some_and(|bytes| bytes != request.body.len()) {
             return Err(HttpError::bad("the length of the body differs from its Content-Length"));
         }
-        // The exchange counts only the length of the body.
+        // Free the unused part of the reservation, because the exchange counts only the length of the body.
         if self.reserved_bytes > request.body.len() {
             request.body = BytesMut::from(&request.body[..]);
         }
@@ -137,7 +144,7 @@ impl PlainStream {
             phase: PlainPhase::Receiving(Upload::new(request)),
             exchange: HttpExchange::default(),
             output: PlainOutput::default(),
-            input_ended: false,
+            has_input_ended: false,
             wakes_at: None,
         }
     }
@@ -165,7 +172,7 @@ impl PlainStream {
     }
 
     pub fn owes_input(&self) -> bool {
-        !self.input_ended
+        !self.has_input_ended
     }
 
     pub fn output(&mut self) -> &mut BytesMut {
@@ -191,7 +198,7 @@ impl PlainStream {
     }
 
     pub fn on_input_end(&mut self) {
-        self.input_ended = true;
+        self.has_input_ended = true;
     }
 
     pub fn on_answer(&mut self, part: u16, answer: Answer) {
@@ -214,72 +221,75 @@ impl PlainStream {
     }
 
     #[inline(never)]
-    pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
+    pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
         let held_bytes = self.held_bytes();
         match &mut self.phase {
-            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.input_ended => {
-                upload.open_body_window(turn)
+            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.has_input_ended => {
+                upload.open_body_window(run)
             }
-            PlainPhase::Lingering if self.input_ended || self.wakes_at.is_none() => {
+            PlainPhase::Lingering if self.has_input_ended || self.wakes_at.is_none() => {
                 self.phase = PlainPhase::Answered;
-                turn.http2.resume(turn.id);
+                run.http2.resume(run.id);
             }
             PlainPhase::Lingering | PlainPhase::Answered | PlainPhase::Aborted => {}
+            // The exchange takes its next step only when all earlier output has gone out.
             _ if !self.output.body.is_empty() => {}
-            _ if turn.has_backpressure => turn.must_pause = true,
+            _ if run.has_backpressure => run.must_pause = true,
             _ => {
-                let progress = self.step(turn);
-                self.on_progress(progress, turn);
-                self.pass_output(turn);
+                let progress = self.step(run);
+                self.on_progress(progress, run);
+                self.pass_output(run);
             }
         }
-        turn.is_long_lived = self.is_long_lived();
-        // The loop counts the connection only after its turn. The next stream must see this memory before that.
-        turn.node.context.port.buffered_bytes += self.held_bytes().saturating_sub(held_bytes);
+        run.is_long_lived = self.is_long_lived();
+        // The loop counts a connection's memory only after all its streams have run. Add this stream's growth now, so
+        // that the next stream sees it.
+        run.node.context.port.buffered_bytes += self.held_bytes().saturating_sub(held_bytes);
     }
 
-    fn step(&mut self, turn: &mut StreamTurn<'_, '_>) -> HttpProgress {
+    /// Begins the exchange if the request has just arrived, and otherwise continues it.
+    fn step(&mut self, run: &mut StreamRun<'_, '_>) -> HttpProgress {
         let PlainPhase::Receiving(upload) = replace(&mut self.phase, PlainPhase::Answering) else {
-            return self.exchange.step(&mut self.output, &mut turn.node);
+            return self.exchange.step(&mut self.output, &mut run.node);
         };
         let request = upload.into_request();
-        turn.work_bytes += request.as_ref().map_or(0, |request| request.body.len());
-        self.exchange = HttpExchange::after(turn.last_user.clone());
-        self.exchange.begin(request, &mut self.output, &mut turn.node)
+        run.work_bytes += request.as_ref().map_or(0, |request| request.body.len());
+        self.exchange = HttpExchange::after(run.last_user.clone());
+        self.exchange.begin(request, &mut self.output, &mut run.node)
     }
 
-    fn on_progress(&mut self, progress: HttpProgress, turn: &mut StreamTurn<'_, '_>) {
+    fn on_progress(&mut self, progress: HttpProgress, run: &mut StreamRun<'_, '_>) {
         self.wakes_at = None;
         match progress {
             HttpProgress::Works => {}
             HttpProgress::Waits(until) => {
                 self.wakes_at = Some(until);
-                turn.must_pause = until <= turn.node.context.port.running_time() + PAUSE;
+                run.must_pause = until <= run.node.context.port.running_time() + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
-                self.phase = if self.input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
-                self.wakes_at = Some(turn.node.context.port.running_time() + LINGER_MAX);
+                self.phase = if self.has_input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
+                self.wakes_at = Some(run.node.context.port.running_time() + LINGER_MAX);
             }
             HttpProgress::Streamed => self.phase = PlainPhase::Answered,
             HttpProgress::Aborted => {
                 self.phase = PlainPhase::Aborted;
-                turn.http2.reset(turn.id);
+                run.http2.reset(run.id);
             }
         }
     }
 
-    fn pass_output(&mut self, turn: &mut StreamTurn<'_, '_>) {
-        turn.work_bytes += self.output.body.len();
-        let Some(head) = self.output.unsent_head.take() else { return turn.http2.resume(turn.id) };
-        turn.last_user.clone_from(self.exchange.user());
+    fn pass_output(&mut self, run: &mut StreamRun<'_, '_>) {
+        run.work_bytes += self.output.body.len();
+        let Some(head) = self.output.unsent_head.take() else { return run.http2.resume(run.id) };
+        run.last_user.clone_from(self.exchange.user());
         let fields = head.http2_fields();
         let headers: Vec<Header<'_>> = fields.iter().map(|(name, value)| (&**name, &**value)).collect();
         if matches!(self.phase, PlainPhase::Answered) && self.output.body.is_empty() {
-            turn.http2.respond_and_end(turn.id, &headers);
+            run.http2.respond_and_end(run.id, &headers);
         } else {
-            turn.http2.respond(turn.id, HeaderBlock::Borrowed(&headers));
+            run.http2.respond(run.id, HeaderBlock::Borrowed(&headers));
         }
     }
 }

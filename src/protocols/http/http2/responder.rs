@@ -1,39 +1,43 @@
-//! The two protocols that a stream can carry, as its connection sees them.
+//! Gives the connection one interface for both kinds of streams: calls of gRPC, and plain HTTP requests. Runs on an
+//! event loop of the HTTP port.
 
 use bytes::BytesMut;
 use raftkv_api::Answer;
 use raftkv_http2::{Connection, HeaderBlock, StreamId};
 
 use super::plain::PlainStream;
-use super::uploads::UploadRoom;
+use super::uploads::UploadAdmission;
 use crate::etcd_node::EtcdNode;
 use crate::grpc::GrpcStream;
 use crate::login::HttpUser;
 
+/// The protocol that answers one stream.
 #[allow(clippy::large_enum_variant, reason = "a call of gRPC needs no second allocation")]
 pub enum Responder {
     Grpc(GrpcStream),
     Plain(Box<PlainStream>),
 }
 
-/// Each class has its own limit on unsent output. So large reads hold up no write, keep-alive or watch.
+/// Each class has its own limit on unsent output. So a client's large reads never hold up its writes, keep-alives and
+/// watches.
 #[derive(Clone, Copy)]
 pub enum TrafficClass {
+    /// Reads and downloads, whose answers can be large.
     Bulk,
     Interactive,
 }
 
-/// The inputs and results of one run of a stream. The stream sets the last three fields.
-pub struct StreamTurn<'a, 'v> {
+/// The inputs and the results of one run of a stream. The last three fields are the results, which the stream sets.
+pub struct StreamRun<'a, 'v> {
     pub id: StreamId,
     pub http2: &'a mut Connection,
     pub node: EtcdNode<'a, 'v>,
-    /// The user of the last plain request. A request with the same credentials needs no new login.
+    /// The user of the connection's last plain request. A request with the same credentials needs no new login.
     pub last_user: &'a mut HttpUser,
-    /// The client reads too little for further answers of this stream's class.
+    /// The connection has so much unsent output in this stream's class that the stream must not begin an answer.
     pub has_backpressure: bool,
-    pub room: UploadRoom,
-    /// The stream must run again after a pause.
+    pub upload: UploadAdmission,
+    /// The stream wants to run again after a pause.
     pub must_pause: bool,
     pub is_long_lived: bool,
     /// The bytes that the stream has encoded or decompressed.
@@ -55,6 +59,7 @@ impl Responder {
         }
     }
 
+    /// Whether the response is a stream of messages or events, and not a single answer.
     pub fn has_output_stream(&self) -> bool {
         match self {
             Responder::Grpc(stream) => stream.has_output_stream(),
@@ -62,7 +67,7 @@ impl Responder {
         }
     }
 
-    /// Whether a close of the stream needs [`Responder::cancel`].
+    /// Whether the request is in progress. If the stream closes now, the connection must call [`Responder::cancel`].
     pub fn is_running(&self) -> bool {
         match self {
             Responder::Grpc(stream) => stream.is_running(),
@@ -77,6 +82,7 @@ impl Responder {
         }
     }
 
+    /// Whether the stream waits for the rest of the client's request.
     pub fn owes_input(&self) -> bool {
         match self {
             Responder::Grpc(stream) => stream.owes_input(),
@@ -119,7 +125,7 @@ impl Responder {
         }
     }
 
-    /// Calls `end` with the trailers, if the answer is complete.
+    /// All output has gone out. If the answer is complete, this calls `end` with its trailers.
     pub fn on_output_sent(&mut self, end: &mut dyn FnMut(HeaderBlock<'_>)) {
         match self {
             Responder::Grpc(stream) => stream.on_output_sent(end),
@@ -127,10 +133,10 @@ impl Responder {
         }
     }
 
-    pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
+    pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
         match self {
-            Responder::Grpc(stream) => stream.run(turn),
-            Responder::Plain(stream) => stream.run(turn),
+            Responder::Grpc(stream) => stream.run(run),
+            Responder::Plain(stream) => stream.run(run),
         }
     }
 

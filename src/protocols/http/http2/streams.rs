@@ -1,4 +1,8 @@
-//! The open streams of a connection. HTTP/2 calls this code, which only notes events: the calls run later.
+//! The open streams of one connection: which of them are ready to run, and how much memory they hold. Runs on an event
+//! loop of the HTTP port.
+//!
+//! libnghttp2 calls this code through the trait [`Streams`] while it receives or sends. These callbacks only note
+//! events, and mark the stream as ready. The connection runs the ready streams afterwards.
 
 use std::collections::VecDeque;
 
@@ -8,32 +12,35 @@ use raftkv_net::{PortState, RequestContext};
 
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
+use super::round_robin::{Quantum, Round};
 use super::table::StreamTable;
-use super::turns::{Quantum, Round};
-use super::uploads::UploadRoom;
+use super::uploads::UploadAdmission;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 use crate::port::has_memory;
 
-/// An estimate of the memory of a stream in the library, and in the table here.
+/// The estimated memory of a stream in the library and in the table here.
 const STREAM_OVERHEAD_BYTES: usize = 768;
-/// A plain answer is encoded at once. It counts as at most this much unsent output, so that it can't hold up all other answers.
+/// The answer to a plain request is encoded all at once, and can be very large. For the backpressure, it counts as at
+/// most this much unsent output. Otherwise a single answer would hold up all others.
 const PLAIN_UNSENT_BYTES_MAX: usize = GRPC_CONNECTION_BYTES_MAX / 4;
-/// While the port is short of memory, a connection makes no further bulk answer above this unsent output.
+/// While the port is short of memory, the backpressure on bulk reads already begins at this much unsent output.
 const SCARCE_UNSENT_BYTES_MAX: usize = 512 * 1024;
 
 #[derive(Default)]
 pub struct OpenStreams {
     all: StreamTable<Box<Stream>>,
-    /// The headers of the next stream.
+    /// Collects the headers of the stream that the client is opening.
     head: RequestHead,
     ready: VecDeque<StreamId>,
-    /// The calls whose streams have closed before their end.
+    /// The calls that were still running when their streams closed. The connection must cancel them.
     pub canceled: Vec<(StreamId, Responder)>,
-    /// The sum of [`Stream::counted`] in each [`TrafficClass`].
+    /// The sums of [`Stream::counted`], for each [`TrafficClass`].
     totals: [StreamMemory; 2],
+    /// The number of streams that may stay open for ever, such as watches.
     long_lived: usize,
-    /// The oldest stream whose large request waits for memory. Younger streams get none before it.
-    first_awaiting_room: Option<StreamId>,
+    /// The oldest stream whose large request waits for memory. Younger streams must wait behind it, so that it can't
+    /// starve.
+    oldest_waiting_upload: Option<StreamId>,
     round: Round,
     has_gone_away: bool,
 }
@@ -41,12 +48,14 @@ pub struct OpenStreams {
 pub struct Stream {
     pub responder: Responder,
     pub class: TrafficClass,
+    /// The stream is in the connection's list of pausing streams.
     pub is_pausing: bool,
     is_long_lived: bool,
-    /// The stream is in the queue of the ready ones.
+    /// The stream is in [`OpenStreams::ready`].
     pub is_ready: bool,
-    stuck_sweeps: u32,
+    stalled_sweeps: u32,
     quantum: Quantum,
+    /// The memory that this stream has added to the totals.
     counted: StreamMemory,
 }
 
@@ -54,6 +63,7 @@ pub struct Stream {
 struct StreamMemory {
     bytes: usize,
     unsent_bytes: usize,
+    /// The memory that is reserved for a large request.
     reserved_bytes: usize,
 }
 
@@ -66,15 +76,18 @@ impl StreamMemory {
 }
 
 impl Stream {
-    /// Returns the number of sweeps for which the client has neither continued its request, nor read its pending output.
-    /// A throttled client can't continue its request, and its window updates may lie unread.
+    /// Counts this sweep if the client has stalled, and returns the number of such sweeps in a row.
+    ///
+    /// A client stalls if it does not finish its request, or does not read its output. A stream of events may stay
+    /// unread while it holds up no other call. A client that the node itself throttles never stalls: it can't send, and
+    /// the connection may not have read its window updates.
     pub fn count_stalled(&mut self, has_backpressure: bool, context: &RequestContext<'_>) -> u32 {
         let owes_input = self.responder.owes_input();
         let owes_reading =
             !self.responder.output().is_empty() && (has_backpressure || !self.responder.has_output_stream());
-        let is_stuck = (owes_input || owes_reading) && !context.is_throttled();
-        self.stuck_sweeps = if is_stuck { self.stuck_sweeps + 1 } else { 0 };
-        self.stuck_sweeps
+        let is_stalled = (owes_input || owes_reading) && !context.is_throttled();
+        self.stalled_sweeps = if is_stalled { self.stalled_sweeps + 1 } else { 0 };
+        self.stalled_sweeps
     }
 
     fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
@@ -93,7 +106,7 @@ impl Stream {
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
     }
 
-    /// Counts the memory after a change, and returns whether the stream must join the ready ones.
+    /// Counts the stream's memory again. Returns true if the stream has become ready, and the caller must queue it.
     fn after_change(&mut self, totals: &mut [StreamMemory; 2]) -> bool {
         self.recount(totals);
         let becomes_ready = !self.is_ready && !self.is_pausing && self.responder.is_ready();
@@ -119,14 +132,15 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.bytes).sum::<usize>() + self.canceled.len() * STREAM_OVERHEAD_BYTES
     }
 
-    /// For each [`TrafficClass`], whether the client reads too little for further answers.
+    /// For each [`TrafficClass`], whether the connection has so much unsent output that further answers must wait.
     pub fn backpressure(&self, port: &PortState) -> [bool; 2] {
         let [bulk, interactive] = &self.totals;
         let bulk_bytes_max = if has_memory(port) { GRPC_CONNECTION_BYTES_MAX } else { SCARCE_UNSENT_BYTES_MAX };
         [bulk.unsent_bytes >= bulk_bytes_max, interactive.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX]
     }
 
-    /// A plain request turns out to be a watch only when it is routed.
+    /// Counts a stream as long-lived after it was opened. A plain request turns out to be a watch only when it is
+    /// routed.
     pub fn mark_long_lived(&mut self, id: StreamId) {
         if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_long_lived, true)) {
             self.long_lived += 1;
@@ -137,16 +151,19 @@ impl OpenStreams {
         self.has_gone_away
     }
 
-    /// Runs no further stream. The library opens streams until its GOAWAY has left, but the client will repeat those.
+    /// Ignores all streams that open from now on. The library keeps opening streams until its GOAWAY is sent, but the
+    /// client will repeat those requests at another node. Running them here too would apply their writes twice.
     pub fn go_away(&mut self) {
         self.has_gone_away = true;
     }
 
-    /// Whether streams wait for the end of a round that is over.
+    /// Whether streams have yielded, and the round is over: every stream has had its quantum, or no other stream has
+    /// output.
     pub fn needs_new_round(&self, http2: &Connection) -> bool {
         self.round.has_yielded_streams() && (self.round.is_complete() || (http2.has_window() && !http2.wants_to_send()))
     }
 
+    /// Gives each stream that has yielded a new quantum.
     pub fn begin_round(&mut self, http2: &mut Connection) {
         for id in self.round.end() {
             if let Some(stream) = self.all.get_mut(id) {
@@ -164,14 +181,16 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.reserved_bytes).sum()
     }
 
-    /// The stream is about to run. It keeps its place only by another call of [`OpenStreams::await_room`].
-    pub fn offer_room(&mut self, id: StreamId) -> UploadRoom {
-        self.first_awaiting_room.take_if(|first| *first == id);
-        UploadRoom::new(self.reserved_bytes(), self.first_awaiting_room.filter(|first| *first < id))
+    /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
+    /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
+    /// denied again.
+    pub fn upload_admission(&mut self, id: StreamId) -> UploadAdmission {
+        self.oldest_waiting_upload.take_if(|first| *first == id);
+        UploadAdmission::new(self.reserved_bytes(), self.oldest_waiting_upload.filter(|first| *first < id))
     }
 
-    pub fn await_room(&mut self, id: StreamId) {
-        self.first_awaiting_room = Some(self.first_awaiting_room.map_or(id, |first| first.min(id)));
+    pub fn queue_upload(&mut self, id: StreamId) {
+        self.oldest_waiting_upload = Some(self.oldest_waiting_upload.map_or(id, |first| first.min(id)));
     }
 
     pub fn ready_count(&self) -> usize {
@@ -184,24 +203,25 @@ impl OpenStreams {
         }
     }
 
-    /// The caller clears [`Stream::is_ready`]. The stream may be closed.
+    /// Takes the next ready stream, which may have closed meanwhile. The caller clears its [`Stream::is_ready`].
     pub fn next_ready(&mut self) -> Option<StreamId> {
         self.ready.pop_front()
     }
 
-    /// Changes a stream, if it is open. It becomes ready if its call can go on.
-    pub fn change<T>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> T) -> Option<T> {
+    /// Calls `work` with the stream, if it is open. Afterwards it counts the stream's memory, and queues the stream if
+    /// it is ready.
+    pub fn with_stream<T>(&mut self, id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
         let stream = self.all.get_mut(id)?;
-        let result = change(stream);
+        let result = work(stream);
         if stream.after_change(&mut self.totals) {
             self.ready.push_back(id);
         }
         Some(result)
     }
 
-    pub fn change_all(&mut self, mut change: impl FnMut(StreamId, &mut Stream)) {
+    pub fn with_each_stream(&mut self, mut work: impl FnMut(StreamId, &mut Stream)) {
         for (id, stream) in self.all.iter_mut() {
-            change(id, stream);
+            work(id, stream);
             if stream.after_change(&mut self.totals) {
                 self.ready.push_back(id);
             }
@@ -240,7 +260,7 @@ impl Streams for OpenStreams {
             responder,
             is_pausing: false,
             is_ready: true,
-            stuck_sweeps: 0,
+            stalled_sweeps: 0,
             quantum: Quantum::default(),
             counted: StreamMemory::default(),
         });
@@ -261,7 +281,7 @@ impl Streams for OpenStreams {
     fn on_close(&mut self, id: StreamId) {
         let Some(mut stream) = self.all.remove(id) else { return };
         self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
-        self.first_awaiting_room.take_if(|first| *first == id);
+        self.oldest_waiting_upload.take_if(|first| *first == id);
         self.long_lived -= usize::from(stream.is_long_lived);
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();
@@ -276,7 +296,7 @@ impl Streams for OpenStreams {
         end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool {
         let Some(stream) = self.all.get_mut(id) else { return false };
-        stream.stuck_sweeps = 0;
+        stream.stalled_sweeps = 0;
         if !self.round.admit(id, &mut stream.quantum) {
             return true;
         }
@@ -285,7 +305,7 @@ impl Streams for OpenStreams {
         take(output);
         stream.quantum.spend(unsent_bytes - output.len());
         if output.is_empty() {
-            // A quiet stream holds no buffer.
+            // Free the buffer, because a connection can have thousands of idle watches.
             *output = BytesMut::new();
             stream.responder.on_output_sent(end);
         }

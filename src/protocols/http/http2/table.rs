@@ -1,14 +1,15 @@
-//! The streams of a connection, sorted by their ids.
+//! A map from stream ids to the streams of one connection. Runs on an event loop of the HTTP port.
 //!
-//! A call looks its stream up about ten times. Clients open streams with consecutive odd ids, and most streams end in the same
-//! order. So the distance from the newest id usually gives the place without a search.
+//! One call looks its stream up about ten times, so the lookup must be cheap. The table is a list that is sorted by id.
+//! Clients open streams with consecutive odd ids, and most streams close in that order too. So the distance from the
+//! newest id usually gives the position directly. Only after a gap does the table fall back to a binary search.
 
 use std::collections::VecDeque;
 
 use raftkv_http2::StreamId;
 
-/// A smaller table keeps its memory.
-const KEPT_PLACES: usize = 256;
+/// The table shrinks when many streams have closed, but never below this capacity.
+const KEPT_CAPACITY: usize = 256;
 
 pub struct StreamTable<T>(VecDeque<(StreamId, T)>);
 
@@ -37,28 +38,28 @@ impl<T> StreamTable<T> {
 
     #[inline]
     pub fn get_mut(&mut self, id: StreamId) -> Option<&mut T> {
-        let place = self.find(id).ok()?;
-        Some(&mut self.0[place].1)
+        let position = self.find(id).ok()?;
+        Some(&mut self.0[position].1)
     }
 
     pub fn insert(&mut self, id: StreamId, stream: T) {
         match self.find(id) {
-            Ok(place) => self.0[place].1 = stream,
-            Err(place) if place == self.len() => self.0.push_back((id, stream)),
-            Err(place) => self.0.insert(place, (id, stream)),
+            Ok(position) => self.0[position].1 = stream,
+            Err(position) if position == self.len() => self.0.push_back((id, stream)),
+            Err(position) => self.0.insert(position, (id, stream)),
         }
     }
 
     pub fn remove(&mut self, id: StreamId) -> Option<T> {
         let (_, stream) =
             if self.first_id()? == id { self.0.pop_front()? } else { self.0.remove(self.find(id).ok()?)? };
-        if self.0.capacity() > KEPT_PLACES.max(4 * self.len()) {
-            self.0.shrink_to(KEPT_PLACES.max(2 * self.len()));
+        if self.0.capacity() > KEPT_CAPACITY.max(4 * self.len()) {
+            self.0.shrink_to(KEPT_CAPACITY.max(2 * self.len()));
         }
         Some(stream)
     }
 
-    /// The place of `id`, or else the place at which it belongs.
+    /// Like `binary_search`: returns the position of `id`, or as an error the position at which to insert it.
     #[inline(always)]
     fn find(&self, id: StreamId) -> Result<usize, usize> {
         let Some((newest, _)) = self.0.back().filter(|(newest, _)| *newest >= id) else { return Err(self.len()) };

@@ -105,7 +105,8 @@ impl MethodTotals {
     }
 }
 
-/// A lock waits for other clients, and the hash of a password is slow on purpose. Neither may raise the alert for slow calls.
+/// A lock waits for other clients, and the hash of a password is slow on purpose. Neither may raise the alert for slow
+/// calls.
 fn should_be_fast(method: Method) -> bool {
     let hashes_password =
         ["/Authenticate", "/UserAdd", "/UserChangePassword"].iter().any(|name| method.path().ends_with(name));
@@ -116,7 +117,7 @@ fn should_be_fast(method: Method) -> bool {
 fn labels_of(method: Method) -> String {
     let (service, name) = method.path()[1..].split_once('/').expect("a path names a service and a method");
     let kind = match method.shape() {
-        CallShape::Unary | CallShape::Queued => "unary",
+        CallShape::Unary | CallShape::Blocking => "unary",
         CallShape::Download | CallShape::Subscription => "server_stream",
         CallShape::Dialogue | CallShape::Watch => "bidi_stream",
     };

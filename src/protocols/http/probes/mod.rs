@@ -1,4 +1,5 @@
-//! `/ready`, and in `etcd` the other probes. They need no user, and take any `Host`. Only strict probes need a certificate.
+//! `/ready`, and in `etcd` the other probes. They need no user, and take any `Host`. Only strict probes need a
+//! certificate.
 
 mod etcd;
 
@@ -31,7 +32,8 @@ pub fn ready(request: &HttpRequest, caller: ClientTrust, site: &Site) -> Handled
     let shows_details = origin::has_own_host(request, site) && site.shared.served.access_mode() != AccessMode::On;
     let caller = if shows_details { caller } else { ClientTrust::Untrusted };
     let must_write = wants_write(&request.query)?;
-    // The status comes after the read, because a node that has lost its data learns from the log that it does not count.
+    // The status comes after the read, because a node that has lost its data learns from the log that it does not
+    // count.
     ask(probing_read(), move |read, _| {
         ask(Request::Status, move |status, site| {
             let status = match status {
@@ -74,12 +76,14 @@ fn check_reads(read: Result<Outcome, Error>, status: &Status) -> Result<(), Http
     Ok(())
 }
 
-/// Commits an entry that changes nothing. Its put never runs, but a cluster without room refuses the entry for it.
+/// Commits an entry that changes nothing. Its put never runs, but a cluster without free space refuses the entry
+/// because of that put.
 fn try_write(problems: Vec<String>, caller: ClientTrust) -> Handled {
     ask(
         Transaction::new().otherwise(Action::put(PROBED_KEY, vec![0; 256])).into(),
         move |outcome, site| match outcome {
-            // During an upgrade, the leader's refusal counts as a success. Otherwise the upgrade would wait for this node for ever.
+            // During an upgrade, the leader's refusal counts as a success. Otherwise the upgrade would wait for this
+            // node for ever.
             Err(error) if error.code != ErrorCode::UpgradeNeeded => not_ready(error.into(), &problems, caller),
             _ => {
                 *site.ready_at.lock() = Some(Instant::now());

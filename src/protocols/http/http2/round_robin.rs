@@ -1,9 +1,13 @@
-//! Makes the streams of a connection send in round-robin order. Pure.
+//! Makes the streams of a connection send in round-robin order. Runs on an event loop of the HTTP port. Pure.
 //!
-//! libnghttp2 always serves the oldest stream that has output. So a stream yields after its quantum, until the round ends. A round
-//! ends when no other stream can send, or when the library reaches a stream that was opened after the round's first yield.
+//! libnghttp2 always serves the oldest stream that has output, so one large download would block all younger streams.
+//! Here, each stream may send one *quantum* of bytes in each *round*. It then *yields*: it tells the library that it
+//! has no output until the round ends. A round ends when no other stream can send. It also ends when the library
+//! reaches a stream that was opened after the round's first yield, or else a steady flow of new streams would keep the
+//! round open for ever.
 //!
-//! The library's own incremental priority puts each new stream first. On a saturated link, short calls would then starve a watch.
+//! The library's own "incremental" priority is no alternative, because it puts each new stream first. On a saturated
+//! link, short calls would then starve a watch.
 
 use raftkv_http2::StreamId;
 
@@ -13,12 +17,12 @@ const QUANTUM_BYTES: usize = 32 * 1024;
 pub struct Round {
     yielded: Vec<StreamId>,
     newest_stream: StreamId,
-    /// The newest stream at the first yield.
+    /// The newest stream at the time of the round's first yield. Later streams belong to the next round.
     last_member: StreamId,
     is_complete: bool,
 }
 
-/// The share of one stream in the current round.
+/// How much one stream has sent in the current round.
 #[derive(Default)]
 pub struct Quantum {
     sent_bytes: usize,
@@ -36,7 +40,7 @@ impl Round {
         self.newest_stream = id;
     }
 
-    /// Returns whether the stream may send a frame. Otherwise it waits for [`Round::end`].
+    /// Returns whether the stream may send a frame. If not, the stream has yielded until [`Round::end`].
     pub fn admit(&mut self, id: StreamId, quantum: &mut Quantum) -> bool {
         self.is_complete |= id > self.last_member;
         if quantum.sent_bytes < QUANTUM_BYTES {
@@ -56,12 +60,12 @@ impl Round {
         !self.yielded.is_empty()
     }
 
-    /// Whether each stream of the round has had its turn.
+    /// Whether the library has offered each stream of the round its quantum.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// Returns the streams that need a new quantum.
+    /// Ends the round. Returns the streams that have yielded, and so need a new quantum.
     pub fn end(&mut self) -> Vec<StreamId> {
         std::mem::take(&mut self.yielded)
     }

@@ -1,0 +1,158 @@
+//! The requests that one step of a call has sent to the node, and their answers so far. Runs inside a
+//! [`Call`](crate::Call).
+//!
+//! The call keeps each request until the step is complete, so that it can send the request again after a transient
+//! error.
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Answer, ErrorCode, Request};
+use raftkv_base::Moment;
+
+use crate::host::CallHost;
+use crate::step::{Context, StepResult, Then};
+
+pub(crate) struct PendingRequests {
+    caller: Caller,
+    /// The position of a request in this list is its `part` in [`CallHost::ask`].
+    parts: Vec<SentRequest>,
+    /// The number of requests that the node has not answered yet.
+    open: usize,
+    then: Resumption,
+    /// The time for retries counts from this moment.
+    retries_since: Moment,
+    /// If an answer is still missing at this time, the node hangs.
+    overdue_at: Moment,
+    /// The only request is a poll, and the call has not ended its wait yet.
+    has_waiting_poll: bool,
+    /// A request may have waited for the scheduler since the last sweep.
+    was_queued: bool,
+}
+
+pub(crate) struct SentRequest {
+    request: Request,
+    answer: Option<Answer>,
+}
+
+impl SentRequest {
+    #[inline]
+    pub fn new(request: Request) -> SentRequest {
+        SentRequest { request, answer: None }
+    }
+}
+
+/// The handler's next step, which takes the answers.
+pub(crate) enum Resumption {
+    One(Then<Answer>),
+    All(Then<Vec<Answer>>),
+}
+
+impl PendingRequests {
+    #[inline]
+    pub fn new(caller: Caller, parts: Vec<SentRequest>, then: Resumption, now: Moment) -> PendingRequests {
+        PendingRequests {
+            caller,
+            parts,
+            open: 0,
+            then,
+            retries_since: now,
+            overdue_at: now,
+            has_waiting_poll: false,
+            was_queued: false,
+        }
+    }
+
+    #[inline]
+    pub fn open_count(&self) -> usize {
+        self.open
+    }
+
+    #[inline]
+    pub fn has_waiting_poll(&self) -> bool {
+        self.has_waiting_poll
+    }
+
+    pub fn retries_since(&self) -> Moment {
+        self.retries_since
+    }
+
+    pub fn is_overdue(&self, now: Moment) -> bool {
+        self.open > 0 && now >= self.overdue_at
+    }
+
+    #[inline]
+    pub fn has_error(&self) -> bool {
+        self.parts.iter().any(|sent| matches!(sent.answer, Some(Err(_))))
+    }
+
+    pub fn unanswered_writes(&self) -> u32 {
+        self.parts.iter().map(|sent| u32::from(sent.answer.is_none() && sent.request.is_write())).sum()
+    }
+
+    /// Sends each request that has no answer. The scheduler drops a request that still waits at the time `drop_at`.
+    #[inline]
+    pub fn send(&mut self, now: Moment, drop_at: Option<Moment>, node: &mut dyn CallHost) {
+        let poll_wait = self.parts.first().and_then(|first| first.request.describe().wait());
+        for (part, sent) in (0..).zip(&mut self.parts).filter(|(_, sent)| sent.answer.is_none()) {
+            sent.answer = node.ask(part, self.caller, sent.request.clone(), drop_at);
+            self.open += usize::from(sent.answer.is_none());
+        }
+        self.has_waiting_poll = poll_wait.is_some();
+        self.was_queued = self.open > 0 && node.is_queued();
+        self.overdue_at = now + node.answers_within() + poll_wait.unwrap_or_default();
+    }
+
+    #[inline]
+    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+        if let Some(sent) = self.parts.get_mut(usize::from(part))
+            && sent.answer.is_none()
+        {
+            sent.answer = Some(answer);
+            self.open -= 1;
+        }
+    }
+
+    /// Restarts both timers while a request waits for the scheduler. An overloaded node does not hang, and the wait for
+    /// admission must not use up the time for retries.
+    pub fn on_sweep(&mut self, now: Moment, node: &dyn CallHost) {
+        if !self.was_queued {
+            return;
+        }
+        self.overdue_at = self.overdue_at.max(now + node.answers_within());
+        self.was_queued = node.is_queued();
+        if self.was_queued {
+            self.retries_since = now;
+        }
+    }
+
+    /// Makes the node answer the waiting poll now.
+    pub fn end_wait(&mut self, node: &mut dyn CallHost) {
+        node.end_wait();
+        self.has_waiting_poll = false;
+    }
+
+    /// Discards the errors that `must_repeat` selects, so that [`PendingRequests::send`] sends those requests again.
+    /// Returns whether it has discarded any. A poll keeps its error, because its handler decides how to continue.
+    pub fn discard_errors(&mut self, must_repeat: impl Fn(ErrorCode, &Request) -> bool) -> bool {
+        let mut has_discarded = false;
+        for SentRequest { request, answer } in &mut self.parts {
+            if let Some(Err(error)) = answer
+                && must_repeat(error.code, request)
+                && request.describe().wait().is_none()
+            {
+                *answer = None;
+                has_discarded = true;
+            }
+        }
+        has_discarded
+    }
+
+    /// Passes the answers to the handler's next step.
+    #[inline(always)]
+    pub fn resume_handler(self, cx: &mut Context<'_>) -> StepResult {
+        let mut answers = self.parts.into_iter().filter_map(|sent| sent.answer);
+        match self.then {
+            Resumption::One(then) => then(answers.next().expect("it has one part"), cx),
+            Resumption::All(then) => then(answers.collect(), cx),
+        }
+    }
+}

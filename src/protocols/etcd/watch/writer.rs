@@ -1,0 +1,68 @@
+//! Writes the responses of a Watch stream into the call's output, and counts the work of one slice. Runs on an event
+//! loop of the HTTP port, under the read lock of the state.
+//!
+//! A response consists of a *head* and of events. The head is a `WatchResponse` without events, which prost encodes.
+//! The events follow as further fields of the same message, and `events` encodes them.
+
+use bytes::{BufMut, BytesMut};
+use prost::Message;
+use raftkv_api::KeyRange;
+use raftkv_base::Revision;
+use raftkv_base::limits::SCAN_VISITS_MAX;
+
+use super::subscription::EventOptions;
+use crate::call::{Dialect, OUTPUT_BYTES_TARGET};
+use crate::encoding::put_prefix;
+use crate::messages::etcdserverpb::{ResponseHeader, WatchResponse};
+
+pub(super) struct Writer<'a> {
+    header: ResponseHeader,
+    pub dialect: Dialect,
+    pub out: &'a mut BytesMut,
+    /// The number of changes and versions that this slice has visited.
+    pub visits: usize,
+    pub sent_events: u64,
+    /// The events of the last response. Many watches of a stream may cover the same keys, and can then reuse this
+    /// encoding.
+    pub last: Option<EncodedEvents>,
+}
+
+/// The encoded events of one revision, for the watches with this range and these options.
+pub(super) struct EncodedEvents {
+    pub revision: Revision,
+    pub range: KeyRange,
+    pub options: EventOptions,
+    pub events: Vec<u8>,
+    pub count: u64,
+}
+
+impl Writer<'_> {
+    pub fn new(header: ResponseHeader, dialect: Dialect, out: &mut BytesMut) -> Writer<'_> {
+        Writer { header, dialect, out, visits: 0, sent_events: 0, last: None }
+    }
+
+    #[inline]
+    pub fn has_visits_left(&self) -> bool {
+        self.visits < SCAN_VISITS_MAX
+    }
+
+    /// The head of a response for the watch `id`.
+    #[inline]
+    pub fn head(&self, id: i64, revision: Revision) -> WatchResponse {
+        let header = Some(ResponseHeader { revision: revision.0.cast_signed(), ..self.header });
+        WatchResponse { header, watch_id: id, ..WatchResponse::default() }
+    }
+
+    /// Writes the length and the head of a response. The caller must then append exactly `events_bytes` of events.
+    pub fn begin(&mut self, head: &WatchResponse, events_bytes: usize) {
+        let head_bytes = head.encoded_len();
+        put_prefix(head_bytes + events_bytes, head_bytes + events_bytes.min(OUTPUT_BYTES_TARGET), self.out);
+        head.encode_raw(self.out);
+    }
+
+    /// Writes a whole response.
+    pub fn send(&mut self, head: &WatchResponse, events: &[u8]) {
+        self.begin(head, events.len());
+        self.out.put_slice(events);
+    }
+}
