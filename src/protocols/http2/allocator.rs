@@ -1,6 +1,8 @@
-//! Gives libnghttp2 the program's allocator. The library allocates four times for each call of gRPC.
+//! Makes libnghttp2 use mimalloc, the program's allocator. The library allocates four times for each call of gRPC, so
+//! the speed of the allocator matters.
 //!
-//! Rust's interface for allocators would need the size of each freed block, which C does not pass.
+//! These functions call mimalloc directly. Rust's allocator interface needs the size of each freed block, and C's
+//! `free` does not pass it.
 
 #![allow(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "cargo-fuzz sets `fuzzing`")]
@@ -11,7 +13,8 @@ use std::ptr;
 use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};
 use libnghttp2_sys::nghttp2_mem;
 
-/// `None`: the library uses the system's allocator, which the address sanitizer watches.
+/// Returns `None` in a build for fuzzing. The library then uses the system's allocator, which the address sanitizer
+/// checks.
 pub fn functions() -> Option<nghttp2_mem> {
     cfg!(not(fuzzing)).then_some(nghttp2_mem {
         mem_user_data: ptr::null_mut(),

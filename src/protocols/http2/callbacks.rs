@@ -1,7 +1,12 @@
-//! The functions that libnghttp2 calls while it receives or sends.
+//! The functions that libnghttp2 calls while it receives or sends. They pass its events on to the [`Streams`]. They run
+//! on the thread that calls `Connection::receive` or `Connection::send`.
 //!
-//! A body bypasses the library's buffer. `read_body` appends it to the output, after a gap for the head of its frame. The library
-//! then calls `write_data_head`, before it makes any other frame. That function also appends a constant trailer.
+//! The body of a response goes straight into the connection's output, without a copy in the library's buffer:
+//!
+//! 1. [`read_body`] appends a gap for the head of a DATA frame, and then the bytes of the body.
+//! 2. The library builds that head, and passes it to [`write_data_head`] before it makes any other frame.
+//! 3. `write_data_head` fills the gap. After the last frame of a response, it may also append the trailer (see
+//!    `trailers`).
 
 #![allow(unsafe_code)]
 
@@ -15,15 +20,15 @@ use crate::long_fields::HEAD_BYTES;
 use crate::trailers::{END_STREAM, LiteralTrailer, TrailerPolicy};
 use crate::{HeaderBlock, StreamId, Streams, with_pairs};
 
-/// The place of the flags in the head of a frame.
+/// The offset of the flags in the head of a frame.
 const FLAGS_OFFSET: usize = 4;
 
-/// The user data of the session.
+/// The state that the callbacks reach through the session's user data.
 pub struct CallbackState<'a> {
     pub streams: &'a mut dyn Streams,
     pub output: Output<'a>,
     pub trailer_policy: TrailerPolicy,
-    /// The trailer that follows the body from the last `read_body`.
+    /// [`read_body`] leaves the trailer here, and [`write_data_head`] appends it.
     pub trailer: Option<LiteralTrailer>,
 }
 
@@ -33,14 +38,15 @@ pub struct Output<'a> {
 }
 
 impl Output<'_> {
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.frames.len() < self.bytes_max
     }
 }
 
 /// # Safety
 ///
-/// `user_data` comes from `Connection::with_state`, which has not returned. The caller drops the result before it returns.
+/// `user_data` comes from `Connection::with_state`, which has not returned. The caller drops the result before it
+/// returns.
 unsafe fn state_of<'a>(user_data: *mut c_void) -> &'a mut CallbackState<'a> {
     // SAFETY: see above.
     unsafe { user_data.cast::<CallbackState<'a>>().as_mut() }.expect("the connection is in use")
@@ -145,12 +151,14 @@ pub unsafe extern "C" fn on_data(
     // SAFETY: the library passes valid pointers for the time of this call, and allows this call from a callback.
     unsafe {
         state_of(user_data).streams.on_data(stream, bytes_at(data, length));
-        // A stream that waits must not block the others.
+        // Renew the connection's window at once, so that a waiting stream blocks no other one. Its own window still
+        // limits it.
         sys::nghttp2_session_consume_connection(session, length)
     }
 }
 
-/// Closes the stream of a complete response, even if its client would send on.
+/// After the last frame of a response, resets the stream if the client has not ended its request. Otherwise the stream
+/// would stay open.
 pub unsafe extern "C" fn on_frame_sent(
     session: *mut sys::nghttp2_session,
     frame: *const sys::nghttp2_frame,
@@ -177,11 +185,13 @@ pub unsafe extern "C" fn on_close(
     0
 }
 
+/// The library asks for the payload of a stream's next DATA frame. Returns the length of the payload that this function
+/// has appended.
 pub unsafe extern "C" fn read_body(
     session: *mut sys::nghttp2_session,
     stream: StreamId,
     _: *mut u8,
-    room_bytes: usize,
+    frame_bytes_max: usize,
     flags: *mut u32,
     _: *mut sys::nghttp2_data_source,
     user_data: *mut c_void,
@@ -190,9 +200,10 @@ pub unsafe extern "C" fn read_body(
     let CallbackState { streams, output, trailer_policy, trailer } = unsafe { state_of(user_data) };
     let start = output.frames.len();
     output.frames.extend_from_slice(&[0; HEAD_BYTES]);
-    let (mut length, mut end_flags) = (0, 0);
+    let mut length = 0;
+    let mut end_flags = 0;
     let mut take = |body: &mut BytesMut| {
-        let bytes = body.len().min(room_bytes - length);
+        let bytes = body.len().min(frame_bytes_max - length);
         output.frames.extend_from_slice(&body[..bytes]);
         body.advance(bytes);
         length += bytes;
@@ -212,7 +223,7 @@ pub unsafe extern "C" fn read_body(
     };
     let is_known = streams.send_body(stream, &mut take, &mut end);
     *trailer = literal;
-    // The library may leave an empty frame out.
+    // Remove the gap of an empty frame, because the library may skip that frame, and then never fills the gap.
     if length == 0 || !is_known {
         output.frames.truncate(start);
     }
@@ -227,6 +238,7 @@ pub unsafe extern "C" fn read_body(
     length.cast_signed()
 }
 
+/// Completes the DATA frame that [`read_body`] has begun.
 pub unsafe extern "C" fn write_data_head(
     _: *mut sys::nghttp2_session,
     frame: *mut sys::nghttp2_frame,
@@ -243,6 +255,7 @@ pub unsafe extern "C" fn write_data_head(
         let gap = &mut output.frames[body_start - HEAD_BYTES..body_start];
         gap.copy_from_slice(head);
         if trailer.is_some() {
+            // The trailer's frame ends the stream instead.
             gap[FLAGS_OFFSET] &= !END_STREAM;
         }
     } else if trailer.is_none() {
@@ -251,5 +264,5 @@ pub unsafe extern "C" fn write_data_head(
     if let Some(trailer) = trailer.take() {
         trailer.write(frame.stream, output.frames);
     }
-    if output.has_room() { 0 } else { sys::NGHTTP2_ERR_PAUSE }
+    if output.has_capacity() { 0 } else { sys::NGHTTP2_ERR_PAUSE }
 }

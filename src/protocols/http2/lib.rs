@@ -1,11 +1,13 @@
-//! The server's side of an HTTP/2 connection, by libnghttp2. It does no input or output: bytes go in, and bytes come out.
+//! A safe interface to the C library libnghttp2, for the server's side of an HTTP/2 connection. It uses no socket:
+//! bytes go in, and bytes come out. The crate `http` uses it on the event loops of the HTTP port.
 //!
 //! This crate holds all unsafe code for that library. Its soundness rests on three facts:
 //!
-//! - The library calls back only from within [`Connection::receive`] and [`Connection::send`]. These two set the session's user
-//!   data to a reference on their own stack, and clear it before they return.
-//! - A callback gets only the [`Streams`] and the output, never the [`Connection`]. So safe code can't enter the library twice.
-//! - The library copies all headers but the static ones, and keeps no other pointer into Rust's memory.
+//! - The library calls back only from within [`Connection::receive`] and [`Connection::send`]. These two point the
+//!   session's user data to a value on their own stack, and clear the pointer before they return.
+//! - A callback gets only the [`Streams`] and the output, never the [`Connection`]. So safe code can't re-enter the
+//!   library.
+//! - The library copies all headers except static ones, and keeps no other pointer into Rust's memory.
 //!
 //! A panic in a callback ends the process.
 //!
@@ -37,10 +39,11 @@ pub use long_fields::FIELD_BYTES_MAX;
 use long_fields::LongFieldFilter;
 use trailers::TrailerPolicy;
 
-/// Most further frames of one header block. They hold 16 MiB, which is the limit of etcd. Reached: the connection ends.
+/// The most CONTINUATION frames in one header block. Together they hold 16 MiB, as etcd allows. A longer block ends the
+/// connection.
 pub const CONTINUATIONS_MAX: usize = 1024;
 
-/// The first bytes of each connection of a client.
+/// Every client of HTTP/2 begins its connection with these bytes.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub type StreamId = i32;
@@ -51,7 +54,7 @@ pub type Header<'a> = (&'a str, &'a str);
 /// The headers or the trailers of a response.
 #[derive(Clone, Copy)]
 pub enum HeaderBlock<'a> {
-    /// The library need not copy them.
+    /// The library uses these headers without copying them.
     Static(&'static [Header<'static>]),
     Borrowed(&'a [Header<'a>]),
 }
@@ -65,20 +68,26 @@ impl<'a> HeaderBlock<'a> {
     }
 }
 
-/// The owner of the streams.
+/// The application's side of the streams. The library calls these methods while it receives or sends.
 pub trait Streams {
-    /// One header of a request that is not open yet. The headers of two requests never mix. Nobody has checked it.
+    /// One header of a new request has arrived. The library has not validated it. The headers of two requests never
+    /// interleave.
     fn on_header(&mut self, stream: StreamId, name: &[u8], value: &[u8]);
-    /// The request has all its headers.
+    /// All headers of the request have arrived.
     fn on_open(&mut self, stream: StreamId);
-    /// The client may send more only after [`Connection::consume`].
+    /// A part of the request's body has arrived. It uses up the stream's flow-control window until
+    /// [`Connection::consume`].
     fn on_data(&mut self, stream: StreamId, data: &[u8]);
+    /// The client has sent its whole request.
     fn on_input_end(&mut self, stream: StreamId);
-    /// Either side has reset the stream, or both have ended it. It may never have been open.
+    /// One side has reset the stream, or both have ended it. This may also come for a stream without
+    /// [`Streams::on_open`].
     fn on_close(&mut self, stream: StreamId);
-    /// Calls `take` with the unsent part of a response's body, which removes what it sends. Then calls `end` with the trailers
-    /// if the response is complete; they may be empty. A stream that sends nothing waits for [`Connection::resume`].
-    /// Returns false for an unknown stream.
+    /// The library can send a DATA frame. Returns false if the stream is unknown.
+    ///
+    /// Call `take` with the unsent part of the response's body. It removes the bytes that fit into the frame. If the
+    /// response is then complete, call `end` with its trailers, which may be empty. If the stream sends nothing, the
+    /// library asks again only after [`Connection::resume`].
     fn send_body(
         &mut self,
         stream: StreamId,
@@ -90,15 +99,17 @@ pub trait Streams {
 #[derive(Clone, Copy, Debug)]
 pub struct Http2Settings {
     pub streams_max: u32,
-    /// The bytes that a client may send on a new stream, and on all streams together, before the server takes them.
+    /// The initial flow-control window of each stream of the client.
     pub stream_window_bytes: u32,
+    /// The flow-control window for all streams together.
     pub connection_window_bytes: u32,
-    /// How many streams a client may reset at once, and in each further second. The same holds for useless frames.
+    /// A client may reset this many streams at once, and `resets_per_second` further ones in each second. The same
+    /// limits hold for useless frames. A client that exceeds them loses its connection.
     pub resets_burst: u64,
     pub resets_per_second: u64,
 }
 
-/// Why a connection can't go on.
+/// The library's error code for a connection that must close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broken(c_int);
 
@@ -109,13 +120,13 @@ impl std::fmt::Display for Broken {
     }
 }
 
-/// A call for a stream that is closed has no effect.
+/// One session of the library. A method that names a closed stream has no effect.
 #[derive(Debug)]
 pub struct Connection {
     session: NonNull<sys::nghttp2_session>,
     long_fields: LongFieldFilter,
     trailer_policy: TrailerPolicy,
-    /// The last stream in the first GOAWAY. A later GOAWAY must not name a higher one.
+    /// The last stream that the first GOAWAY has named. A later GOAWAY must not name a higher one.
     last_accepted: Option<StreamId>,
     is_broken: bool,
 }
@@ -145,7 +156,8 @@ impl Connection {
             assert_eq!(sys::nghttp2_option_new(&mut option), 0, "out of memory");
             sys::nghttp2_option_set_no_auto_window_update(option, 1);
             sys::nghttp2_option_set_max_continuations(option, CONTINUATIONS_MAX);
-            // Some versions of etcd's client send an `:authority` that HTTP does not allow.
+            // Turn off the library's checks of headers, because some versions of etcd's client send an invalid
+            // `:authority`.
             sys::nghttp2_option_set_no_http_messaging(option, 1);
             sys::nghttp2_option_set_stream_reset_rate_limit(option, settings.resets_burst, settings.resets_per_second);
             sys::nghttp2_option_set_glitch_rate_limit(option, settings.resets_burst, settings.resets_per_second);
@@ -190,7 +202,8 @@ impl Connection {
         result
     }
 
-    /// Takes all of `input`. After an error, only close the connection.
+    /// Parses all of `input`, and reports its events to `streams`. After an error, the caller must close the
+    /// connection.
     pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
         let mut unused = BytesMut::new();
         let output = Output { frames: &mut unused, bytes_max: 0 };
@@ -204,12 +217,13 @@ impl Connection {
         })
     }
 
-    /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only close the connection.
+    /// Appends frames to `out` until it holds `bytes_max`, or until no frame can be sent. After an error, the caller
+    /// must close the connection.
     pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
         let output = Output { frames: out, bytes_max };
         let state = RefCell::new(CallbackState { streams, output, trailer_policy: self.trailer_policy, trailer: None });
         self.with_state(&state, |session, _| {
-            while state.borrow().output.has_room() {
+            while state.borrow().output.has_capacity() {
                 let mut data = ptr::null();
                 // SAFETY: the session is live, and `state` is not borrowed.
                 let frame = match unsafe { sys::nghttp2_session_mem_send2(session, &mut data) } {
@@ -230,7 +244,7 @@ impl Connection {
         unsafe { sys::nghttp2_session_want_write(self.session.as_ptr()) != 0 }
     }
 
-    /// Whether the client's window for the whole connection has room for data.
+    /// Whether the client's flow-control window for the whole connection allows further data.
     pub fn has_window(&self) -> bool {
         // SAFETY: the session is live, and the call changes nothing.
         unsafe { sys::nghttp2_session_get_remote_window_size(self.session.as_ptr()) > 0 }
@@ -270,7 +284,7 @@ impl Connection {
         });
     }
 
-    /// The body of a response has grown, or is complete.
+    /// Tells the library that the body of a response has grown, or is complete.
     pub fn resume(&mut self, stream: StreamId) {
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_session_resume_data(self.session.as_ptr(), stream) };
@@ -282,42 +296,46 @@ impl Connection {
         unsafe { sys::nghttp2_session_consume_stream(self.session.as_ptr(), stream, bytes) };
     }
 
-    /// Sets how many bytes the client may send on `stream` before the server takes them. 0 stands for the whole connection.
+    /// Sets the flow-control window in which the client may send on `stream`. The stream 0 stands for the whole
+    /// connection.
     pub fn set_window(&mut self, stream: StreamId, bytes: u32) {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_session_set_local_window_size(self.session.as_ptr(), 0, stream, bytes) };
     }
 
-    /// The stream may have written. Clients repeat a request after REFUSED_STREAM, and etcd's client for Go also after CANCEL.
+    /// Resets a stream with INTERNAL_ERROR. The request may already have written, so the client must not repeat it.
+    /// Clients would repeat it after REFUSED_STREAM, and etcd's client for Go also after CANCEL.
     pub fn reset(&mut self, stream: StreamId) {
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_submit_rst_stream(self.session.as_ptr(), 0, stream, sys::NGHTTP2_INTERNAL_ERROR) };
     }
 
-    /// Takes no further stream. The open ones go on, and the client may repeat the later ones elsewhere.
+    /// Sends GOAWAY. The open streams continue. The client may repeat all later requests at another node.
     pub fn go_away(&mut self) {
-        let last = self.fix_last_accepted();
+        let last = self.last_accepted_stream();
         // SAFETY: the session is live, and the frame has no further data.
         unsafe { sys::nghttp2_submit_goaway(self.session.as_ptr(), 0, last, sys::NGHTTP2_NO_ERROR, ptr::null(), 0) };
     }
 
-    /// Appends the GOAWAY before a close. It bypasses the library's queue, so it also works after an error.
+    /// Appends a GOAWAY for a connection that is about to close. The frame bypasses the library, so this also works
+    /// after an error.
     pub fn write_last_frame(&mut self, out: &mut BytesMut) {
         let code = if self.is_broken { sys::NGHTTP2_PROTOCOL_ERROR } else { sys::NGHTTP2_NO_ERROR };
-        let payload = [self.fix_last_accepted().to_be_bytes(), code.to_be_bytes()];
+        let payload = [self.last_accepted_stream().to_be_bytes(), code.to_be_bytes()];
         out.extend_from_slice(&long_fields::frame(sys::NGHTTP2_GOAWAY as u8, 0, 0, payload.as_flattened()));
     }
 
-    /// The client repeats each later stream. So this is the last stream that was opened, whether or not it has its answer.
-    fn fix_last_accepted(&mut self) -> StreamId {
+    /// The stream id for a GOAWAY. The client repeats the requests of all later streams. So the id must cover every
+    /// stream that was opened, even one without an answer yet.
+    fn last_accepted_stream(&mut self) -> StreamId {
         // SAFETY: the session is live, and the call changes nothing.
         *self
             .last_accepted
             .get_or_insert(unsafe { sys::nghttp2_session_get_last_proc_stream_id(self.session.as_ptr()) })
     }
 
-    /// The number of frames without data that wait to be sent.
+    /// The number of frames that wait to be sent, not counting DATA frames.
     pub fn queued_frames(&self) -> usize {
         // SAFETY: the session is live, and the call changes nothing.
         unsafe { sys::nghttp2_session_get_outbound_queue_size(self.session.as_ptr()) }
@@ -346,7 +364,7 @@ fn with_pairs<T>(block: HeaderBlock<'_>, submit: impl FnOnce(&[sys::nghttp2_nv])
         valuelen: value.len(),
         flags: flags as u8,
     };
-    // A successful call of gRPC needs no allocation.
+    // A successful call of gRPC has two headers and one trailer. These cases need no allocation.
     match *headers {
         [only] => submit(&[pair(only)]),
         [first, second] => submit(&[pair(first), pair(second)]),

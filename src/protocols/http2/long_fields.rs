@@ -1,9 +1,12 @@
-//! Truncates the header fields that libnghttp2 can't decode. Pure.
+//! Filters a connection's input, and truncates the header fields that are too long for libnghttp2. Pure.
 //!
-//! The library ends the whole connection at a name or value of more than [`FIELD_BYTES_MAX`], and has no option for that. So this
-//! filter cuts such a string to that length. Either form is too large for HPACK's dynamic table, so both sides keep equal tables.
+//! If a name or a value exceeds [`FIELD_BYTES_MAX`], the library closes the whole connection, and no option changes
+//! that. One bad request would then end all other calls of its client. So this filter cuts the string to that length
+//! before the library sees it, and the server refuses only that request. The full string and the cut string are both
+//! too large for HPACK's dynamic table. So the client's table and the server's table stay equal.
 //!
-//! Only a header block of several frames can hold such a string. All other frames pass without a copy.
+//! Such a string is longer than one frame. So the filter rewrites only header blocks of several frames, and passes all
+//! other frames on without a copy.
 //!
 //! ```text
 //! frame    | length u24 | kind u8 | flags u8 | stream u32 | payload |
@@ -13,12 +16,13 @@
 //! integer  | the low bits of one byte | if these are all set: 7 further bits in each byte, until its high bit is clear |
 //! ```
 
-/// A name or value of this length may be truncated. The owner of the streams must refuse its request.
+/// A name or value that arrives with this length may have been truncated, so the application must refuse its request.
 pub const FIELD_BYTES_MAX: usize = 64 * 1024;
-/// [`FIELD_BYTES_MAX`] as the length of a string without Huffman coding.
+/// [`FIELD_BYTES_MAX`] in HPACK's encoding for the length of a string, without Huffman coding.
 const TRUNCATED_LENGTH: [u8; 4] = [0x7f, 0x81, 0xff, 0x03];
-/// The library refuses a longer integer, and a longer payload.
+/// The library refuses a longer integer, so the filter need not decode one.
 const INTEGER_BYTES_MAX: usize = 6;
+/// The library refuses a frame with a longer payload, so the filter need not rewrite one.
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
 pub const HEAD_BYTES: usize = 9;
@@ -32,9 +36,9 @@ type FrameHead = [u8; HEAD_BYTES];
 
 #[derive(Debug)]
 pub struct LongFieldFilter {
-    /// The rest of the preface, or of a frame that stays unchanged.
+    /// This many further bytes pass unchanged. They are the rest of the preface, or of a frame that needs no rewrite.
     passing_bytes: usize,
-    /// An incomplete head of any frame, or an incomplete frame that needs a rewrite.
+    /// Collects the head of a frame that has arrived in parts, or a whole frame that needs a rewrite.
     frame: Vec<u8>,
     block: BlockRewriter,
 }
@@ -43,12 +47,14 @@ fn payload_bytes(head: &FrameHead) -> usize {
     u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize
 }
 
+/// Whether the frame belongs to a header block of several frames.
 fn needs_rewrite(head: &FrameHead) -> bool {
     let is_fragment = head[3] == CONTINUATION || (head[3] == HEADERS && head[4] & END_HEADERS == 0);
     is_fragment && payload_bytes(head) <= PAYLOAD_BYTES_MAX
 }
 
 impl LongFieldFilter {
+    /// Makes a filter for a connection whose frames begin after the preface.
     pub fn after(preface_bytes: usize) -> LongFieldFilter {
         LongFieldFilter { passing_bytes: preface_bytes, frame: Vec::new(), block: BlockRewriter::default() }
     }
@@ -57,7 +63,8 @@ impl LongFieldFilter {
     pub fn filter<E>(&mut self, mut input: &[u8], mut pass: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         while !input.is_empty() {
             let unchanged = if self.frame.is_empty() { self.take_unchanged(&mut input) } else { &[] };
-            // Between two frames of a block, the library would count empty input as a further frame.
+            // Never pass empty input. Within a header block, the library would count it against its limit of
+            // CONTINUATION frames.
             if !unchanged.is_empty() {
                 pass(unchanged)?;
             }
@@ -70,6 +77,7 @@ impl LongFieldFilter {
         Ok(())
     }
 
+    /// Takes the bytes from the start of `input` that can pass unchanged.
     fn take_unchanged<'a>(&mut self, input: &mut &'a [u8]) -> &'a [u8] {
         let mut end = self.passing_bytes;
         while let Some(head) = input.get(end..).and_then(<[u8]>::first_chunk).filter(|head| !needs_rewrite(head)) {
@@ -79,7 +87,8 @@ impl LongFieldFilter {
         take_up_to(input, end)
     }
 
-    /// Returns the bytes for the library, once the head or the frame is complete.
+    /// Collects a frame's head, and also its payload if it needs a rewrite. Returns the bytes for the library once they
+    /// are complete.
     #[cold]
     fn gather(&mut self, input: &mut &[u8]) -> Option<Vec<u8>> {
         self.frame.extend_from_slice(take_up_to(input, HEAD_BYTES.saturating_sub(self.frame.len())));
@@ -97,7 +106,8 @@ impl LongFieldFilter {
         Some(self.rewrite(head, &frame[HEAD_BYTES..]).unwrap_or(frame))
     }
 
-    /// `None`: the frame is malformed. The library reports that.
+    /// Rebuilds a frame without its padding, and with truncated strings. Returns `None` for a malformed frame, which
+    /// then passes unchanged so that the library reports it.
     fn rewrite(&mut self, head: FrameHead, mut fragment: &[u8]) -> Option<Vec<u8>> {
         let [_, _, _, kind, flags, stream @ ..] = head;
         let mut payload = Vec::new();
@@ -116,7 +126,8 @@ impl LongFieldFilter {
         if payload.len() <= PAYLOAD_BYTES_MAX {
             return Some(frame(kind, flags & !PADDED, stream, &payload));
         }
-        // An integer that began in the previous frame has made this CONTINUATION longer.
+        // The rewriter holds a string's length back until it is complete. A length that began in the previous frame
+        // thus moves into this one, and can make it too long. So split it.
         let (first, rest) = payload.split_at(PAYLOAD_BYTES_MAX);
         Some([frame(kind, 0, stream, first), frame(kind, flags, stream, rest)].concat())
     }
@@ -139,14 +150,15 @@ fn take_up_to<'a>(input: &mut &'a [u8], bytes: usize) -> &'a [u8] {
     taken
 }
 
-/// Follows the fields of one header block (RFC 7541, section 6).
+/// Parses the fields of one header block just enough to find their strings (RFC 7541, section 6), and truncates the
+/// long ones.
 #[derive(Debug, Default)]
 struct BlockRewriter {
     /// The bytes of the incomplete integer.
     integer: Vec<u8>,
-    /// The strings of the current field that have not begun.
+    /// The number of strings in the current field that have not begun yet.
     awaited_strings: u8,
-    /// The rest of the current string: first the kept bytes, then the dropped ones.
+    /// The rest of the current string consists of this many bytes to copy, and then `dropped_bytes` to leave out.
     kept_bytes: usize,
     dropped_bytes: usize,
 }
@@ -170,6 +182,8 @@ impl BlockRewriter {
     }
 
     fn begin_field(&mut self) {
+        // The high bits give the field's kind: indexed, literal with indexing, table size update, or literal without
+        // indexing.
         let (mask, is_literal) = match self.integer[0] {
             0x80.. => (0x7f, false),
             0x40.. => (0x3f, true),
@@ -192,7 +206,7 @@ impl BlockRewriter {
         self.dropped_bytes = bytes - self.kept_bytes;
     }
 
-    /// `None`: the integer is incomplete. `mask` selects its bits in the first byte.
+    /// Returns `None` while the integer is incomplete. `mask` selects the integer's bits in its first byte.
     fn decode_integer(&self, mask: u8) -> Option<usize> {
         let (first, further) = self.integer.split_first()?;
         if first & mask < mask {

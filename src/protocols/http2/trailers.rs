@@ -1,9 +1,11 @@
-//! Encodes a constant trailer, such as the status of a successful call of gRPC. Pure.
+//! Writes a constant trailer without libnghttp2. Every successful call of gRPC ends with one: `grpc-status: 0`. Pure.
 //!
-//! libnghttp2 needs over 1,000 instructions to queue, compress and send a header block. So the library ends such a stream with its
-//! last DATA frame, and `callbacks` moves the flag END_STREAM to this frame. Flow control does not count a HEADERS frame.
+//! The library needs over 1,000 instructions to queue, compress and send a header block. So `callbacks` tells it that
+//! the response has no trailers, and the library sets the flag END_STREAM on the last DATA frame. `callbacks` then
+//! clears that flag, and appends the HEADERS frame from this file, which ends the stream instead.
 //!
-//! The field is a literal without indexing (RFC 7541, section 6.2.2), so HPACK's dynamic table stays unchanged on both sides.
+//! The library never learns of that frame, and need not. Flow control ignores HEADERS frames. The field is a literal
+//! without indexing (RFC 7541, section 6.2.2), so HPACK's dynamic table stays unchanged on both sides.
 //!
 //! ```text
 //! HEADERS  | head of the frame | 0 | length u7 | name | length u7 | value |
@@ -16,7 +18,7 @@ use crate::{Header, HeaderBlock, StreamId};
 
 pub const END_STREAM: u8 = 0x01;
 const LITERAL_WITHOUT_INDEXING: u8 = 0;
-/// The length of a longer string takes several bytes.
+/// The longest string whose length HPACK encodes in one byte.
 const STRING_BYTES_MAX: usize = 126;
 /// The initial size of HPACK's dynamic table. The library never uses a larger table.
 const TABLE_BYTES: u32 = 4096;
@@ -24,7 +26,8 @@ const TABLE_BYTES: u32 = 4096;
 /// Decides which trailers of a connection bypass the library.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TrailerPolicy {
-    /// The next header block must announce a smaller table (RFC 9113, section 4.3.1), and only the library does that.
+    /// The client has reduced the size of the dynamic table. The next header block must then announce the new size (RFC
+    /// 9113, section 4.3.1). Only the library does that, so it sends all further trailers of this connection.
     has_table_shrunk: bool,
 }
 
@@ -34,7 +37,7 @@ impl TrailerPolicy {
         self.has_table_shrunk |= bytes < TABLE_BYTES;
     }
 
-    /// `None`: the library must send these trailers.
+    /// Returns `None` if the library must send these trailers.
     pub fn literal_of(self, trailers: HeaderBlock<'_>) -> Option<LiteralTrailer> {
         let HeaderBlock::Static([field @ (name, value)]) = trailers else { return None };
         let is_short = name.len().max(value.len()) <= STRING_BYTES_MAX;
@@ -100,7 +103,8 @@ mod tests {
         }
     }
 
-    /// Returns the frames after the headers of a response. The client sends `later_input` between the headers and the body.
+    /// Returns the frames after the headers of a response. The client sends `later_input` between the headers and the
+    /// body.
     fn end_of_response(request_flags: u8, later_input: &[u8], body: &[u8]) -> BytesMut {
         let mut connection = Connection::new(Http2Settings {
             streams_max: 1,
