@@ -19,6 +19,8 @@ const ETCD_FILES: [&str; 7] = [
 /// The package of each of these files.
 const ETCD_PACKAGES: [&str; 7] =
     ["authpb", "mvccpb", "etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "grpc.reflection.v1"];
+/// The packages whose messages etcd also stores in its database.
+const ETCD_STORED_PACKAGES: [&str; 2] = ["authpb", "mvccpb"];
 
 fn root() -> PathBuf {
     env!("CARGO_MANIFEST_DIR").into()
@@ -69,7 +71,9 @@ fn the_checked_in_messages_of_etcd_are_what_their_proto_files_make() {
     let mut config = prost_build::Config::new();
     config.bytes(["."]).out_dir(out.path()).compile_fds(compile(&ETCD_FILES, true).file_descriptor_set()).unwrap();
     for (package, source) in ETCD_PACKAGES.into_iter().zip(ETCD_FILES) {
-        let path = format!("src/protocols/etcd/messages/{}.rs", package.replace('.', "_"));
+        let is_stored = ETCD_STORED_PACKAGES.contains(&package);
+        let folder = if is_stored { "src/storage/bbolt/schema" } else { "src/protocols/etcd/messages" };
+        let path = format!("{folder}/{}.rs", package.replace('.', "_"));
         assert_checked_in(&path, code_of(out.path(), package, source).as_bytes());
     }
     assert_checked_in(

@@ -12,7 +12,7 @@ use crate::continuous::ReplayPosition;
 use crate::download::Backup;
 use crate::encryption::{Keyring, decrypt};
 use crate::error::{BackupError, ReadError};
-use crate::etcd::{EtcdImage, EtcdOutput, begins_like_etcd, convert_file};
+use crate::etcd::{EtcdImage, EtcdOutput, convert_file};
 use crate::hash::{HashChecked, has_hash};
 use crate::host::ReadObserver;
 use crate::image::ImageReader;
@@ -47,7 +47,7 @@ impl BackupFile {
         temporary_folder: &Path,
         observer: &dyn ReadObserver,
     ) -> Result<BackupFile, ReadError> {
-        if !begins_like_etcd(&input.beginning) {
+        if !raftkv_bbolt::has_magic(&input.beginning) {
             return BackupFile::open_image(input, keyring);
         }
         let BackupInput { name, beginning, rest, regular } = input;

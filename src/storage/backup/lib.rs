@@ -38,7 +38,7 @@ mod service;
 pub use directory::{DirectoryError, LockError, LockedDirectory};
 pub use download::{Backup, Download, retry_on_node_failure};
 pub use error::{BackupError, ReadError};
-pub use etcd::{EtcdDatabase, EtcdImage, EtcdOutput, ImageContent, Workspace, check_etcd_snapshot, convert_etcd};
+pub use etcd::{EtcdImage, EtcdOutput, ImageContent, Workspace, check_etcd_snapshot, convert_etcd};
 pub use file::{BackupFile, BackupInput, FromEtcd};
 pub use host::{Cancellation, ProgressReporter, ReadObserver, ServiceHost, ServiceSetup};
 pub use image::{ImageReader, ImageSource, RestoreError, Restored, Restoring};

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::{io, mem};
 
+use bytes::Bytes;
 use prost::Message;
 use raftkv_api::RecordParts;
 use raftkv_api::packing::Pack;
@@ -14,13 +15,17 @@ use raftkv_base::{LeaseId, Revision};
 use crate::extension::{self, HEAD_KEY, ITEMS_PREFIX, SEAL_KEY, Seal, VERSION_KEY};
 use crate::leases::EtcdLeases;
 use crate::order::{RunMerge, SortedRuns};
-use crate::schema::{FIRST_REVISION, KeyValue, encode_revision};
+use crate::schema::mvccpb::KeyValue;
+use crate::schema::{
+    AUTH_ENABLED_KEY, AUTH_REVISION_KEY, FINISHED_COMPACTION_KEY, FIRST_REVISION, SCHEDULED_COMPACTION_KEY, bucket,
+    encode_revision,
+};
 use crate::source::SnapshotSource;
 use crate::tree::{BucketTree, FileLayout, PageSink};
 use crate::users::EtcdUsers;
 
 /// Some tools of etcd fail without these buckets.
-const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
+const EMPTY_BUCKETS: [&str; 4] = [bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS, bucket::REMOVED_MEMBERS];
 /// A value of the bucket `raftkv` takes no further item at this size.
 const ITEMS_BYTES: usize = 32 * 1024;
 /// The work for a pair, apart from its bytes, in the unit of one encoded byte.
@@ -86,13 +91,13 @@ impl<S: SnapshotSource> BucketPass<S> {
         };
         EMPTY_BUCKETS.into_iter().for_each(|name| pass.finish_bucket(name));
         if input.revision > FIRST_REVISION {
-            pass.add(b"finishedCompactRev", &encode_revision(input.revision, 0));
-            pass.add(b"scheduledCompactRev", &encode_revision(input.revision, 0));
+            pass.add(FINISHED_COMPACTION_KEY.as_bytes(), &encode_revision(input.revision, 0));
+            pass.add(SCHEDULED_COMPACTION_KEY.as_bytes(), &encode_revision(input.revision, 0));
         }
-        pass.finish_bucket("meta");
-        pass.add_sealed("auth", b"authEnabled", &[input.users.is_enabled().into()]);
-        pass.add_sealed("auth", b"authRevision", &input.users.revision().to_be_bytes());
-        pass.finish_bucket("auth");
+        pass.finish_bucket(bucket::META);
+        pass.add_sealed(bucket::AUTH, AUTH_ENABLED_KEY.as_bytes(), &[input.users.is_enabled().into()]);
+        pass.add_sealed(bucket::AUTH, AUTH_REVISION_KEY.as_bytes(), &input.users.revision().to_be_bytes());
+        pass.finish_bucket(bucket::AUTH);
         pass
     }
 
@@ -123,7 +128,7 @@ impl<S: SnapshotSource> BucketPass<S> {
         if input.revision > self.last_change.0.max(FIRST_REVISION) {
             self.add(&[&encode_revision(input.revision, 0)[..], b"t"].concat(), b"");
         }
-        self.finish_bucket("key");
+        self.finish_bucket(bucket::KEY);
         self.bucket = OpenBucket::Leases { after: LeaseId(0) };
         Ok(())
     }
@@ -131,10 +136,10 @@ impl<S: SnapshotSource> BucketPass<S> {
     /// Encodes the fields around the value, so that a pass that only counts never copies a value.
     fn add_record(&mut self, record: RecordParts<'_>, lease: Option<LeaseId>) {
         let first_fields = KeyValue {
-            key: record.key.to_vec(),
-            create_revision: record.create_revision.0,
-            mod_revision: record.mod_revision.0,
-            version: record.version,
+            key: Bytes::copy_from_slice(record.key),
+            create_revision: record.create_revision.0.cast_signed(),
+            mod_revision: record.mod_revision.0.cast_signed(),
+            version: record.version.cast_signed(),
             ..KeyValue::default()
         };
         let mut before = first_fields.encode_to_vec();
@@ -142,7 +147,7 @@ impl<S: SnapshotSource> BucketPass<S> {
             before.push(VALUE_TAG);
             prost::encode_length_delimiter(record.value.len(), &mut before).expect("a vector grows");
         }
-        let after = KeyValue { lease: lease.map_or(0, |id| id.0), ..KeyValue::default() }.encode_to_vec();
+        let after = KeyValue { lease: lease.map_or(0, |id| id.0.cast_signed()), ..KeyValue::default() }.encode_to_vec();
         let number = if self.last_change.0 == record.mod_revision { self.last_change.1 + 1 } else { 0 };
         self.last_change = (record.mod_revision, number);
         self.tree.add(&encode_revision(record.mod_revision, number), &[&before, record.value, &after], &mut self.sink);
@@ -150,10 +155,10 @@ impl<S: SnapshotSource> BucketPass<S> {
 
     fn next_lease(&mut self, input: &BucketInput<S>, after: LeaseId) {
         if let Some(lease) = input.leases.after(after) {
-            self.add_sealed("lease", &lease.id.to_be_bytes(), &lease.encode_to_vec());
+            self.add_sealed(bucket::LEASE, &lease.id.to_be_bytes(), &lease.encode_to_vec());
             self.bucket = OpenBucket::Leases { after: LeaseId(lease.id) };
         } else {
-            self.finish_bucket("lease");
+            self.finish_bucket(bucket::LEASE);
             self.bucket = OpenBucket::Roles;
         }
     }
@@ -161,10 +166,10 @@ impl<S: SnapshotSource> BucketPass<S> {
     fn next_role(&mut self, input: &BucketInput<S>) {
         if let Some((name, role)) = input.users.role_after(&self.last_name) {
             self.cost += PAIR_COST * input.users.examined_rules(name);
-            self.add_sealed("authRoles", name.as_bytes(), &role.encode_to_vec());
+            self.add_sealed(bucket::ROLES, name.as_bytes(), &role.encode_to_vec());
             name.clone_into(&mut self.last_name);
         } else {
-            self.finish_bucket("authRoles");
+            self.finish_bucket(bucket::ROLES);
             self.last_name.clear();
             self.bucket = OpenBucket::Users;
         }
@@ -172,10 +177,10 @@ impl<S: SnapshotSource> BucketPass<S> {
 
     fn next_user(&mut self, input: &BucketInput<S>) {
         if let Some((name, user)) = input.users.user_after(&self.last_name) {
-            self.add_sealed("authUsers", name.as_bytes(), &user.encode_to_vec());
+            self.add_sealed(bucket::USERS, name.as_bytes(), &user.encode_to_vec());
             name.clone_into(&mut self.last_name);
         } else {
-            self.finish_bucket("authUsers");
+            self.finish_bucket(bucket::USERS);
             self.add(HEAD_KEY.as_bytes(), &input.head);
             self.bucket = OpenBucket::Extension { values: 0 };
         }

@@ -23,13 +23,15 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 
+use crate::schema::bucket;
+
 pub const BUCKET: &str = "raftkv";
 pub const HEAD_KEY: &str = "head";
 pub const ITEMS_PREFIX: &str = "items";
 pub const SEAL_KEY: &str = "seal";
 pub const VERSION_KEY: &str = "version";
 pub const VERSION: u32 = 1;
-pub const SEALED_BUCKETS: [&str; 4] = ["auth", "lease", "authRoles", "authUsers"];
+pub const SEALED_BUCKETS: [&str; 4] = [bucket::AUTH, bucket::LEASE, bucket::ROLES, bucket::USERS];
 
 /// A hash of the buckets that change without a revision. It detects changes by etcd, and no forgery.
 pub struct Seal(Context);

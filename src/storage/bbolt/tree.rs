@@ -4,7 +4,7 @@ use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::page::{self, BRANCH, BUCKET_FLAG, FREELIST, LEAF, MAGIC, META, VERSION, fnv1a};
+use crate::page::{self, BRANCH, BUCKET_FLAG, FREELIST, LEAF, META, Meta};
 
 /// bbolt takes the page size from the file, so it need not be that of the machine.
 const PAGE_BYTES: usize = 4096;
@@ -47,10 +47,9 @@ impl PageSink {
         let mut sink = PageSink { next_id: 0, output: Some(BytesMut::new()) };
         // bbolt writes an even transaction to page 0, and an odd one to page 1.
         for transaction in [2, 3] {
-            let mut meta = [MAGIC, VERSION, PAGE_BYTES as u32, 0].map(u32::to_le_bytes).concat();
-            meta.extend([layout.root, 0, FREELIST_PAGE, layout.pages, transaction].map(u64::to_le_bytes).concat());
-            meta.extend(fnv1a(&meta).to_le_bytes());
-            sink.add(META, 0, HEAD_BYTES + meta.len(), |output| output.put_slice(&meta));
+            let meta = Meta { page_bytes: PAGE_BYTES as u64, root: layout.root, pages: layout.pages, transaction };
+            let body = meta.encode(FREELIST_PAGE);
+            sink.add(META, 0, HEAD_BYTES + body.len(), |output| output.put_slice(&body));
         }
         sink.add(FREELIST, 0, HEAD_BYTES, |_| ());
         sink

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use bytes::Bytes;
 use raftkv_api::access::limits::NAME_BYTES_MAX;
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, Permission, Rule, UserInfo};
 use raftkv_api::{KeyRange, Order};
 use raftkv_auth::{Access, HOME, ROOT};
 
-use crate::schema::{KeyPermission, Role, User, UserOptions};
+use crate::schema::{Role, User, authpb};
 
 /// As the start of a rule, this is the least key. As its end, it says that the rule has no end.
 const ZERO: &[u8] = &[0];
@@ -107,7 +108,7 @@ impl EtcdUsers {
     pub fn user_after(&self, name: &str) -> Option<(&str, User)> {
         let (name, roles) = entry_after(&self.grants, name)?;
         let password = self.access.password_of(name).map(|(_, hash)| hash.expose().to_vec());
-        let options = Some(UserOptions { no_password: password.is_none() });
+        let options = Some(authpb::UserAddOptions { no_password: password.is_none() });
         let roles = roles.iter().map(|role| role.clone().into()).collect();
         Some((name, User { name: name.into(), password: password.unwrap_or_default(), roles, options }))
     }
@@ -134,7 +135,7 @@ impl EtcdUsers {
         }
     }
 
-    fn permissions_of(&self, user: &UserInfo) -> Vec<KeyPermission> {
+    fn permissions_of(&self, user: &UserInfo) -> Vec<authpb::Permission> {
         let all_keys = [Rule { permission: Permission::ReadWrite, range: KeyRange::default() }];
         let rules = user.roles.iter().flat_map(|role| match self.roles.get(role) {
             Some(RoleOrigin::Stored(rules)) => &rules[..],
@@ -150,7 +151,7 @@ fn entry_after<'a, T>(map: &'a BTreeMap<String, T>, name: &str) -> Option<(&'a s
 }
 
 /// Cuts the rules to the keys with `prefix`. The result is sorted, as etcd expects.
-fn permissions_within<'a>(prefix: &[u8], rules: impl IntoIterator<Item = &'a Rule>) -> Vec<KeyPermission> {
+fn permissions_within<'a>(prefix: &[u8], rules: impl IntoIterator<Item = &'a Rule>) -> Vec<authpb::Permission> {
     let end_of_prefix = KeyRange::prefix(prefix).end;
     let mut ranges = BTreeMap::new();
     for rule in rules {
@@ -166,7 +167,8 @@ fn permissions_within<'a>(prefix: &[u8], rules: impl IntoIterator<Item = &'a Rul
     }
     let encode = |(range, permission): (KeyRange, Permission)| {
         let range_end = if range.only_key().is_some() { &[] } else { range.end.as_deref().unwrap_or(ZERO) };
-        KeyPermission { kind: permission as i32, key: range.start.to_vec(), range_end: range_end.to_vec() }
+        let range_end = Bytes::copy_from_slice(range_end);
+        authpb::Permission { perm_type: permission as i32, key: range.start, range_end }
     };
     ranges.into_iter().map(encode).collect()
 }

@@ -7,8 +7,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use raftkv_backup::{EtcdDatabase, check_etcd_snapshot};
+use raftkv_backup::check_etcd_snapshot;
 use raftkv_base::url::Url;
+use raftkv_bbolt::EtcdDatabase;
+use raftkv_bbolt::schema::bucket;
 use raftkv_disk::TakeoverDirectory;
 
 use crate::Requirements;
@@ -69,7 +71,7 @@ pub fn rehearse(settings: &RehearsalSettings<'_>) -> Result<Rehearsal, TakeoverE
     if !members.is_empty() {
         check_limits(&members).map_err(TakeoverError::Refused)?;
     }
-    let user_names = database.read_bucket("authUsers")?.into_keys().collect();
+    let user_names = database.read_bucket(bucket::USERS)?.into_keys().collect();
     let converted = ConvertedDatabase::of(&file, bytes, settings.temporary_folder)?;
     let summary = converted.summary();
     let ConvertedDatabase { content, leases, mut warnings, .. } = converted;

@@ -6,12 +6,11 @@ use std::io::{Read, Seek};
 use raftkv_api::packing::Unpacker;
 use raftkv_base::Revision;
 use raftkv_bbolt::extension::{BUCKET, HEAD_KEY, ITEMS_PREFIX, SEAL_KEY, SEALED_BUCKETS, Seal, VERSION, VERSION_KEY};
-use raftkv_bbolt::schema::FIRST_REVISION;
+use raftkv_bbolt::schema::{FINISHED_COMPACTION_KEY, FIRST_REVISION};
+use raftkv_bbolt::{Bucket, EtcdDatabase, content};
 use raftkv_disk::{ImageError, ImageHead, SnapshotAbout};
 use raftkv_kv::{BackupItem, BadRecord, Digest};
 
-use super::bolt::{Bucket, Database};
-use super::{damaged, schema};
 use crate::image::ImageReader;
 
 pub(super) const STALE: &str = "it came from raftkv, but etcd has run on it since; only etcd's state counts, without raftkv's \
@@ -27,11 +26,11 @@ pub(super) struct ExtensionBucket {
 impl ExtensionBucket {
     /// `last_change` is the revision of the last put or delete of a key. `None`: the bucket is missing or stale.
     pub fn open(
-        database: &mut Database<impl Read + Seek>,
+        database: &mut EtcdDatabase<impl Read + Seek>,
         last_change: Revision,
     ) -> Result<Option<ExtensionBucket>, ImageError> {
         let Some(bucket) = database.bucket(BUCKET)? else { return Ok(None) };
-        if schema::has_cluster_version(database)? {
+        if content::has_cluster_version(database)? {
             return Ok(None);
         }
         if required_value(database, bucket, VERSION_KEY)? != VERSION.to_be_bytes() {
@@ -41,7 +40,7 @@ impl ExtensionBucket {
         }
         let beginning = required_value(database, bucket, HEAD_KEY)?;
         let image = ImageReader::open(&beginning[..])?;
-        let compacted = schema::compaction_mark(database, "finishedCompactRev")?;
+        let compacted = content::compaction_mark(database, FINISHED_COMPACTION_KEY)?;
         let is_current = last_change.max(compacted) <= image.about().revision
             && required_value(database, bucket, SEAL_KEY)? == current_seal(database)?;
         Ok(is_current.then(|| ExtensionBucket { bucket, head: image.head().clone(), about: image.about().clone() }))
@@ -50,7 +49,7 @@ impl ExtensionBucket {
     /// Passes on the items of the auxiliary state. Returns the number of leases.
     pub fn try_each_item(
         &self,
-        database: &mut Database<impl Read + Seek>,
+        database: &mut EtcdDatabase<impl Read + Seek>,
         mut take: impl FnMut(&[u8]) -> std::io::Result<()>,
     ) -> Result<u64, ImageError> {
         let mut leases = 0;
@@ -59,7 +58,7 @@ impl ExtensionBucket {
             if !pair.key.starts_with(ITEMS_PREFIX.as_bytes()) {
                 continue;
             }
-            let malformed = || damaged(pair.value.at, BadRecord::Auxiliary.to_string());
+            let malformed = || ImageError::damaged(pair.value.at, BadRecord::Auxiliary.to_string());
             let mut items = Unpacker(database.read(pair.value)?);
             while !items.0.is_empty() {
                 let item = items.sized().ok_or_else(malformed)?;
@@ -84,13 +83,18 @@ impl ExtensionBucket {
     }
 }
 
-fn required_value(database: &mut Database<impl Read + Seek>, bucket: Bucket, key: &str) -> Result<Vec<u8>, ImageError> {
-    let pair =
-        database.find(bucket, key)?.ok_or_else(|| damaged(0, format!("its bucket {BUCKET} lacks the key {key}")))?;
+fn required_value(
+    database: &mut EtcdDatabase<impl Read + Seek>,
+    bucket: Bucket,
+    key: &str,
+) -> Result<Vec<u8>, ImageError> {
+    let pair = database
+        .find(bucket, key)?
+        .ok_or_else(|| ImageError::damaged(0, format!("its bucket {BUCKET} lacks the key {key}")))?;
     Ok(database.read(pair.value)?.to_vec())
 }
 
-fn current_seal(database: &mut Database<impl Read + Seek>) -> Result<Vec<u8>, ImageError> {
+fn current_seal(database: &mut EtcdDatabase<impl Read + Seek>) -> Result<Vec<u8>, ImageError> {
     let mut seal = Seal::default();
     for name in SEALED_BUCKETS {
         let Some(bucket) = database.bucket(name)? else { continue };

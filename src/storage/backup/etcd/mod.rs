@@ -3,29 +3,23 @@
 //! etcd stores its history in the order of the revisions. An image holds only the current keys, in the order of the keys.
 //! So the conversion has three steps, and none of them keeps the data in memory:
 //!
-//! 1. It reads the history, and sorts the places of the newest changes by their keys.
-//! 2. It reads the current versions from these places, and writes them as chunks into a temporary file.
+//! 1. It reads the history, and sorts the locations of the newest changes by their keys.
+//! 2. It reads the current versions from these locations, and writes them as chunks into a temporary file.
 //! 3. It appends the leases, the keys that have a lease, and the users and roles. If raftkv has written the database, and
 //!    etcd has not run on it, they come from the bucket `raftkv`. The result is then the original image.
 //!
 //! | file | content |
 //! |---|---|
-//! | `bolt` | the pages and buckets of the file |
-//! | `buckets` | the raw content of small buckets, for other crates |
-//! | `schema` | the meaning of etcd's buckets |
 //! | `sort` | the external sort |
 //! | `users` | users and roles |
 //! | `extension` | the bucket `raftkv` |
 //! | `snapshot_file` | checks the SHA-256 of a snapshot, and provides the temporary files |
 //! | `output`, `spool` | the opposite direction: write an image in etcd's format, through temporary files |
 //!
-//! The image has no history. Only an original image has members.
+//! The crate `bbolt` reads the database. The image has no history. Only an original image has members.
 
-mod bolt;
-mod buckets;
 mod extension;
 mod output;
-mod schema;
 mod snapshot_file;
 mod sort;
 mod spool;
@@ -36,8 +30,6 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
-use bolt::{Database, Extent};
-pub use buckets::EtcdDatabase;
 use extension::ExtensionBucket;
 pub use output::EtcdOutput;
 use raftkv_api::RecordParts;
@@ -50,10 +42,10 @@ use raftkv_base::limits::{
     OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN,
 };
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
-use raftkv_bbolt::schema::Lease;
+use raftkv_bbolt::schema::{ChangeKind, KeyVersion, Lease, bucket, decode_revision};
+use raftkv_bbolt::{EtcdDatabase, Extent, content};
 use raftkv_disk::{ChunkSink, ImageError, ImageHead, SnapshotAbout, WRONG_DIGEST};
 use raftkv_kv::{BackupItem, BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM, record_bytes};
-use schema::{ChangeKind, KeyVersion};
 pub use snapshot_file::check_etcd_snapshot;
 pub(crate) use snapshot_file::convert_file;
 use sort::{Put, SORT_BYTES_MAX, SortedRun, Sorter};
@@ -75,11 +67,6 @@ fn feature_level(longest_value_bytes: usize, leases: usize, access: &Access) -> 
     } else {
         NUMBERED_ROUTINES_LEVEL
     }
-}
-
-/// Whether a file with this beginning is a bbolt database. The first 20 bytes decide.
-pub fn begins_like_etcd(beginning: &[u8]) -> bool {
-    bolt::has_magic(beginning)
 }
 
 /// The services that a conversion needs from its caller.
@@ -128,7 +115,7 @@ pub fn convert_etcd<W: Workspace>(
     head: &ImageHead,
     workspace: &mut W,
 ) -> Result<EtcdImage<W::File>, ImageError> {
-    let mut database = Database::open(file, bytes)?;
+    let mut database = EtcdDatabase::open(file, bytes)?;
     let converted = convert(&mut database, head, Sorter::new(SORT_BYTES_MAX), workspace);
     // A file that changes looks damaged, so this cause goes before the conversion's own error.
     database.check_unchanged()?;
@@ -136,12 +123,12 @@ pub fn convert_etcd<W: Workspace>(
 }
 
 fn convert<W: Workspace>(
-    database: &mut Database<impl Read + Seek>,
+    database: &mut EtcdDatabase<impl Read + Seek>,
     head: &ImageHead,
     mut sorter: Sorter<W::File>,
     workspace: &mut W,
 ) -> Result<EtcdImage<W::File>, ImageError> {
-    let least_revision = schema::least_revision(database)?;
+    let least_revision = content::least_revision(database)?;
     let history = read_history(database, &mut sorter, workspace)?;
     let extension = ExtensionBucket::open(database, history.last_change)?;
     let mut newest = sorter.finish(workspace)?;
@@ -154,9 +141,9 @@ fn convert<W: Workspace>(
         state.content.last_changes = history.last_keys;
     }
     while let Some((_, put)) = newest.next()? {
-        let Some(Put { place, .. }) = put else { continue };
-        workspace.on_progress(place.bytes)?;
-        state.add_record(schema::read_version(database, place)?.record, place)?;
+        let Some(Put { extent, .. }) = put else { continue };
+        workspace.on_progress(extent.bytes)?;
+        state.add_record(content::read_version(database, extent)?.record, extent)?;
     }
     match extension {
         Some(extension) => finish_original(database, state, &extension),
@@ -166,13 +153,13 @@ fn convert<W: Workspace>(
 
 /// Takes the auxiliary state from the bucket `raftkv`.
 fn finish_original<F: Read + Write + Seek>(
-    database: &mut Database<impl Read + Seek>,
+    database: &mut EtcdDatabase<impl Read + Seek>,
     mut state: ConvertedState<F>,
     extension: &ExtensionBucket,
 ) -> Result<EtcdImage<F>, ImageError> {
     let leases = extension.try_each_item(database, |item| state.add_item(item))?;
     if state.digest != extension.digest() {
-        return Err(damaged(0, WRONG_DIGEST));
+        return Err(ImageError::damaged(0, WRONG_DIGEST));
     }
     let about = extension.about(state.content.revision);
     Ok(EtcdImage { is_original: true, ..state.into_image(&extension.head, &about, leases)? })
@@ -180,12 +167,12 @@ fn finish_original<F: Read + Write + Seek>(
 
 /// Makes the auxiliary state from etcd's leases and users.
 fn finish_translated<F: Read + Write + Seek>(
-    database: &mut Database<impl Read + Seek>,
+    database: &mut EtcdDatabase<impl Read + Seek>,
     mut state: ConvertedState<F>,
     head: &ImageHead,
     mut newest: SortedRun<F>,
 ) -> Result<EtcdImage<F>, ImageError> {
-    let leases = schema::read_leases(database)?;
+    let leases = content::read_leases(database)?;
     let ConvertedUsers { access, mut warnings, .. } = ConvertedUsers::read(database)?;
     if database.bucket(raftkv_bbolt::extension::BUCKET)?.is_some() {
         warnings.push(extension::STALE.to_string());
@@ -228,31 +215,34 @@ impl HistoryEnd {
 
 /// Passes each change to `sorter`.
 fn read_history<W: Workspace>(
-    database: &mut Database<impl Read + Seek>,
+    database: &mut EtcdDatabase<impl Read + Seek>,
     sorter: &mut Sorter<W::File>,
     workspace: &mut W,
 ) -> Result<HistoryEnd, ImageError> {
-    let history = schema::required_bucket(database, "key")?;
+    let history = content::required_bucket(database, bucket::KEY)?;
     let mut cursor = database.cursor(history)?;
     let mut end = HistoryEnd::default();
     let mut reported_bytes = 0;
     while let Some(pair) = cursor.next(database)? {
         workspace.on_progress(cursor.visited_bytes() - reported_bytes)?;
         reported_bytes = cursor.visited_bytes();
-        let place = pair.value;
-        let (revision, kind) = schema::decode_revision(&pair.key, place.at)?;
+        let extent = pair.value;
+        let (revision, kind) = decode_revision(&pair.key, extent.at)?;
         end.last_entry = revision;
         // `etcdutl snapshot restore --bump-revision` and raftkv's writer raise the revision by an empty entry.
-        if place.bytes == 0 {
+        if extent.bytes == 0 {
             continue;
         }
-        let KeyVersion { record, lease } = schema::read_version(database, place)?;
+        let KeyVersion { record, lease } = content::read_version(database, extent)?;
         let put = match kind {
-            ChangeKind::Put => Some(Put { place, lease }),
+            ChangeKind::Put => Some(Put { extent, lease }),
             ChangeKind::Delete => None,
         };
         if record.key.is_empty() || (put.is_some() && record.mod_revision != revision) {
-            return Err(damaged(place.at, format!("the change at revision {revision} lacks its key or its revision")));
+            return Err(ImageError::damaged(
+                extent.at,
+                format!("the change at revision {revision} lacks its key or its revision"),
+            ));
         }
         end.add_change(revision, record.key);
         sorter.add(record.key, put, workspace)?;
@@ -275,13 +265,13 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
         ConvertedState { chunks, content, digest: Digest::default(), longest_value_bytes: 0 }
     }
 
-    fn add_record(&mut self, record: RecordParts<'_>, place: Extent) -> Result<(), ImageError> {
+    fn add_record(&mut self, record: RecordParts<'_>, extent: Extent) -> Result<(), ImageError> {
         BadRecord::check(record, self.content.revision, None).map_err(|error| match error {
             BadRecord::KeyLength { .. } | BadRecord::ValueTooLarge { .. } => ImageError::Unsuitable(format!(
                 "the key {} does not fit into raftkv: {error}; delete the key in etcd, and save a new snapshot",
                 shown(record.key)
             )),
-            _ => damaged(place.at, error.to_string()),
+            _ => ImageError::damaged(extent.at, error.to_string()),
         })?;
         self.digest.add(record);
         // All records come before the first item.
@@ -374,10 +364,6 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
 fn shown(key: &[u8]) -> String {
     let rest = if key.len() > SHOWN_KEY_BYTES_MAX { "..." } else { "" };
     format!("\"{}{rest}\"", key[..key.len().min(SHOWN_KEY_BYTES_MAX)].escape_ascii())
-}
-
-fn damaged(at: u64, what: impl Into<String>) -> ImageError {
-    ImageError::Damaged { at, what: what.into() }
 }
 
 fn be_u64(bytes: &[u8], at: usize) -> u64 {

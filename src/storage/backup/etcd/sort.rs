@@ -13,8 +13,8 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 
 use raftkv_base::LeaseId;
 use raftkv_base::limits::KEY_BYTES_MAX;
+use raftkv_bbolt::Extent;
 
-use super::bolt::Extent;
 use super::{Workspace, be_u64};
 
 /// The memory for changes that are in no run yet. At this limit, they are written as a run.
@@ -25,10 +25,10 @@ const CHANGE_OVERHEAD_BYTES: usize = 128;
 const GENERATION_RUNS_MAX: usize = 16;
 const HEADER_BYTES: usize = 26;
 
-/// A put in etcd's history. A delete is `None` in its place.
+/// A put in etcd's history. `None` stands for a delete.
 #[derive(Clone, Copy)]
 pub(super) struct Put {
-    pub place: Extent,
+    pub extent: Extent,
     pub lease: Option<LeaseId>,
 }
 
@@ -114,7 +114,7 @@ fn bounded_key(key: &[u8]) -> Vec<u8> {
 
 fn write_change(output: &mut impl Write, key: &[u8], put: Option<Put>) -> io::Result<()> {
     output.write_all(&u16::try_from(key.len()).expect("the key is bounded").to_be_bytes())?;
-    let numbers = put.map_or([0; 3], |Put { place, lease }| [place.at, place.bytes, lease.map_or(0, |id| id.0)]);
+    let numbers = put.map_or([0; 3], |Put { extent, lease }| [extent.at, extent.bytes, lease.map_or(0, |id| id.0)]);
     output.write_all(numbers.map(u64::to_be_bytes).as_flattened())?;
     output.write_all(key)
 }
@@ -141,7 +141,7 @@ impl<F: Read + Write + Seek> SortedRun<F> {
         let mut key = vec![0; usize::from(u16::from_be_bytes([header[0], header[1]]))];
         self.0.read_exact(&mut key)?;
         let [at, bytes, lease] = [2, 10, 18].map(|field| be_u64(&header, field));
-        let put = Put { place: Extent { at, bytes }, lease: (lease != 0).then_some(LeaseId(lease)) };
+        let put = Put { extent: Extent { at, bytes }, lease: (lease != 0).then_some(LeaseId(lease)) };
         Ok(Some((key, (at != 0).then_some(put))))
     }
 }

@@ -20,7 +20,7 @@ use raftkv_bbolt::SnapshotSource;
 use raftkv_disk::ImageError;
 use raftkv_kv::{BackupItem, BadRecord, KeyExpiry};
 
-use super::{be_u64, damaged};
+use super::be_u64;
 use crate::image::{ImagePart, ImageReader};
 
 const ENTRY_BYTES: u64 = 64;
@@ -89,8 +89,9 @@ impl Spool {
             let Some(BackupItem::Expiring(expiry, key)) = BackupItem::unpack(&item) else { continue };
             let rank = loop {
                 on_step()?;
-                let rank =
-                    ranks.next().ok_or_else(|| SpoolError::Image(damaged(0, "an expiring key has no record")))?;
+                let rank = ranks
+                    .next()
+                    .ok_or_else(|| SpoolError::Image(ImageError::damaged(0, "an expiring key has no record")))?;
                 if self.record(rank)?.0.key == key {
                     break rank;
                 }

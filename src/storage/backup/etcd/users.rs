@@ -10,11 +10,11 @@ use raftkv_auth::secrets::is_usable_hash;
 use raftkv_auth::{Access, ROOT};
 use raftkv_base::counted;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_bbolt::schema::{KeyPermission, Role, User};
+use raftkv_bbolt::schema::{Role, User, authpb, bucket};
+use raftkv_bbolt::{EtcdDatabase, content};
 use raftkv_disk::ImageError;
 
-use super::bolt::Database;
-use super::{schema, shown};
+use super::shown;
 
 const IS_ON: &str = "authentication stays on: a cluster of several nodes needs certificates unless all are on loopback, and a user \
                      that compacts, such as that of kube-apiserver, needs the role compact (raftkv manual users)";
@@ -27,12 +27,12 @@ pub(super) struct ConvertedUsers {
 }
 
 impl ConvertedUsers {
-    pub fn read(database: &mut Database<impl Read + Seek>) -> Result<ConvertedUsers, ImageError> {
+    pub fn read(database: &mut EtcdDatabase<impl Read + Seek>) -> Result<ConvertedUsers, ImageError> {
         let mut converted = ConvertedUsers::default();
         // A role of etcd may have the name of a built-in role. It replaces that role only if it comes before its holders.
-        schema::try_each(database, "authRoles", |role| converted.add_role(role))?;
-        schema::try_each(database, "authUsers", |user| converted.add_user(user))?;
-        if schema::is_authentication_on(database)? {
+        content::try_each(database, bucket::ROLES, |role| converted.add_role(role))?;
+        content::try_each(database, bucket::USERS, |user| converted.add_user(user))?;
+        if content::is_authentication_on(database)? {
             converted.apply("its authentication", AccessChange::SetMode(AccessMode::On))?;
             converted.warnings.push(IS_ON.to_string());
         } else if converted.access.user_count() > 0 {
@@ -108,12 +108,12 @@ fn text_of(name: Vec<u8>, subject: &str) -> Result<String, ImageError> {
 ///
 /// Older versions of etcd store a rule with an empty key. etcd's check of permissions orders that key after all others, so such a
 /// rule grants nothing, whatever its range end is.
-fn rule_of(KeyPermission { kind, key, range_end }: &KeyPermission) -> Option<Rule> {
-    let permission = Permission::ALL.into_iter().find(|known| *known as i32 == *kind)?;
+fn rule_of(authpb::Permission { perm_type, key, range_end }: &authpb::Permission) -> Option<Rule> {
+    let permission = Permission::ALL.into_iter().find(|known| *known as i32 == *perm_type)?;
     if key.is_empty() && holds(Guard::EtcdVoidRuleDropped) {
         return None;
     }
-    let start = if *key == [0] { Bytes::new() } else { Bytes::copy_from_slice(key) };
+    let start = if key[..] == [0] { Bytes::new() } else { key.clone() };
     let range = match range_end[..] {
         [] => KeyRange::key(key),
         [0] => KeyRange { start, end: None },

@@ -23,6 +23,12 @@ pub enum ImageError {
     Io(#[from] io::Error),
 }
 
+impl ImageError {
+    pub fn damaged(at: u64, what: impl Into<String>) -> ImageError {
+        ImageError::Damaged { at, what: what.into() }
+    }
+}
+
 /// The chunks of an image that is being read.
 pub struct ImageChunks<R> {
     source: R,

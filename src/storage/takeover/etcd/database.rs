@@ -5,18 +5,12 @@ use std::fs::File;
 use std::io::{Read, Seek};
 
 use prost::Message;
-use raftkv_backup::EtcdDatabase;
+use raftkv_bbolt::EtcdDatabase;
+use raftkv_bbolt::schema::{Alarm, CORRUPT_ALARM, bucket};
 use raftkv_disk::ImageError;
 
 use super::records::invalid;
-use super::requests::CORRUPT_ALARM;
 use super::v2_store::{RaftConfiguration, V2Store};
-
-#[derive(Message)]
-struct StoredAlarm {
-    #[prost(int32, tag = "2")]
-    alarm: i32,
-}
 
 #[derive(Default)]
 pub(super) struct DatabaseFacts {
@@ -38,11 +32,12 @@ impl DatabaseFacts {
         let number = |bytes: &Vec<u8>| {
             <[u8; 8]>::try_from(&bytes[..]).map(u64::from_be_bytes).map_err(|_| invalid("a number is malformed"))
         };
-        let is_corrupt =
-            |key: &Vec<u8>| StoredAlarm::decode(&key[..]).ok().is_none_or(|stored| stored.alarm == CORRUPT_ALARM);
-        let meta = database.read_bucket("meta")?;
-        let mut members =
-            V2Store::of_buckets(&database.read_bucket("members")?, &database.read_bucket("members_removed")?)?;
+        let is_corrupt = |key: &Vec<u8>| Alarm::decode(&key[..]).ok().is_none_or(|alarm| alarm.kind == CORRUPT_ALARM);
+        let meta = database.read_bucket(bucket::META)?;
+        let mut members = V2Store::of_buckets(
+            &database.read_bucket(bucket::MEMBERS)?,
+            &database.read_bucket(bucket::REMOVED_MEMBERS)?,
+        )?;
         if let Some(json) = meta.get(&b"confState"[..]) {
             members.take_roles_from(&RaftConfiguration::of_json(json)?);
         }
@@ -50,8 +45,8 @@ impl DatabaseFacts {
             applied: meta.get(&b"consistent_index"[..]).map_or(Ok(0), number)?,
             members,
             has_current_members: meta.contains_key(&b"storageVersion"[..]),
-            leases: database.read_bucket("lease")?.keys().map(number).collect::<Result<_, _>>()?,
-            has_corrupt_alarm: database.read_bucket("alarm")?.keys().any(is_corrupt),
+            leases: database.read_bucket(bucket::LEASE)?.keys().map(number).collect::<Result<_, _>>()?,
+            has_corrupt_alarm: database.read_bucket(bucket::ALARM)?.keys().any(is_corrupt),
         })
     }
 }
@@ -64,5 +59,5 @@ pub(super) fn is_unused(file: &File) -> Result<bool, ImageError> {
     }
     let mut database = EtcdDatabase::open(file, bytes)?;
     let is_empty = |name| database.read_bucket(name).is_ok_and(|bucket| bucket.is_empty());
-    Ok(["members", "lease", "authUsers", "key"].into_iter().all(is_empty))
+    Ok([bucket::MEMBERS, bucket::LEASE, bucket::USERS, bucket::KEY].into_iter().all(is_empty))
 }

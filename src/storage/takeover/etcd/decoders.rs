@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use prost::Message;
 use raftkv_api::{Command, Operation};
-use raftkv_backup::EtcdDatabase;
+use raftkv_bbolt::EtcdDatabase;
 use raftkv_kv::Store;
 
 use super::database::DatabaseFacts;

@@ -33,8 +33,8 @@ use std::path::{Path, PathBuf};
 
 use database::DatabaseFacts;
 pub(crate) use outdated_log::fence_outdated_log;
-use raftkv_backup::EtcdDatabase;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_bbolt::EtcdDatabase;
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory};
 use raftkv_kv::Store;
 use records::{FileEnd, read_records};

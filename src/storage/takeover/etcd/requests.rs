@@ -1,13 +1,16 @@
 //! Decodes the entries of etcd's log, with only the fields that tell their effect. An unknown request counts as a write.
+//!
+//! The log wraps the requests of etcd's API, but the generated messages of that API don't serve here. A takeover keeps the decoded
+//! requests in memory, and a generated message would keep the value of each put, too.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use raftkv_base::guard::{Guard, holds};
+use raftkv_bbolt::schema::CORRUPT_ALARM;
 
 const NORMAL_ENTRY: i32 = 0;
 const CONF_CHANGE_ENTRY: i32 = 1;
 const ACTIVATE_ALARM: i32 = 1;
-pub(super) const CORRUPT_ALARM: i32 = 2;
 
 /// The part of etcd's state that an entry may change.
 pub(super) enum RequestEffect {

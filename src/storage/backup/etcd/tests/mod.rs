@@ -6,10 +6,10 @@ mod writer;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX};
+use raftkv_bbolt::DEPTH_MAX;
 use raftkv_kv::Store;
 use writer::{BoltFile, Etcd, PAGE_BYTES, branch, bucket, leaf, revision_key, seal_meta};
 
-use super::bolt::DEPTH_MAX;
 use super::*;
 use crate::image::ImageReader;
 
@@ -113,7 +113,7 @@ fn the_newest_change_of_each_key_counts_with_any_number_of_runs() {
     }
     let file = etcd.file();
     for (sort_bytes, files) in [(SORT_BYTES_MAX, 3..4), (20_000, 17..40), (500, 300..3000)] {
-        let mut database = Database::open(Cursor::new(&file), file.len() as u64).unwrap();
+        let mut database = EtcdDatabase::open(Cursor::new(&file), file.len() as u64).unwrap();
         let mut workspace = InMemory::default();
         let (store, _) = load(convert(&mut database, &head(), Sorter::new(sort_bytes), &mut workspace).unwrap());
         assert!(files.contains(&workspace.files), "{} files", workspace.files);
@@ -291,7 +291,7 @@ fn the_database_of_another_program_is_named() {
 fn a_file_that_changes_is_refused() {
     let (mut bytes, file) = (small_file(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, &bytes).unwrap();
-    let mut database = Database::open(file.as_file(), bytes.len() as u64).unwrap();
+    let mut database = EtcdDatabase::open(file.as_file(), bytes.len() as u64).unwrap();
     database.check_unchanged().unwrap();
     bytes[64] += 2;
     seal_meta(&mut bytes);

@@ -3,7 +3,8 @@
 use prost::Message;
 use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
 use raftkv_api::{KeyRange, RecordParts};
-use raftkv_bbolt::schema::{KeyValue, Role, User};
+use raftkv_bbolt::schema::mvccpb::KeyValue;
+use raftkv_bbolt::schema::{Role, User};
 use raftkv_bbolt::{SnapshotSource, SnapshotWriter};
 use raftkv_kv::StoreBuilder;
 
@@ -173,8 +174,11 @@ fn each_expiring_key_gets_a_lease_that_is_not_shorter() {
     let etcd = buckets_of(&sample(AccessMode::Off));
     let lease_of = |key: u8| {
         let mut versions = etcd.buckets["key"].values().map(|value| KeyValue::decode(&value[..]).unwrap());
-        let id = versions.find(|version| version.key == [key]).unwrap().lease()?;
-        let lease = Lease::decode(&etcd.buckets["lease"][&id.0.to_be_bytes()[..]][..]).unwrap();
+        let id = versions.find(|version| version.key[..] == [key]).unwrap().lease;
+        if id == 0 {
+            return None;
+        }
+        let lease = Lease::decode(&etcd.buckets["lease"][&id.to_be_bytes()[..]][..]).unwrap();
         assert_eq!(lease.remaining_s, 0, "etcd would renew the lease only by this time");
         Some((lease.id, lease.ttl_s))
     };
@@ -195,7 +199,7 @@ fn no_user_gets_a_key_beyond_its_home_or_its_rules() {
         let rules = Role::decode(&etcd.buckets["authRoles"][role][..]).unwrap().permissions;
         let texts = rules
             .iter()
-            .map(|rule| format!("{} {}..{}", rule.kind, rule.key.escape_ascii(), rule.range_end.escape_ascii()));
+            .map(|rule| format!("{} {}..{}", rule.perm_type, rule.key.escape_ascii(), rule.range_end.escape_ascii()));
         format!("{}: {}", role.escape_ascii(), Vec::from_iter(texts).join(", "))
     };
     assert_eq!(rules("ada"), "home-ada: 1 ada/..ada/m, 0 ada/..ada0");

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use raftkv_api::access::{AccessMode, Need, Permission, Privilege, Right};
-use raftkv_bbolt::schema::{KeyPermission, Role, User};
+use raftkv_bbolt::schema::{Role, User, authpb};
 
 use super::*;
 
@@ -17,7 +17,11 @@ fn add_user(etcd: &mut Etcd, name: &str, hash: &str, roles: &[&str]) {
 }
 
 fn add_role(etcd: &mut Etcd, name: &str, rules: &[(i32, &str, &str)]) {
-    let rule = |&(kind, key, end): &(i32, &str, &str)| KeyPermission { kind, key: key.into(), range_end: end.into() };
+    let rule = |&(perm_type, key, end): &(i32, &str, &str)| authpb::Permission {
+        perm_type,
+        key: key.to_string().into(),
+        range_end: end.to_string().into(),
+    };
     let role = Role { name: name.into(), permissions: rules.iter().map(rule).collect() };
     etcd.set("authRoles", name.as_bytes(), &role.encode_to_vec());
 }

@@ -1,4 +1,7 @@
-//! Writes small databases as etcd and bbolt do. It shares no code with the reader. The fuzz tests include this file, too.
+//! Writes small databases as etcd and bbolt do. The fuzz tests include this file, too.
+//!
+//! This writer repeats the format on purpose, and uses nothing of the crate `bbolt`. Otherwise, a wrong constant or field number
+//! there would change both sides of a test, and the test would still pass.
 
 use std::collections::BTreeMap;
 

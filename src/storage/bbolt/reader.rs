@@ -1,39 +1,32 @@
 //! Reads the buckets of a bbolt database, the storage engine of etcd. Never writes, and trusts no number of the file.
 //!
-//! [`raftkv_bbolt::page`] has the format.
+//! `page` has the format.
 //!
 //! Only pages 0 and 1 have a checksum. So this code finds a damaged structure, but not a damaged byte within a value.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::ops::RangeInclusive;
 
-use raftkv_bbolt::page::{BRANCH, BUCKET_FLAG, ELEMENT_BYTES, HEAD_BYTES, LEAF, MAGIC, VERSION, fnv1a};
 use raftkv_disk::ImageError;
 
-use super::damaged;
+use crate::page::{
+    BRANCH, BUCKET_BYTES, BUCKET_FLAG, ELEMENT_BYTES, HEAD_BYTES, LEAF, META_BYTES, Meta, le_u32, le_u64,
+};
 
-const BUCKET_BYTES: u64 = 16;
-const META_BYTES: u64 = 80;
-const META_CHECKSUM: usize = 72;
-
-/// bbolt uses the page size of the machine.
-const PAGE_BYTES: RangeInclusive<u64> = 512..=1024 * 1024;
 /// Most levels of a tree. A tree of a terabyte has 6 levels. A deeper tree counts as damaged.
-pub(super) const DEPTH_MAX: usize = 16;
+pub const DEPTH_MAX: usize = 16;
 /// Longest key or value of a bucket. etcd advises against requests above 10 MiB. A longer one is refused.
 const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The minimum size of a read. Most leaves then need a single read.
 const WINDOW_BYTES: u64 = 4096;
 /// A leaf up to this size is read at once, which spares two reads for each of its values.
 const WHOLE_LEAF_BYTES_MAX: u64 = 256 * 1024;
-
-pub(super) fn has_magic(beginning: &[u8]) -> bool {
-    beginning.get(16..20) == Some(&MAGIC.to_le_bytes()[..])
-}
+/// Most bytes of a bucket that is read into memory. A larger bucket is refused.
+const WHOLE_BUCKET_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A range of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Extent {
+pub struct Extent {
     pub at: u64,
     pub bytes: u64,
 }
@@ -45,56 +38,51 @@ impl Extent {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Bucket {
+pub enum Bucket {
     Paged { root: u64 },
     Inline(Extent),
 }
 
-/// A key of a bucket, and the place of its value.
-pub(super) struct Pair {
+/// A key of a bucket, and the location of its value.
+pub struct Pair {
     pub key: Vec<u8>,
     pub value: Extent,
     is_bucket: bool,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Meta {
-    page_bytes: u64,
-    root: u64,
-    pages: u64,
-    transaction: u64,
-}
-
-pub(super) struct Database<F> {
+/// A database of etcd that is open for reading.
+pub struct EtcdDatabase<F> {
     file: F,
     file_bytes: u64,
     meta: Meta,
     /// Begins with the bytes of the last read. It never shrinks, because growing it fills it with zeros.
     buffer: Vec<u8>,
-    /// The place of those bytes.
+    /// The location of those bytes in the file.
     window: Extent,
 }
 
-impl<F: Read + Seek> Database<F> {
+impl<F: Read + Seek> EtcdDatabase<F> {
     /// The database takes the first `file_bytes` of `file`.
-    pub fn open(file: F, file_bytes: u64) -> Result<Database<F>, ImageError> {
+    pub fn open(file: F, file_bytes: u64) -> Result<EtcdDatabase<F>, ImageError> {
         let (meta, window) = Default::default();
-        let mut database = Database { file, file_bytes, meta, buffer: Vec::new(), window };
+        let mut database = EtcdDatabase { file, file_bytes, meta, buffer: Vec::new(), window };
         database.meta = database.newest_meta()?;
         let Meta { page_bytes, pages, .. } = database.meta;
         if pages > file_bytes / page_bytes {
-            return Err(damaged(
+            return Err(ImageError::damaged(
                 file_bytes,
                 format!("it ends early: it must have {pages} pages of {page_bytes} bytes"),
             ));
         }
         if !file_bytes.is_multiple_of(page_bytes) {
             let end = file_bytes - file_bytes % page_bytes;
-            return Err(damaged(end, "it ends with neither a whole page nor a whole SHA-256"));
+            return Err(ImageError::damaged(end, "it ends with neither a whole page nor a whole SHA-256"));
         }
         Ok(database)
     }
 
+    /// Fails if etcd has committed a transaction since [`EtcdDatabase::open`].
+    ///
     /// A running etcd reuses pages, so a reader of its file can get a mix of several states.
     pub fn check_unchanged(&mut self) -> Result<(), ImageError> {
         self.window = Extent::default();
@@ -109,32 +97,19 @@ impl<F: Read + Seek> Database<F> {
         let first = self.read_meta(0)?;
         let second = self.read_meta(first.page_bytes)?;
         if second.page_bytes != first.page_bytes {
-            return Err(damaged(first.page_bytes, "its two meta pages name different page sizes"));
+            return Err(ImageError::damaged(first.page_bytes, "its two meta pages name different page sizes"));
         }
         Ok(if second.transaction > first.transaction { second } else { first })
     }
 
     fn read_meta(&mut self, at: u64) -> Result<Meta, ImageError> {
-        let page = self.read(Extent { at, bytes: META_BYTES })?;
-        if !has_magic(page) || le_u64(page, META_CHECKSUM) != fnv1a(&page[HEAD_BYTES as usize..META_CHECKSUM]) {
-            return Err(damaged(at, "a meta page fails its checksum"));
-        }
-        let version = le_u32(page, 20);
-        if version != VERSION {
-            let what = format!("it is a bbolt database of version {version}, and this program knows {VERSION}");
-            return Err(ImageError::Unsuitable(what));
-        }
-        let page_bytes = u64::from(le_u32(page, 24));
-        if !PAGE_BYTES.contains(&page_bytes) || !page_bytes.is_power_of_two() {
-            return Err(damaged(at, format!("a page size of {page_bytes} bytes is impossible")));
-        }
-        Ok(Meta { page_bytes, root: le_u64(page, 32), pages: le_u64(page, 56), transaction: le_u64(page, 64) })
+        Meta::decode(self.read(Extent { at, bytes: META_BYTES })?, at)
     }
 
     pub fn read(&mut self, extent: Extent) -> Result<&[u8], ImageError> {
         let Extent { at, bytes } = extent;
         if extent.end() > self.file_bytes {
-            return Err(damaged(self.file_bytes, "it ends early"));
+            return Err(ImageError::damaged(self.file_bytes, "it ends early"));
         }
         if bytes > READ_BYTES_MAX {
             return Err(ImageError::Unsuitable(format!(
@@ -165,7 +140,7 @@ impl<F: Read + Seek> Database<F> {
         let root = Bucket::Paged { root: self.meta.root };
         let Some(Pair { value, is_bucket, .. }) = self.find(root, name)? else { return Ok(None) };
         if !is_bucket || value.bytes < BUCKET_BYTES {
-            return Err(damaged(value.at, format!("the entry of the bucket {name:?} describes no bucket")));
+            return Err(ImageError::damaged(value.at, format!("the entry of the bucket {name:?} describes no bucket")));
         }
         Ok(Some(match le_u64(self.read(Extent { at: value.at, bytes: BUCKET_BYTES })?, 0) {
             0 => Bucket::Inline(Extent { at: value.at + BUCKET_BYTES, bytes: value.bytes - BUCKET_BYTES }),
@@ -185,6 +160,23 @@ impl<F: Read + Seek> Database<F> {
         Ok(found)
     }
 
+    /// Returns all keys and values of a small bucket. A missing bucket has no keys.
+    pub fn read_bucket(&mut self, name: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, ImageError> {
+        let mut pairs = BTreeMap::new();
+        let Some(bucket) = self.bucket(name)? else { return Ok(pairs) };
+        let mut cursor = self.cursor(bucket)?;
+        let mut bytes = 0;
+        while let Some(pair) = cursor.next(self)? {
+            bytes += pair.key.len() as u64 + pair.value.bytes;
+            if bytes > WHOLE_BUCKET_BYTES_MAX {
+                let what = format!("its bucket {name} has more than {WHOLE_BUCKET_BYTES_MAX} bytes");
+                return Err(ImageError::Unsuitable(what));
+            }
+            pairs.insert(pair.key, self.read(pair.value)?.to_vec());
+        }
+        Ok(pairs)
+    }
+
     pub fn cursor(&mut self, bucket: Bucket) -> Result<Cursor, ImageError> {
         let root = match bucket {
             Bucket::Paged { root } => self.page(root, 0)?,
@@ -197,16 +189,22 @@ impl<F: Read + Seek> Database<F> {
     fn page(&mut self, id: u64, named_at: u64) -> Result<Node, ImageError> {
         let Meta { page_bytes, pages, .. } = self.meta;
         if !(2..pages).contains(&id) {
-            return Err(damaged(named_at, format!("a tree refers to page {id}, but the database has {pages} pages")));
+            return Err(ImageError::damaged(
+                named_at,
+                format!("a tree refers to page {id}, but the database has {pages} pages"),
+            ));
         }
         let at = id * page_bytes;
         let head = self.read(Extent { at, bytes: HEAD_BYTES })?;
         let (own_id, overflow) = (le_u64(head, 0), u64::from(le_u32(head, 12)));
         if own_id != id {
-            return Err(damaged(at, format!("page {id} has the id {own_id}")));
+            return Err(ImageError::damaged(at, format!("page {id} has the id {own_id}")));
         }
         if overflow >= pages - id {
-            return Err(damaged(at, format!("page {id} continues over {overflow} pages, beyond the last page")));
+            return Err(ImageError::damaged(
+                at,
+                format!("page {id} continues over {overflow} pages, beyond the last page"),
+            ));
         }
         self.node(Extent { at, bytes: (1 + overflow) * page_bytes })
     }
@@ -215,11 +213,17 @@ impl<F: Read + Seek> Database<F> {
         let head = self.read(Extent { at: extent.at, bytes: HEAD_BYTES })?;
         let [kind, count] = [8, 10].map(|at| u16::from_le_bytes([head[at], head[at + 1]]));
         if kind != BRANCH && kind != LEAF {
-            return Err(damaged(extent.at, format!("a page of kind {kind} is neither a branch nor a leaf")));
+            return Err(ImageError::damaged(
+                extent.at,
+                format!("a page of kind {kind} is neither a branch nor a leaf"),
+            ));
         }
         let table = Extent { at: extent.at + HEAD_BYTES, bytes: u64::from(count) * ELEMENT_BYTES };
         if table.end() > extent.end() || (kind == BRANCH && count == 0) {
-            return Err(damaged(extent.at, format!("a page of {} bytes can't have {count} elements", extent.bytes)));
+            return Err(ImageError::damaged(
+                extent.at,
+                format!("a page of {} bytes can't have {count} elements", extent.bytes),
+            ));
         }
         if kind == LEAF && extent.bytes <= WHOLE_LEAF_BYTES_MAX {
             self.read(extent)?;
@@ -257,7 +261,7 @@ impl Node {
         let value = Extent { at: key.end(), bytes: value_bytes };
         if key.at < self.data_at || value.end() > self.extent.end() {
             let what = format!("a key of {key_bytes} bytes and a value of {value_bytes} bytes don't fit their page");
-            return Err(damaged(at, what));
+            return Err(ImageError::damaged(at, what));
         }
         self.data_at = value.end();
         Ok(Some(Element::Pair { key, value, is_bucket: le_u32(element, 0) & BUCKET_FLAG != 0 }))
@@ -265,7 +269,7 @@ impl Node {
 }
 
 /// Visits the keys of a bucket in ascending order. Its work is bounded by the size of the file.
-pub(super) struct Cursor {
+pub struct Cursor {
     /// The pages from the root to the current one.
     path: Vec<Node>,
     last_key: Vec<u8>,
@@ -273,15 +277,15 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub fn next(&mut self, database: &mut Database<impl Read + Seek>) -> Result<Option<Pair>, ImageError> {
+    pub fn next(&mut self, database: &mut EtcdDatabase<impl Read + Seek>) -> Result<Option<Pair>, ImageError> {
         while let Some(node) = self.path.last_mut() {
             match node.next()? {
                 None => drop(self.path.pop()),
                 Some(Element::Child { id, named_at }) => self.descend(database, id, named_at)?,
-                Some(Element::Pair { key: place, value, is_bucket }) => {
-                    let key = database.read(place)?.to_vec();
+                Some(Element::Pair { key: key_extent, value, is_bucket }) => {
+                    let key = database.read(key_extent)?.to_vec();
                     if key <= self.last_key {
-                        return Err(damaged(place.at, "the keys of a bucket are out of order"));
+                        return Err(ImageError::damaged(key_extent.at, "the keys of a bucket are out of order"));
                     }
                     self.last_key.clone_from(&key);
                     return Ok(Some(Pair { key, value, is_bucket }));
@@ -296,27 +300,24 @@ impl Cursor {
         self.visited_bytes
     }
 
-    fn descend(&mut self, database: &mut Database<impl Read + Seek>, id: u64, named_at: u64) -> Result<(), ImageError> {
+    fn descend(
+        &mut self,
+        database: &mut EtcdDatabase<impl Read + Seek>,
+        id: u64,
+        named_at: u64,
+    ) -> Result<(), ImageError> {
         let child = database.page(id, named_at)?;
         if self.path.iter().any(|node| node.extent.at == child.extent.at) {
-            return Err(damaged(named_at, format!("the pages of a tree form a cycle through page {id}")));
+            return Err(ImageError::damaged(named_at, format!("the pages of a tree form a cycle through page {id}")));
         }
         if self.path.len() == DEPTH_MAX {
-            return Err(damaged(named_at, format!("a tree has more than {DEPTH_MAX} levels")));
+            return Err(ImageError::damaged(named_at, format!("a tree has more than {DEPTH_MAX} levels")));
         }
         self.visited_bytes += child.extent.bytes;
         if self.visited_bytes > database.file_bytes {
-            return Err(damaged(named_at, "a tree uses some pages several times"));
+            return Err(ImageError::damaged(named_at, "a tree uses some pages several times"));
         }
         self.path.push(child);
         Ok(())
     }
-}
-
-fn le_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has read the whole structure"))
-}
-
-fn le_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has read the whole structure"))
 }
