@@ -106,7 +106,7 @@ pub use data_dir::{DataDir, Wanted, random_u128};
 pub use disk::{Disk, DiskFile, is_full, may_lose_names, may_write_again};
 pub use error::{Damage, OpenError, WalError};
 pub use etcd_directory::{
-    LOG_FENCE, Layout, TakeoverDirectory, fence_log, is_fenced_against_etcd, node_folder, relocate,
+    LOG_FENCE, Layout, TakeoverDirectory, fence_log, is_etcd_log_file, is_fenced_against_etcd, node_folder, relocate,
 };
 pub use identity::Identity;
 pub use image::{ImageChunks, ImageError, ImageHead, ImageKind, packed_with, records_of_chunk};

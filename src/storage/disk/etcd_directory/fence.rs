@@ -34,6 +34,11 @@ pub fn fence_log(folder: &Path) -> Result<(), OpenError> {
     fence_with_folder(&folder.join(LOG_FENCE))
 }
 
+/// Whether `path` names a file of etcd's log. The fence has the same extension, but holds no entries.
+pub fn is_etcd_log_file(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE)
+}
+
 pub(super) fn is_log_fenced(folder: &Path) -> bool {
     has(folder, LOG_FENCE)
 }
@@ -77,8 +82,7 @@ pub(super) fn fence_database(member: &Path) -> Result<(), OpenError> {
 /// Whether `member` holds etcd's database or log, and not only fences.
 pub(super) fn has_etcd_files(member: &Path) -> bool {
     let mut log_files = fs::read_dir(member.join(ETCD_LOG)).into_iter().flatten().flatten().map(|entry| entry.path());
-    has_database(&member.join(ETCD_SNAP))
-        || log_files.any(|path| path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE))
+    has_database(&member.join(ETCD_SNAP)) || log_files.any(|path| is_etcd_log_file(&path))
 }
 
 /// A file that begins with `raftkv` is no database. An operator may create it for an installer that needs the name, such as k0s.

@@ -33,7 +33,7 @@ mod tests;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-pub use fence::{LOG_FENCE, fence_log};
+pub use fence::{LOG_FENCE, fence_log, is_etcd_log_file};
 pub(crate) use flat::is_fenced as has_flat_fence;
 use raftkv_base::guard::{Guard, holds};
 pub use relocation::relocate;

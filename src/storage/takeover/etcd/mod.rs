@@ -35,7 +35,7 @@ use database::DatabaseFacts;
 pub(crate) use outdated_log::fence_outdated_log;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_bbolt::EtcdDatabase;
-use raftkv_disk::{LOG_FENCE, TakeoverDirectory};
+use raftkv_disk::{TakeoverDirectory, is_etcd_log_file};
 use raftkv_kv::Store;
 use records::{FileEnd, read_records};
 use replay::LogReplay;
@@ -231,7 +231,7 @@ fn current_log_paths(directory: &TakeoverDirectory) -> Result<Vec<PathBuf>, Take
     }
     for entry in if_present(wal_dir, fs::read_dir(wal_dir))?.into_iter().flatten() {
         let path = entry.map_err(|error| TakeoverError::file(wal_dir, error))?.path();
-        if path.extension().is_some_and(|ending| ending == "wal") && !path.ends_with(LOG_FENCE) {
+        if is_etcd_log_file(&path) {
             paths.push(path);
         }
     }
