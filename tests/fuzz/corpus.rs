@@ -220,13 +220,13 @@ pub fn etcd_snapshot(random: &mut Random) -> Vec<u8> {
 
 /// A mark in its text format, without a checksum. The target adds the checksum.
 pub fn suspect_mark(random: &mut Random) -> Vec<u8> {
-    let place = |random: &mut Random| {
+    let range = |random: &mut Random| {
         let (segment, block, blocks) = (1 + random.below(4), random.below(5), random.below(4));
         format!("damage: wal/{segment:016x}.seg {} {}\n", block * 4096, blocks * 4096)
     };
-    let places: String = (0..random.below(4)).map(|_| place(random)).collect();
+    let ranges: String = (0..random.below(4)).map(|_| range(random)).collect();
     let more = if testing::flag(random) { "yes" } else { "no" };
-    let text = format!("\x01raftkv suspect\nsince: {}\nend: certain\n{places}more: {more}\n", random.below(9));
+    let text = format!("\x01raftkv suspect\nsince: {}\nend: certain\n{ranges}more: {more}\n", random.below(9));
     text.into()
 }
 
@@ -246,13 +246,13 @@ pub fn term_slots(random: &mut Random) -> Vec<u8> {
     [&[random.next() as u8 | 3][..], &slots.concat()].concat()
 }
 
-/// A position with an important field: of a header, a stamp or a record in one of the first sectors.
-fn telling_place(random: &mut Random) -> u16 {
+/// A position with an important field: of a header, a sector's trailer or a log record in one of the first sectors.
+fn important_offset(random: &mut Random) -> u16 {
     const IN_SECTOR: [u64; 16] = [0, 4, 8, 12, 16, 20, 24, 28, 32, 48, 52, 56, 60, 64, 492, 494];
-    const IN_STAMP: [u64; 4] = [496, 500, 504, 511];
+    const IN_TRAILER: [u64; 4] = [496, 500, 504, 511];
     let sector = random.below(4) * 4096 + [0, 0, 512, 1024, 3584][random.below(5) as usize];
     let within = match random.below(4) {
-        0 => IN_STAMP[random.below(4) as usize],
+        0 => IN_TRAILER[random.below(4) as usize],
         1 => random.below(512),
         _ => IN_SECTOR[random.below(16) as usize],
     };
@@ -267,9 +267,9 @@ pub fn edits(random: &mut Random) -> Vec<u8> {
         // Edits that change a file's length or name usually make recovery refuse the log. So they are rare.
         let kinds = if random.below(4) == 0 { 8 } else { 7 };
         edit[0] = random.below(kinds) as u8;
-        edit[2..4].copy_from_slice(&telling_place(random).to_be_bytes());
+        edit[2..4].copy_from_slice(&important_offset(random).to_be_bytes());
         if edit[0] < 5 {
-            edit[6..8].copy_from_slice(&telling_place(random).to_be_bytes());
+            edit[6..8].copy_from_slice(&important_offset(random).to_be_bytes());
         }
         program.extend_from_slice(&edit);
     }

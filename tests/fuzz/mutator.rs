@@ -14,7 +14,7 @@ pub enum Shape {
     ProtobufRest,
 }
 
-/// Damages `bytes` in up to four places. Sometimes replaces them by random bytes, or by `other`, a valid input of this
+/// Damages `bytes` at up to four offsets. Sometimes replaces them by random bytes, or by `other`, a valid input of this
 /// or another target.
 pub fn mutate(random: &mut Random, shape: Shape, bytes: &mut Vec<u8>, other: &[u8]) {
     match random.below(32) {

@@ -291,7 +291,7 @@ impl<W: Write> Read for CheckedCopy<'_, W> {
     }
 }
 
-/// Compares the file on the disk with what was written. Removes it if it differs, because it would take the place of an
+/// Compares the file on the disk with what was written. Removes it if it differs, because it would replace an
 /// older and intact backup.
 fn read_back(path: &Path, written: u32, cancellation: &Cancellation) -> Result<Fingerprint, BackupError> {
     let fingerprint = Fingerprint::of(path)?;

@@ -68,7 +68,7 @@ pub enum ReadError {
          snapshot of etcd"
     )]
     NoBase { name: String },
-    /// The first base of a chain is missing, or is still being written.
+    /// The first base of a backup chain is missing, or is still being written.
     #[error("{name}: no base comes before these changes, so they can't be restored")]
     ChainWithoutBase { name: String },
     #[error("{name}: its state differs from the changes before it")]

@@ -43,7 +43,7 @@ pub fn parts(name: &str) -> Option<(&str, &str, u64)> {
 /// The backups of the series that are no longer wanted. Never returns `new`.
 ///
 /// The revision counts before the time, because it never falls. A clock that was ahead for a day has given late times to some
-/// backups. They must not take the places of newer ones.
+/// backups. They must not push out newer backups.
 pub fn outdated(names: Vec<String>, series: &str, new: &str, keep: usize) -> Vec<String> {
     let age = |name: &str| {
         parts(name).filter(|(of, ..)| *of == series).map(|(_, time, revision)| (revision, time.to_string()))

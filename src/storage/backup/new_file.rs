@@ -93,7 +93,7 @@ impl NewFile {
             return refused(ErrorKind::InvalidInput, "this is not the name of a file");
         };
         let mut start = name.as_bytes()[..name.len().min(NAME_BYTES_MAX)].to_vec();
-        // Before the new file needs the room. A folder that can't be listed may still take the file.
+        // Before the new file needs the space. A folder that can't be listed may still take the file.
         let _ = remove_abandoned(folder_of(&path), |name| name == String::from_utf8_lossy(&start));
         start.push(b'.');
         let temporary = tempfile::Builder::new()

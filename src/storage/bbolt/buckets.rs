@@ -189,11 +189,11 @@ impl<S: SnapshotSource> BucketPass<S> {
     fn next_items(&mut self, input: &mut BucketInput<S>, values: u64) -> io::Result<()> {
         let mut value = Vec::new();
         input.source.items(&mut self.items, |item| {
-            let has_room = value.len() < ITEMS_BYTES;
-            if has_room {
+            let has_capacity = value.len() < ITEMS_BYTES;
+            if has_capacity {
                 value.sized(item);
             }
-            has_room
+            has_capacity
         })?;
         if value.is_empty() {
             self.add(SEAL_KEY.as_bytes(), &self.seal.hash());

@@ -13,7 +13,7 @@
 //! `disk/image` describes the image, and `kv/auxiliary.rs` describes the items.
 //!
 //! etcd keeps an unknown bucket for ever, and copies it into its own snapshots. The bucket is then *stale*: it could bring back a
-//! removed user or an ended lease. So a reader ignores the bucket if any of these signs shows that etcd has run:
+//! removed user or a revoked lease. So a reader ignores the bucket if any of these signs shows that etcd has run:
 //!
 //! - The bucket `cluster` has a version. etcd sets it soon after its first election.
 //! - The seal does not match, so a lease, a user or a role has changed.

@@ -1,10 +1,10 @@
-//! Translates leases and the lifetimes of keys into etcd's leases. No key expires early, and no expiring key becomes permanent.
+//! Translates leases and the TTLs of keys into etcd's leases. No key expires early, and no expiring key becomes permanent.
 //!
 //! | in raftkv | in etcd |
 //! |---|---|
 //! | a live lease | the same id and TTL |
 //! | a key with its own TTL | a *substitute*: a new lease for all keys with about the same remaining time |
-//! | a key of a lease that is over | the shortest substitute, so that no keep-alive can revive the lease |
+//! | a key of an expired lease | the shortest substitute, so that no keep-alive can revive the lease |
 //!
 //! No lease gets a remaining time. Without checkpoints, etcd would renew the lease only by that time at each keep-alive.
 
@@ -25,7 +25,7 @@ const TTL_BITS: u32 = 10;
 
 pub struct EtcdLeases {
     cluster_time_ms: u64,
-    /// The TTL of each lease, also of the substitutes. `None`: the lease is over.
+    /// The TTL of each lease, also of the substitutes. `None`: the lease has expired.
     ttls_s: BTreeMap<LeaseId, Option<u32>>,
     /// The substitute for each TTL.
     substitutes: BTreeMap<u32, LeaseId>,

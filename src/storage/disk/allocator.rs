@@ -23,8 +23,8 @@
 //! the free space are its reserve. It keeps two if it has a spare, if the disk is getting full, or after the wal has waited. A quota
 //! does not show in the free space, and can leave deletes only half a segment.
 //!
-//! A start needs no room, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
-//! leave some room for it.
+//! A start needs no space, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
+//! leave some space for it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,11 +34,11 @@ use raftkv_base::Space;
 
 use super::disk::{Disk, is_full};
 use super::prepare::{
-    PreparedSegment, SegmentJob, SegmentPreparation, TakenOver, check_room, prepare_at_once, remove_prepared,
+    PreparedSegment, SegmentJob, SegmentPreparation, TakenOver, check_space, prepare_at_once, remove_prepared,
     reuse_at_once,
 };
 use super::reuse::SpareSegments;
-use super::sector::SectorPlace;
+use super::sector::SectorLocation;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::limits::SEGMENTS_READY;
 
@@ -58,10 +58,10 @@ pub(super) struct SegmentAllocator {
     ready: VecDeque<Segment>,
     /// The preparation of the job that prepares the next segment.
     preparation: Option<Arc<SegmentPreparation>>,
-    /// Some entries do not fit, and wait for room.
+    /// Some entries do not fit, and wait for space.
     is_waiting: bool,
     spares: Arc<SpareSegments>,
-    /// How many segments should be ready while the disk has room.
+    /// How many segments should be ready while the disk has space.
     ready_wanted: usize,
     /// The segment that was active when the wal last waited for the next one.
     waited_in: Option<u64>,
@@ -80,7 +80,7 @@ impl SegmentAllocator {
     ) -> SegmentAllocator {
         // If the disk is full at start, the node must know it before the background thread has tried to prepare a
         // segment.
-        let is_full = check_room(&*disk, segment_bytes).is_err();
+        let is_full = check_space(&*disk, segment_bytes).is_err();
         let preparation = is_full.then(|| Arc::new(SegmentPreparation::placeholder()));
         SegmentAllocator {
             disk,
@@ -99,18 +99,18 @@ impl SegmentAllocator {
 
     // ---- space for batches -----------------------------------------------------------------------------------
 
-    /// Returns the segment and the place for a batch of `extent` bytes. If the active segment is too short, the next
+    /// Returns the segment and the location for a batch of `extent` bytes. If the active segment is too short, the next
     /// one becomes active. This needs no fsync, because both segments are durable.
     ///
-    /// The place stays free until [`SegmentAllocator::advance`]. So a refused write can be repeated at the same place.
-    pub fn allocate(&mut self, extent: u64) -> io::Result<(&Segment, SectorPlace)> {
+    /// The location stays free until [`SegmentAllocator::advance`]. So a refused write can be repeated at the same location.
+    pub fn allocate(&mut self, extent: u64) -> io::Result<(&Segment, SectorLocation)> {
         if extent > self.active.bytes - self.offset {
             self.roll_over()?;
         }
-        Ok((&self.active, SectorPlace { segment: self.active.sequence, offset: self.offset }))
+        Ok((&self.active, SectorLocation { segment: self.active.sequence, offset: self.offset }))
     }
 
-    /// The batch at the allocated place is durable, and takes `extent` bytes.
+    /// The batch at the allocated location is durable, and takes `extent` bytes.
     pub fn advance(&mut self, extent: u64) {
         self.offset += extent;
     }
@@ -136,7 +136,7 @@ impl SegmentAllocator {
 
     /// Whether the active and the prepared segments hold batches of these extents, in this order.
     pub fn fits(&self, extents: impl Iterator<Item = u64>) -> bool {
-        let (mut left, mut ready) = (self.active_room_bytes(), self.ready.iter());
+        let (mut left, mut ready) = (self.active_free_bytes(), self.ready.iter());
         for extent in extents {
             if extent > left {
                 let Some(segment) = ready.next() else { return false };
@@ -147,12 +147,12 @@ impl SegmentAllocator {
         true
     }
 
-    /// The room that the active segment has left.
-    pub fn active_room_bytes(&self) -> u64 {
+    /// The space that the active segment has left.
+    pub fn active_free_bytes(&self) -> u64 {
         self.active.bytes - self.offset
     }
 
-    /// `is_waiting`: some entries do not fit, and wait for room.
+    /// `is_waiting`: some entries do not fit, and wait for space.
     pub fn set_waiting(&mut self, is_waiting: bool) {
         self.is_waiting = is_waiting;
     }
@@ -206,7 +206,7 @@ impl SegmentAllocator {
             log::warn!("no segment was ready; segment {sequence:016x} was made from a spare while writes waited");
             return Ok(segment);
         }
-        check_room(&*self.disk, self.segment_bytes)?;
+        check_space(&*self.disk, self.segment_bytes)?;
         log::warn!("no segment was ready; segment {sequence:016x} is made while writes wait");
         prepare_at_once(&*self.disk, sequence, self.segment_bytes)
     }
@@ -225,7 +225,7 @@ impl SegmentAllocator {
 
     fn next_job(&mut self) -> Option<SegmentJob> {
         let on_its_way = self.preparation.as_ref().is_some_and(|preparation| !preparation.is_placeholder());
-        // While entries wait, one more segment shows that there is room again. `Wal::fitting` then prepares as many as
+        // While entries wait, one more segment shows that there is space again. `Wal::fitting` then prepares as many as
         // it needs.
         let enough = self.ready.len() >= SEGMENTS_READY && !(self.is_waiting && self.is_short());
         if on_its_way || enough {

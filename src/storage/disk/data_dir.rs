@@ -378,13 +378,13 @@ mod tests {
             kind: EntryKind::Commands,
             data: vec![index as u8; 3000].into(),
         };
-        for life in 0..3 {
+        for run in 0..3 {
             let data_dir = DataDir::open(&path, &wanted(1, "demo")).unwrap();
             assert!(data_dir.disk().free_bytes().unwrap() > 0);
             let mut opened = crate::Wal::open(data_dir.disk(), settings.clone(), None).unwrap();
-            assert_eq!(opened.recovered.log.last_index, LogIndex(life * 10));
+            assert_eq!(opened.recovered.log.last_index, LogIndex(run * 10));
             let hard_state = Some(HardState { term: Term(1), vote: NodeId::new(1) });
-            for index in life * 10 + 1..=life * 10 + 10 {
+            for index in run * 10 + 1..=run * 10 + 10 {
                 let entries = vec![entry(index)];
                 let persist = raftkv_raft::Persist {
                     seq: PersistSeq(index),
@@ -400,7 +400,7 @@ mod tests {
                 }
             }
             let read = opened.reader.read(LogIndex(1), LogIndex(u64::MAX), usize::MAX).unwrap();
-            assert_eq!(read, (1..=life * 10 + 10).map(entry).collect::<Vec<_>>());
+            assert_eq!(read, (1..=run * 10 + 10).map(entry).collect::<Vec<_>>());
         }
     }
 

@@ -20,13 +20,13 @@
 //! | file | content |
 //! |---|---|
 //! | `disk`, `real`, `memory` | the two traits, the operating system's files, and a disk that fails on demand |
-//! | `sector` | the 512-byte sector and its stamp: whole, never written, half written, or damaged |
-//! | `record` | the batch: records that one write and one fsync make durable, and a description of the batch before |
-//! | `salvage` | decodes a batch into its records, even if some of its sectors are lost |
+//! | `sector` | the 512-byte sector and its trailer: whole, never written, half written, or damaged |
+//! | `record` | the batch: log records that one write and one fsync make durable, and a description of the batch before |
+//! | `salvage` | decodes a batch into its log records, even if some of its sectors are lost |
 //! | `segment`, `window` | a file of batches, zeroed and made durable before its first use; and a way to read it |
-//! | `prepare/`, `allocator` | new segments, made ahead of need; the room for the next batch, and free space |
+//! | `prepare/`, `allocator` | new segments, made ahead of need; the location of the next batch, and the free space |
 //! | `reuse/` | dropped segments in place of zeroed ones, and how their old sectors count as never written |
-//! | `scan` | examines one place of a segment, and tells a torn write from damage |
+//! | `scan` | examines one location of a segment, and tells a torn write from damage |
 //! | `walk` | reads the log batch by batch, and identifies damaged batches |
 //! | `replay`, `map` | build the log from its batches, and know where entries lie and which are missing |
 //! | `slots` | term and vote |
@@ -37,7 +37,7 @@
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | the format of a backup |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
-//! | `etcd_directory/` | the files of a node that runs as etcd: their place in `member`, a takeover, and the fence against etcd |
+//! | `etcd_directory/` | the files of a node that runs as etcd: their location in `member`, a takeover, and the fence against etcd |
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
@@ -114,7 +114,7 @@ pub use inspect::{
     InspectedEntry, InspectedLog, InspectedSegment, Inspection, Scope, SegmentState, Segments, StoppedDir, inspect,
 };
 pub use last_backup::{read_last_backup, write_last_backup};
-pub use mark::{Mark, MarkedPlace};
+pub use mark::{Mark, MarkedRange};
 pub use memory::{Crash, DiskFault, DiskOperation, DiskRates, Fate, HeldSyncs, MemoryDisk};
 pub use new_directory::NewDirectory;
 pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};

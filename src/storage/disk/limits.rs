@@ -10,7 +10,7 @@ pub const WAL_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Longest segment that recovery accepts, in bytes. A header with a greater length is damaged.
 pub const SEGMENT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Number of segments prepared ahead of the current one: the next segment, and the reserve for a full disk (see
-/// `disk::Space`). A short log on a disk with much room prepares only the next segment.
+/// `disk::Space`). A short log on a disk with much free space prepares only the next segment.
 pub const SEGMENTS_READY: usize = 2;
 /// Free bytes that prepared segments leave on the file system for small files, such as the identity and the suspect
 /// mark. Below: the node prepares no segment, and uses up those that are ready.
@@ -19,10 +19,18 @@ pub const DISK_LOW_WATER_BYTES: u64 = 16 * 1024 * 1024;
 pub const FREED_STEP_BYTES: u64 = 1024 * 1024;
 /// Free bytes on the file system with which a node frees dropped files in steps, and reuses segments. Below: it removes them
 /// at once.
-pub const SLOW_FREEING_ROOM_BYTES_MIN: u64 = 1024 * 1024 * 1024;
-/// Most damaged places that the suspect mark lists. Reached: the mark says that there are more, and the next start
+pub const SLOW_FREEING_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
+
+/// The released name of [`SLOW_FREEING_SPACE_BYTES_MIN`].
+#[doc(hidden)]
+pub const SLOW_FREEING_ROOM_BYTES_MIN: u64 = SLOW_FREEING_SPACE_BYTES_MIN;
+/// Most damaged ranges that the suspect mark lists. Reached: the mark says that there are more, and the next start
 /// treats the whole log as damaged.
-pub const MARK_PLACES_MAX: usize = 256;
+pub const MARKED_RANGES_MAX: usize = 256;
+
+/// The released name of [`MARKED_RANGES_MAX`].
+#[doc(hidden)]
+pub const MARK_PLACES_MAX: usize = MARKED_RANGES_MAX;
 /// Longest suspect mark, in bytes. A longer file is damaged.
 pub const SUSPECT_BYTES_MAX: u64 = 32 * 1024;
 /// Size of the chunks of a snapshot, in bytes. The background thread writes or reads one chunk in a step. A larger

@@ -1,17 +1,17 @@
 //! Where entries lie: the terms of the log, and a sparse index into its segments. The wal adds each batch once it is
 //! durable. Readers on other threads share the map.
 //!
-//! The log on disk is a sequence of records in the order of writing. If the index of a record is not the next one, the
-//! record replaces all entries from its index on. A *point* stores the place of a batch and the lowest index in it. A
-//! new batch removes all points whose index is not below its own lowest index. So points ascend in place and in index.
+//! The log on disk is a sequence of log records in the order of writing. If the index of a record is not the next one, the
+//! record replaces all entries from its index on. A *point* stores the location of a batch and the lowest index in it. A
+//! new batch removes all points whose index is not below its own lowest index. So points ascend in location and in index.
 //!
 //! To find entry *x*, a reader begins at the last point whose index is at most *x*. The batch at this point replaced
 //! any older entry *x*, so the valid one can't lie before it. From there, the reader takes the entries with the right
 //! index and term. By Raft's log matching property, these two identify the content.
 //!
 //! The map also knows the damaged batches: what they held, and which records are lost. A batch that replaces lost
-//! records makes them *dead*: nobody needs their content any more. So the map learns from the wal's appends which
-//! entries are still missing, and needs no other notice.
+//! records makes them *dead*: nobody needs their content any more. So the wal's appends alone tell the map which
+//! entries are still missing.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,9 @@ use super::segment::FIRST_SEQUENCE;
 /// The distance between two points. Each point takes 40 bytes of memory.
 const POINT_BYTES: u64 = 256 * 1024;
 
-/// The place of a batch.
+/// The location of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BatchPlace {
+pub(super) struct BatchLocation {
     pub segment: u64,
     pub offset: u64,
     pub batch: u64,
@@ -38,7 +38,7 @@ pub(super) struct BatchPlace {
 /// A damaged batch.
 #[derive(Clone, Debug)]
 pub(super) struct DamagedBatch {
-    pub place: BatchPlace,
+    pub location: BatchLocation,
     pub written: BatchSummary,
     /// The batch before it, as described in this batch's header.
     pub previous: Option<BatchSummary>,
@@ -100,7 +100,7 @@ struct Beginning {
 
 #[derive(Clone, Copy, Debug)]
 struct Point {
-    place: BatchPlace,
+    location: BatchLocation,
     lowest: LogIndex,
 }
 
@@ -117,7 +117,7 @@ pub(super) struct LogMap {
     /// The last entry after `tail`.
     end: EntryId,
     /// The last batch.
-    tail: Option<(BatchPlace, BatchSummary)>,
+    tail: Option<(BatchLocation, BatchSummary)>,
     bytes_since_point: u64,
     bytes_written: u64,
     /// By batch number.
@@ -127,9 +127,9 @@ pub(super) struct LogMap {
 
 /// Everything that a reader needs to fetch entries without a lock on the map.
 pub(super) struct ReadPlan {
-    pub start: BatchPlace,
+    pub start: BatchLocation,
     /// The last durable batch. A reader must not look at anything after it.
-    pub tail: BatchPlace,
+    pub tail: BatchLocation,
     pub lo: LogIndex,
     pub hi: LogIndex,
     term_runs: Vec<(LogIndex, Term)>,
@@ -218,7 +218,7 @@ impl LogMap {
         (self.start().index..=self.last).contains(&id.index) && self.term(id.index) == id.term
     }
 
-    pub fn tail(&self) -> Option<(BatchPlace, BatchSummary)> {
+    pub fn tail(&self) -> Option<(BatchLocation, BatchSummary)> {
         self.tail
     }
 
@@ -270,37 +270,37 @@ impl LogMap {
         self.damaged.values().any(|batch| batch.written.run.term == run.term && lost(batch))
     }
 
-    /// Sets the place of the run that was added last.
-    pub fn place(&mut self, place: BatchPlace, written: BatchSummary) {
+    /// Sets the location of the run that was added last.
+    pub fn locate(&mut self, location: BatchLocation, written: BatchSummary) {
         let lowest = written.run.first;
         let kept = self.points.partition_point(|point| point.lowest < lowest);
         let replaces = kept < self.points.len();
         self.points.truncate(kept);
-        let new_segment = self.extend(&place, written, place.batch);
+        let new_segment = self.extend(&location, written, location.batch);
         self.end = EntryId { index: written.run.last(), term: written.run.term };
-        self.bytes_since_point += place.extent;
+        self.bytes_since_point += location.extent;
         if replaces || new_segment || self.points.is_empty() || self.bytes_since_point >= POINT_BYTES {
-            self.points.push(Point { place, lowest });
+            self.points.push(Point { location, lowest });
             self.bytes_since_point = 0;
         }
     }
 
     /// Adds a batch of an old log, which a snapshot has replaced.
-    pub fn pass(&mut self, place: BatchPlace, written: BatchSummary) {
-        self.extend(&place, written, self.origin.counted_from);
+    pub fn pass(&mut self, location: BatchLocation, written: BatchSummary) {
+        self.extend(&location, written, self.origin.counted_from);
     }
 
     /// Takes note of the next batch on disk. Returns whether it begins a segment.
-    fn extend(&mut self, place: &BatchPlace, written: BatchSummary, counted_from: u64) -> bool {
-        let new_segment = self.tail.is_none_or(|(tail, _)| tail.segment != place.segment);
+    fn extend(&mut self, location: &BatchLocation, written: BatchSummary, counted_from: u64) -> bool {
+        let new_segment = self.tail.is_none_or(|(tail, _)| tail.segment != location.segment);
         if new_segment {
             let previous = self.tail.map_or(self.origin.previous, |(_, tail)| Some(tail));
-            let (segment, batch, entry) = (place.segment, place.batch, self.end);
+            let (segment, batch, entry) = (location.segment, location.batch, self.end);
             let origin = LogOrigin { segment, batch, previous, entry, counted_from };
             self.beginnings.push(Beginning { origin, bytes_before: self.bytes_written });
         }
-        self.bytes_written += place.extent;
-        self.tail = Some((*place, written));
+        self.bytes_written += location.extent;
+        self.tail = Some((*location, written));
         new_segment
     }
 
@@ -317,7 +317,7 @@ impl LogMap {
         let runs = self.term_runs.partition_point(|(first, _)| *first <= lo).saturating_sub(1);
         let term_runs = self.term_runs[runs..].iter().take_while(|(first, _)| *first <= hi).copied().collect();
         let (tail, _) = self.tail?;
-        let start = self.points[point].place;
+        let start = self.points[point].location;
         let damaged = self.damaged.range(start.batch..).map(|(number, batch)| (*number, batch.clone())).collect();
         Some(ReadPlan { start, tail, lo, hi, term_runs, damaged })
     }
@@ -328,11 +328,11 @@ impl LogMap {
     pub fn origin_after(&self, index: LogIndex) -> LogOrigin {
         let found = self.points.iter().rfind(|point| point.lowest <= index.next());
         let is_before =
-            |beginning: &&Beginning| found.is_some_and(|point| beginning.origin.segment <= point.place.segment);
+            |beginning: &&Beginning| found.is_some_and(|point| beginning.origin.segment <= point.location.segment);
         self.beginnings.iter().rfind(is_before).map_or(self.origin, |beginning| beginning.origin)
     }
 
-    /// The place at which a log begins that replaces this one and follows `last`.
+    /// The location at which a log begins that replaces this one and follows `last`.
     pub fn origin_anew(&self, last: EntryId) -> LogOrigin {
         let origin = self.beginnings.last().map_or(self.origin, |beginning| beginning.origin);
         let counted_from = self.tail.map_or(origin.batch, |(tail, _)| tail.batch + 1);
@@ -347,7 +347,7 @@ impl LogMap {
         self.points.clear();
         self.term_runs = vec![(origin.entry.index, origin.entry.term)];
         (self.last, self.end) = (origin.entry.index, origin.entry);
-        self.damaged.retain(|_, batch| batch.place.segment == origin.segment);
+        self.damaged.retain(|_, batch| batch.location.segment == origin.segment);
         self.give_up(LogIndex::ZERO);
     }
 
@@ -356,10 +356,10 @@ impl LogMap {
         self.origin = origin;
         let first = origin.segment;
         self.beginnings.retain(|beginning| beginning.origin.segment >= first);
-        self.points.retain(|point| point.place.segment >= first);
+        self.points.retain(|point| point.location.segment >= first);
         let before = self.term_runs.partition_point(|(index, _)| *index <= last.index);
         self.term_runs.splice(..before, [(last.index, last.term)]);
-        self.damaged.retain(|_, batch| batch.place.segment >= first);
+        self.damaged.retain(|_, batch| batch.location.segment >= first);
         for batch in self.damaged.values_mut() {
             let live = batch.live().count();
             batch.live_after = batch.live_after.max(last.index);
@@ -371,7 +371,7 @@ impl LogMap {
 
     /// Notes a damaged batch: the one that was added last, or an earlier one whose `live_until` is known.
     pub fn note_damage(&mut self, batch: DamagedBatch) {
-        self.damaged.insert(batch.place.batch, batch);
+        self.damaged.insert(batch.location.batch, batch);
     }
 
     pub fn damaged(&self) -> &BTreeMap<u64, DamagedBatch> {

@@ -4,8 +4,8 @@
 //! raftkv suspect
 //! since: 7            (the start of the process that found the first damage)
 //! end: certain        (or uncertain: the log may have had entries after its last one, even if it was cut there)
-//! damage: wal/0000000000000001.seg 8192 4096      (file, byte, bytes; one line for each place)
-//! more: no            (yes: there were more places than are written here)
+//! damage: wal/0000000000000001.seg 8192 4096      (file, byte, bytes; one line for each range)
+//! more: no            (yes: there were more ranges than are written here)
 //! checksum: 5d1e9a07  (crc32 of all before)
 //! ```
 //!
@@ -13,17 +13,17 @@
 //! nothing is missing. Every start in between finds it. Without the mark, a node that restarts in the middle of a
 //! repair would call itself intact. A mark that can't be read still counts, and means the worst.
 //!
-//! The places are for the operator, and for the next start, because their repair may exist only in the page cache.
+//! The ranges are for the operator, and for the next start, because their repair may exist only in the page cache.
 
 use std::fmt::Write;
 use std::io;
 
 use super::disk::{Disk, read_small, replace_small};
 use super::identity::{field, sealed};
-use super::map::BatchPlace;
+use super::map::BatchLocation;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::unreadable;
-use crate::limits::{MARK_PLACES_MAX, SUSPECT_BYTES_MAX};
+use crate::limits::{MARKED_RANGES_MAX, SUSPECT_BYTES_MAX};
 
 pub(super) const SUSPECT_FILE: &str = "suspect";
 
@@ -34,32 +34,32 @@ pub struct Mark {
     pub since: u32,
     pub end_uncertain: bool,
     /// In the order in which they were found.
-    pub places: Vec<MarkedPlace>,
-    /// There were more places, or the places are unknown.
+    pub places: Vec<MarkedRange>,
+    /// There were more ranges, or the ranges are unknown.
     pub more: bool,
 }
 
-/// A place where damage was found.
+/// A range of a file in which damage was found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MarkedPlace {
+pub struct MarkedRange {
     /// Relative to the data directory.
     pub file: String,
     pub offset: u64,
     pub bytes: u64,
 }
 
-impl MarkedPlace {
-    pub(super) fn of_header(segment: &Segment) -> MarkedPlace {
-        MarkedPlace { file: segment.name(), offset: 0, bytes: SEGMENT_HEADER_BYTES }
+impl MarkedRange {
+    pub(super) fn of_header(segment: &Segment) -> MarkedRange {
+        MarkedRange { file: segment.name(), offset: 0, bytes: SEGMENT_HEADER_BYTES }
     }
 
     /// The part of a segment from `offset` to its end.
-    pub(super) fn of_rest(segment: &Segment, offset: u64) -> MarkedPlace {
-        MarkedPlace { file: segment.name(), offset, bytes: segment.bytes - offset }
+    pub(super) fn of_rest(segment: &Segment, offset: u64) -> MarkedRange {
+        MarkedRange { file: segment.name(), offset, bytes: segment.bytes - offset }
     }
 
-    pub(super) fn of_batch(place: &BatchPlace) -> MarkedPlace {
-        MarkedPlace { file: segment_name(place.segment), offset: place.offset, bytes: place.extent }
+    pub(super) fn of_batch(location: &BatchLocation) -> MarkedRange {
+        MarkedRange { file: segment_name(location.segment), offset: location.offset, bytes: location.extent }
     }
 }
 
@@ -107,13 +107,13 @@ impl Mark {
         disk.sync_dir("")
     }
 
-    /// Adds a place, unless the mark has it already.
-    pub fn add(&mut self, place: MarkedPlace) {
-        if self.places.contains(&place) {
+    /// Adds a range, unless the mark has it already.
+    pub fn add(&mut self, range: MarkedRange) {
+        if self.places.contains(&range) {
             return;
         }
-        if self.places.len() < MARK_PLACES_MAX {
-            self.places.push(place);
+        if self.places.len() < MARKED_RANGES_MAX {
+            self.places.push(range);
         } else {
             self.more = true;
         }
@@ -124,7 +124,7 @@ impl Mark {
         let mut line = |name: &str, value: &str| writeln!(body, "{name}: {value}").expect("a String takes everything");
         line("since", &self.since.to_string());
         line("end", if self.end_uncertain { "uncertain" } else { "certain" });
-        for MarkedPlace { file, offset, bytes } in &self.places {
+        for MarkedRange { file, offset, bytes } in &self.places {
             line("damage", &format!("{file} {offset} {bytes}"));
         }
         line("more", if self.more { "yes" } else { "no" });
@@ -137,17 +137,17 @@ impl Mark {
         let mark = Mark {
             since: field(text, "since")?.parse().ok()?,
             end_uncertain: field(text, "end")? == "uncertain",
-            places: text.lines().filter_map(|line| line.strip_prefix("damage: ")).map_while(place).collect(),
+            places: text.lines().filter_map(|line| line.strip_prefix("damage: ")).map_while(parse_range).collect(),
             more: field(text, "more")? == "yes",
         };
         (mark.encode() == text).then_some(mark)
     }
 }
 
-fn place(line: &str) -> Option<MarkedPlace> {
+fn parse_range(line: &str) -> Option<MarkedRange> {
     let mut words = line.split(' ');
     let file = words.next()?.to_string();
-    Some(MarkedPlace { file, offset: words.next()?.parse().ok()?, bytes: words.next()?.parse().ok()? })
+    Some(MarkedRange { file, offset: words.next()?.parse().ok()?, bytes: words.next()?.parse().ok()? })
 }
 
 #[cfg(test)]
@@ -157,7 +157,7 @@ mod tests {
 
     fn mark() -> Mark {
         let mut mark = Mark::new(7);
-        mark.add(MarkedPlace { file: "wal/0000000000000001.seg".into(), offset: 8192, bytes: 4096 });
+        mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset: 8192, bytes: 4096 });
         mark
     }
 
@@ -192,10 +192,10 @@ mod tests {
     #[test]
     fn places_past_the_limit_are_not_forgotten() {
         let mut mark = mark();
-        for offset in 0..2 * MARK_PLACES_MAX as u64 {
-            mark.add(MarkedPlace { file: "wal/0000000000000001.seg".into(), offset, bytes: u64::MAX });
+        for offset in 0..2 * MARKED_RANGES_MAX as u64 {
+            mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset, bytes: u64::MAX });
         }
-        assert!(mark.more && mark.places.len() == MARK_PLACES_MAX);
+        assert!(mark.more && mark.places.len() == MARKED_RANGES_MAX);
         assert!(mark.encode().len() as u64 <= SUSPECT_BYTES_MAX);
     }
 }

@@ -11,23 +11,23 @@ use raftkv_raft::LogTail;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
-use super::prepare::check_room;
-use super::sector::SectorPlace;
+use super::prepare::check_space;
+use super::sector::SectorLocation;
 use super::segment::segment_name;
 
 pub(super) fn demand_space_at_start(disk: &dyn Disk, segment_bytes: u64) -> io::Result<()> {
-    if holds(Guard::StartWithoutRoom) { Ok(()) } else { check_room(disk, segment_bytes) }
+    if holds(Guard::StartWithoutRoom) { Ok(()) } else { check_space(disk, segment_bytes) }
 }
 
 pub(super) fn retry_failed_sync(synced: io::Result<()>, file: &dyn DiskFile) -> io::Result<()> {
     if holds(Guard::SyncTriedOnce) { synced } else { synced.or_else(|_| file.sync_data()) }
 }
 
-pub(super) fn refuse_torn_tail(place: SectorPlace) -> Result<(), OpenError> {
+pub(super) fn refuse_torn_tail(location: SectorLocation) -> Result<(), OpenError> {
     if holds(Guard::TornTailAccepted) {
         return Ok(());
     }
-    Err(Damage::at(segment_name(place.segment), place.offset, "a write did not finish").into())
+    Err(Damage::at(segment_name(location.segment), location.offset, "a write did not finish").into())
 }
 
 /// Applies entries again that the loaded snapshot includes.

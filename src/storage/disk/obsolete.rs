@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::disk::{Disk, is_full, remove_if_there};
 use super::reuse::{Spare, SpareSegments};
 use super::segment::sequence_of_path;
-use crate::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
+use crate::limits::{FREED_STEP_BYTES, SLOW_FREEING_SPACE_BYTES_MIN};
 
 /// Older versions remove only files that end with `.new`, and refuse other unknown names.
 pub const OBSOLETE_ENDING: &str = ".obsolete.new";
@@ -64,7 +64,7 @@ impl ObsoleteFiles {
     /// Renames the file as obsolete, or removes it if the disk is nearly full. The caller must sync its folder before the next
     /// step, and nobody may read the file again.
     pub(super) fn add(&mut self, name: &str) -> io::Result<()> {
-        if self.has_room()? {
+        if self.has_space()? {
             let obsolete = format!("{name}{OBSOLETE_ENDING}");
             match self.disk.rename(name, &obsolete) {
                 Ok(()) => {
@@ -85,7 +85,7 @@ impl ObsoleteFiles {
     pub fn step(&mut self) -> io::Result<()> {
         self.offer_segments();
         let Some(name) = self.names.front() else { return Ok(()) };
-        if !self.has_room()? {
+        if !self.has_space()? {
             return self.remove_all();
         }
         if self.disk.shrink(name, FREED_STEP_BYTES)? { Ok(()) } else { self.remove_first() }
@@ -129,8 +129,8 @@ impl ObsoleteFiles {
         self.names.pop_front().map_or(Ok(()), |name| remove_if_there(&*self.disk, &name))
     }
 
-    fn has_room(&self) -> io::Result<bool> {
-        Ok(self.disk.free_bytes()? >= SLOW_FREEING_ROOM_BYTES_MIN)
+    fn has_space(&self) -> io::Result<bool> {
+        Ok(self.disk.free_bytes()? >= SLOW_FREEING_SPACE_BYTES_MIN)
     }
 }
 
@@ -169,7 +169,7 @@ mod tests {
         disk.fail_nth_with(DiskOperation::Rename, 1, io::ErrorKind::QuotaExceeded);
         drop_files(&mut obsolete, &["a", "b", "c"]);
         assert_eq!(disk.files().len(), 2);
-        disk.set_capacity(SLOW_FREEING_ROOM_BYTES_MIN - 1);
+        disk.set_capacity(SLOW_FREEING_SPACE_BYTES_MIN - 1);
         obsolete.step().unwrap();
         drop_files(&mut obsolete, &["d"]);
         assert!(disk.files().is_empty() && obsolete.is_empty());

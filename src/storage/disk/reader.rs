@@ -101,7 +101,7 @@ fn read_segment(segment: Segment, mut batch: u64, plan: &ReadPlan, taken: &mut T
     let mut window = Window::new(segment, end);
     while offset < window.end() && !taken.is_complete(plan) {
         if let Some(damaged) =
-            plan.damaged.get(&batch).filter(|damaged| damaged.place.segment == window.segment.sequence)
+            plan.damaged.get(&batch).filter(|damaged| damaged.location.segment == window.segment.sequence)
         {
             let stamp = Stamp { incarnation: damaged.written.incarnation, batch };
             let run = &damaged.written.run;
@@ -112,7 +112,7 @@ fn read_segment(segment: Segment, mut batch: u64, plan: &ReadPlan, taken: &mut T
                 Salvaged::Lost(_) => None,
             });
             taken.take(intact, plan);
-            offset += damaged.place.extent;
+            offset += damaged.location.extent;
         } else if let Some(found) = read_batch(&mut window, offset, batch)? {
             let run = &found.header.run;
             taken.take(found.records.into_iter().filter_map(|record| record.entry(run)), plan);

@@ -355,9 +355,9 @@ mod tests {
         let mut expected = vec![0; 64 * BLOCK];
         let file = file_of_zeros(&folder, expected.len());
         for (i, blocks) in [1..2, 0..3, 7..57, 0..64].into_iter().enumerate() {
-            let place = blocks.start * BLOCK..blocks.end * BLOCK;
-            expected[place.clone()].fill(i as u8 + 1);
-            file.write_blocks(place.start as u64, &expected[place]).unwrap();
+            let range = blocks.start * BLOCK..blocks.end * BLOCK;
+            expected[range.clone()].fill(i as u8 + 1);
+            file.write_blocks(range.start as u64, &expected[range]).unwrap();
             let mut read = vec![0; expected.len()];
             file.read_at(0, &mut read).unwrap();
             assert!(read == expected, "write {i}");

@@ -1,7 +1,7 @@
-//! Batches and records: how entries become the bytes of a segment. Pure. `salvage` decodes them.
+//! Batches and log records: how entries become the bytes of a segment. Pure. `salvage` decodes them.
 //!
 //! One write and one fsync make a batch durable. A batch holds one *run*: entries with consecutive indexes and one
-//! term. Its payload is spread over stamped sectors (see `sector`), with 492 bytes in each. A batch starts on a fresh
+//! term. Its payload is spread over sectors with trailers (see `sector`), with 492 bytes in each. A batch starts on a fresh
 //! block of 4 KiB. The unused sectors of its last block stay zero.
 //!
 //! ```text
@@ -25,7 +25,7 @@
 //! A record's header has its own checksum. So a record with damaged data keeps its index, its term and the checksum of
 //! its data. They identify the entry that the node must fetch from a peer.
 //!
-//! A record of kind *placeholder* is never an entry. It takes the place of an entry whose content is lost. Nobody needs
+//! A record of kind *placeholder* is never an entry. It stands in for an entry whose content is lost. Nobody needs
 //! that content, because a later batch has replaced the entry. The data of a placeholder is zeros.
 
 use std::ops::Range;
@@ -34,7 +34,7 @@ use raftkv_base::limits::ENTRY_DATA_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
-    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorMark, SectorPlace, Stamp, be_u32,
+    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorLocation, SectorMark, Stamp, be_u32,
     be_u64, is_zero, seal,
 };
 use crate::limits::WAL_BATCH_BYTES_MAX;
@@ -72,7 +72,7 @@ pub(super) fn payload_fitting(bytes: u64) -> usize {
     sectors.saturating_mul(SECTOR_PAYLOAD_BYTES).min(WAL_BATCH_BYTES_MAX)
 }
 
-// ---- what a batch holds ------------------------------------------------------------------------------------
+// ---- the content of a batch --------------------------------------------------------------------------------
 
 /// The content of a batch: entries with consecutive indexes and one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -267,7 +267,7 @@ pub(super) struct BatchEncoder {
 }
 
 impl BatchEncoder {
-    /// Returns whole blocks, ready to be written at `place`.
+    /// Returns whole blocks, ready to be written at `location`.
     ///
     /// # Panics
     /// If the records do not match the header, or exceed the limit of a batch.
@@ -275,14 +275,14 @@ impl BatchEncoder {
         &mut self,
         header: &BatchHeader,
         records: impl Iterator<Item = RecordRef<'a>>,
-        place: SectorPlace,
+        location: SectorLocation,
         stamp: Stamp,
         mark: SectorMark,
     ) -> &[u8] {
         let (length, limit) = (header.run.length, WAL_BATCH_BYTES_MAX);
         assert!(length <= limit, "a batch of {length} bytes exceeds its limit of {limit}");
         let blocks = self.blocks.take(usize::try_from(header.run.extent()).expect("a batch is bounded"));
-        // The payload and the stamps overwrite all full sectors. Another size may have moved the buffer.
+        // The payload and the trailers overwrite all full sectors. Another size may have moved the buffer.
         let filled_end = length / SECTOR_PAYLOAD_BYTES * SECTOR_BYTES;
         let stale_end = if self.padding.end == blocks.len() { self.padding.start } else { blocks.len() };
         blocks[filled_end..stale_end.max(filled_end)].fill(0);
@@ -305,14 +305,14 @@ impl BatchEncoder {
             let end = begin + SECTOR_PAYLOAD_BYTES;
             let first_record = starts.peek().filter(|start| **start < end).map(|start| (start - begin) as u16);
             while starts.next_if(|start| *start < end).is_some() {}
-            let place = SectorPlace { offset: place.offset + (i * SECTOR_BYTES) as u64, ..place };
-            seal(sector, place, stamp, Part { number: i as u16, first_record }, mark);
+            let location = SectorLocation { offset: location.offset + (i * SECTOR_BYTES) as u64, ..location };
+            seal(sector, location, stamp, Part { number: i as u16, first_record }, mark);
         }
         blocks
     }
 }
 
-/// Copies `bytes` to the offset `at` of the payload, around the stamps of the sectors. Returns the offset after them.
+/// Copies `bytes` to the offset `at` of the payload, around the trailers of the sectors. Returns the offset after them.
 #[inline]
 fn put_payload(blocks: &mut [u8], at: usize, mut bytes: &[u8]) -> usize {
     let end = at + bytes.len();
@@ -395,9 +395,9 @@ mod tests {
             let data = vec![0xff; bytes];
             let run = Run { records: 1, length: BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + bytes, ..RUN };
             let record = RecordRef { index: RUN.first, kind: RecordKind::Entry(EntryKind::Commands), data: &data };
-            let (place, stamp) = (SectorPlace { segment: 1, offset: 0 }, Stamp { incarnation: 1, batch: 1 });
+            let (location, stamp) = (SectorLocation { segment: 1, offset: 0 }, Stamp { incarnation: 1, batch: 1 });
             encoder
-                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), place, stamp, SectorMark::First)
+                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), location, stamp, SectorMark::First)
                 .to_vec()
         };
         let (mut used, mut random) = (BatchEncoder::default(), raftkv_base::Random::new(1));

@@ -1,8 +1,8 @@
 //! Restores the lost entries of damaged batches. It runs on the background thread, beside the wal. It writes only in
 //! place, inside batches that the wal has finished.
 //!
-//! A damaged batch keeps its place, its number and its extent for ever, because recovery depends on them. The batch is
-//! *remade* once each lost record is either found again or dead. Found records were offered here, from a peer. Dead
+//! A damaged batch keeps its location, its number and its extent for ever, because recovery depends on them. The batch is
+//! *remade* once each lost log record is either found again or dead. Found records were offered here, from a peer. Dead
 //! records were replaced by a later batch, so nobody needs their content. The remade batch has its original bytes,
 //! except that dead records become placeholders.
 //!
@@ -29,11 +29,11 @@ use raftkv_raft::MissingEntry;
 use super::disk::{Disk, may_write_again};
 use super::error::Damage;
 use super::map::{DamagedBatch, LogMap};
-use super::mark::{Mark, MarkedPlace};
+use super::mark::{Mark, MarkedRange};
 use super::record::{BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, RECORD_HEADER_BYTES, RecordKind, sectors_of};
 use super::salvage::{LogRecord, Lost, Salvaged};
 use super::scan::{Head, read_head, read_payload};
-use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorPlace, Stamp, inspect, seal};
+use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, Stamp, inspect, seal};
 use super::segment::{Segment, segment_name};
 use super::window::{UNREADABLE, Window};
 
@@ -146,7 +146,7 @@ impl Repairer {
             map.damaged()
                 .values()
                 .filter(|batch| batch.live().next().is_none())
-                .map(|batch| batch.place.batch)
+                .map(|batch| batch.location.batch)
                 .collect()
         };
         for number in complete {
@@ -206,10 +206,10 @@ impl Repairer {
 
     /// Marks damage that was found while the node runs. The mark is durable when this returns, before anything else
     /// changes.
-    pub(super) fn mark(&mut self, places: Vec<MarkedPlace>) -> io::Result<()> {
+    pub(super) fn mark(&mut self, places: Vec<MarkedRange>) -> io::Result<()> {
         self.clears_mark = false;
         let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(self.incarnation));
-        places.into_iter().for_each(|place| mark.add(place));
+        places.into_iter().for_each(|range| mark.add(range));
         if self.mark.as_ref() != Some(&mark) {
             mark.write(&*self.disk)?;
             self.mark = Some(mark);
@@ -229,7 +229,7 @@ impl Repairer {
             let mut map = self.map.lock();
             // The wal has continued since the batch was read, and may have replaced some of its entries.
             batch.live_until = batch.live_until.min(map.live_until(&batch.written.run));
-            self.unlabelled.insert(batch.place.batch);
+            self.unlabelled.insert(batch.location.batch);
             map.note_damage(batch);
         }
         self.headers.extend(headers);
@@ -237,7 +237,7 @@ impl Repairer {
         self.repair_found()
     }
 
-    /// Repairs everything that needs no entry from a peer, as far as the disk has room.
+    /// Repairs everything that needs no entry from a peer, as far as the disk has space.
     fn repair_found(&mut self) -> io::Result<()> {
         match self.try_repair_found() {
             Err(error) if may_write_again(&error) => self.has_no_room = true,
@@ -252,7 +252,7 @@ impl Repairer {
             batch.iter().try_for_each(|batch| label(&*self.disk, batch))?;
             self.unlabelled.remove(&number);
         }
-        // The log may have dropped a segment while its repair waited for room. Its file may be another segment by now.
+        // The log may have dropped a segment while its repair waited for space. Its file may be another segment by now.
         let first = self.map.lock().origin().segment;
         self.headers.retain(|segment| segment.sequence >= first);
         self.stray_bytes.retain(|(segment, _)| segment.sequence >= first);
@@ -267,7 +267,7 @@ impl Repairer {
         Ok(())
     }
 
-    /// Returns the entries that are durable again. Without enough entries or room, there are none.
+    /// Returns the entries that are durable again. Without enough entries or space, there are none.
     fn maybe_remake(&mut self, number: u64) -> io::Result<Vec<LogIndex>> {
         let Some(batch) = self.map.lock().damaged().get(&number).cloned() else { return Ok(Vec::new()) };
         let kept = self.kept.entry(number).or_default();
@@ -308,9 +308,9 @@ pub(super) fn describe(batch: &DamagedBatch) -> String {
     damage_of(batch).place_and_what()
 }
 
-/// The place of the batch, and what it has lost.
+/// The location of the batch, and its lost entries.
 pub(super) fn damage_of(batch: &DamagedBatch) -> Damage {
-    let (place, run) = (&batch.place, &batch.written.run);
+    let (location, run) = (&batch.location, &batch.written.run);
     let missing = match (batch.live().count(), batch.live().next(), batch.live().last()) {
         (1, Some(only), _) => format!("entry {} is missing", only.index),
         (count, Some(first), Some(last)) => {
@@ -320,18 +320,18 @@ pub(super) fn damage_of(batch: &DamagedBatch) -> Damage {
     };
     let what = format!(
         "batch {}, with entries {} to {} of term {}, is damaged; {missing}",
-        place.batch,
+        location.batch,
         run.first,
         run.last(),
         run.term
     );
-    Damage::at(segment_name(place.segment), place.offset, what)
+    Damage::at(segment_name(location.segment), location.offset, what)
 }
 
 // ---- one batch -------------------------------------------------------------------------------------------------
 
-fn stamp_of(batch: &DamagedBatch) -> Stamp {
-    Stamp { incarnation: batch.written.incarnation, batch: batch.place.batch }
+fn tag_of(batch: &DamagedBatch) -> Stamp {
+    Stamp { incarnation: batch.written.incarnation, batch: batch.location.batch }
 }
 
 fn header_of(batch: &DamagedBatch) -> BatchHeader {
@@ -341,9 +341,9 @@ fn header_of(batch: &DamagedBatch) -> BatchHeader {
 /// Returns the segment of a batch, and the batch's bytes as they are. Both come from one read. With two reads, a sector
 /// could be readable in one and unreadable in the other.
 fn read_blocks(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<(Window, Vec<u8>)> {
-    let mut window = Window::new(Segment::open(disk, batch.place.segment)?, u64::MAX);
-    let extent = usize::try_from(batch.place.extent).expect("a batch is bounded");
-    let blocks = window.get(batch.place.offset, extent)?.to_vec();
+    let mut window = Window::new(Segment::open(disk, batch.location.segment)?, u64::MAX);
+    let extent = usize::try_from(batch.location.extent).expect("a batch is bounded");
+    let blocks = window.get(batch.location.offset, extent)?.to_vec();
     Ok((window, blocks))
 }
 
@@ -352,8 +352,8 @@ fn read_blocks(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<(Window, Vec
 /// for good.
 pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     let (mut window, mut blocks) = read_blocks(disk, batch)?;
-    let head = read_head(&mut window, batch.place.offset)?;
-    let payload = read_payload(&mut window, batch.place.offset, &batch.written.run, stamp_of(batch))?;
+    let head = read_head(&mut window, batch.location.offset)?;
+    let payload = read_payload(&mut window, batch.location.offset, &batch.written.run, tag_of(batch))?;
     let is_known = |salvaged: &Salvaged| match salvaged {
         Salvaged::Intact(_) => true,
         Salvaged::Lost(lost) => batch.lost.iter().any(|known| known.index == lost.index),
@@ -361,9 +361,11 @@ pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     if !payload.is_some_and(|(payload, _)| payload.salvage(&batch.written.run).iter().all(is_known)) {
         return Err(invalid(batch, "more of it is lost than at the first read"));
     }
-    let is_intact = |head: &Head| head.stamp == stamp_of(batch) && head.header == header_of(batch);
-    let place =
-        |i: usize| SectorPlace { segment: batch.place.segment, offset: batch.place.offset + (i * SECTOR_BYTES) as u64 };
+    let is_intact = |head: &Head| head.stamp == tag_of(batch) && head.header == header_of(batch);
+    let location = |i: usize| SectorLocation {
+        segment: batch.location.segment,
+        offset: batch.location.offset + (i * SECTOR_BYTES) as u64,
+    };
     for (i, sector) in blocks.chunks_exact_mut(SECTOR_BYTES).take(sectors_of(batch.written.run.length)).enumerate() {
         if i == 0 && !head.as_ref().is_some_and(is_intact) {
             let mut header = Vec::with_capacity(BATCH_HEADER_BYTES);
@@ -371,19 +373,19 @@ pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
             sector.fill(0);
             sector[..BATCH_HEADER_BYTES].copy_from_slice(&header);
             let part = Part { number: 0, first_record: Some(BATCH_HEADER_BYTES as u16) };
-            seal(sector, place(0), stamp_of(batch), part, window.segment.mark());
-        } else if may_pass_for_torn(&window.segment, sector, place(i)) {
+            seal(sector, location(0), tag_of(batch), part, window.segment.mark());
+        } else if may_pass_for_torn(&window.segment, sector, location(i)) {
             sector.fill(UNREADABLE);
         }
     }
-    window.segment.file.write_at(batch.place.offset, &blocks)?;
+    window.segment.file.write_at(batch.location.offset, &blocks)?;
     window.segment.file.sync_data()
 }
 
-fn may_pass_for_torn(segment: &Segment, sector: &[u8], place: SectorPlace) -> bool {
-    match inspect(sector, place) {
+fn may_pass_for_torn(segment: &Segment, sector: &[u8], location: SectorLocation) -> bool {
+    match inspect(sector, location) {
         Sector::Zero | Sector::HalfWritten => true,
-        Sector::Invalid { .. } => segment.earlier.is_some_and(|earlier| earlier.has_marked(sector)),
+        Sector::Invalid { .. } => segment.previous_use.is_some_and(|previous_use| previous_use.has_marked(sector)),
         Sector::Valid(..) => false,
     }
 }
@@ -392,28 +394,28 @@ fn may_pass_for_torn(segment: &Segment, sector: &[u8], place: SectorPlace) -> bo
 /// prove that it is there. `found` must contain all lost entries that are live.
 pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<LogIndex, Entry>) -> io::Result<()> {
     let (mut window, before) = read_blocks(disk, batch)?;
-    let place = SectorPlace { segment: batch.place.segment, offset: batch.place.offset };
-    let (payload, _) = read_payload(&mut window, place.offset, &batch.written.run, stamp_of(batch))?
+    let location = SectorLocation { segment: batch.location.segment, offset: batch.location.offset };
+    let (payload, _) = read_payload(&mut window, location.offset, &batch.written.run, tag_of(batch))?
         .ok_or_else(|| invalid(batch, "it passes its segment's end"))?;
     let records = complete(batch, payload.salvage(&batch.written.run), found)?;
     let mut encoder = BatchEncoder::default();
     let records = records.iter().map(LogRecord::as_ref);
-    let after = encoder.encode(&header_of(batch), records, place, stamp_of(batch), window.segment.mark());
+    let after = encoder.encode(&header_of(batch), records, location, tag_of(batch), window.segment.mark());
     let file = &window.segment.file;
     let block = BLOCK_BYTES as usize;
     for (i, (old, new)) in before.chunks(block).zip(after.chunks(block)).enumerate() {
         if old != new {
-            file.write_at(place.offset + (i * block) as u64, new)?;
+            file.write_at(location.offset + (i * block) as u64, new)?;
         }
     }
     file.sync_data()?;
     let mut written = vec![0; after.len()];
-    file.read_at(place.offset, &mut written)?;
-    window.segment.hide_earlier_life(&mut written, place.offset);
+    file.read_at(location.offset, &mut written)?;
+    window.segment.hide_previous_use(&mut written, location.offset);
     if written != after { Err(invalid(batch, "it does not read as it was written")) } else { Ok(()) }
 }
 
-/// Returns one record for each original one, at its original place.
+/// Returns one record for each original one, at its original offset.
 fn complete(
     batch: &DamagedBatch,
     salvaged: Vec<Salvaged>,
@@ -467,8 +469,8 @@ fn record(index: LogIndex, kind: RecordKind, data: Bytes) -> LogRecord {
 }
 
 fn invalid(batch: &DamagedBatch, what: &str) -> io::Error {
-    let place = &batch.place;
-    let file = segment_name(place.segment);
-    let message = format!("{file}, byte {}: batch {} can't be remade: {what}", place.offset, place.batch);
+    let location = &batch.location;
+    let file = segment_name(location.segment);
+    let message = format!("{file}, byte {}: batch {} can't be remade: {what}", location.offset, location.batch);
     io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -1,4 +1,4 @@
-//! Replaces the data directory of a stopped node by a new one in the same place, for `raftkv recover`.
+//! Replaces the data directory of a stopped node by a new one at the same path, for `raftkv recover`.
 //!
 //! The directory can be a volume of its own, so it stays, and its files change. The old ones move into the folder
 //! `before-recovery-CLUSTER`. Nothing removes them. If the process is killed or the power fails in a step:

@@ -1,6 +1,6 @@
 //! Builds the log from its batches, in the order of writing, and keeps what a start needs. Pure.
 //!
-//! Lost records are still entries, because their index and term are known. Records that a later batch replaced no
+//! Lost log records are still entries, because their index and term are known. Records that a later batch replaced no
 //! longer matter. Mostly, that batch has a later term. Then the replaced entries were never committed. If the batch has
 //! the same term, consensus had *cut* the log before the missing entries, and begun to fetch them again. The cut may
 //! have removed entries that a leader counts as acknowledged.
@@ -32,7 +32,7 @@ pub(super) struct Replay {
     entries_bytes_max: usize,
 }
 
-/// An entry that can't be at its place in the log, and the reason.
+/// An entry that can't be at its position in the log, and the reason.
 pub(super) struct BadEntry {
     pub index: LogIndex,
     pub what: String,
@@ -55,15 +55,15 @@ impl Replay {
 
     /// Adds the next batch. After an error, nothing more may be read.
     pub fn take(&mut self, batch: WalkedBatch) -> Result<(), BadEntry> {
-        let WalkedBatch { place, written, previous, records, is_whole } = batch;
+        let WalkedBatch { location, written, previous, records, is_whole } = batch;
         let run = &written.run;
-        if place.batch < self.map.origin().counted_from {
-            self.map.pass(place, written);
+        if location.batch < self.map.origin().counted_from {
+            self.map.pass(location, written);
             if !is_whole {
                 // Nobody needs the lost records, so the batch can be made whole again.
                 let lost = records.into_iter().filter_map(Salvaged::lost).collect();
                 let (live_after, live_until) = (LogIndex::ZERO, LogIndex::ZERO);
-                self.map.note_damage(DamagedBatch { place, written, previous, lost, live_after, live_until });
+                self.map.note_damage(DamagedBatch { location, written, previous, lost, live_after, live_until });
             }
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Replay {
             self.cut_in = written.incarnation;
         }
         self.map.push(run);
-        self.map.place(place, written);
+        self.map.locate(location, written);
         self.batches += 1;
         self.records += records.len() as u64;
         let mut lost = Vec::new();
@@ -87,9 +87,9 @@ impl Replay {
             }
         }
         if !is_whole || !lost.is_empty() {
-            self.replaced.extend(is_whole.then_some(place.batch));
+            self.replaced.extend(is_whole.then_some(location.batch));
             let (live_after, live_until) = (LogIndex::ZERO, run.last().next());
-            self.map.note_damage(DamagedBatch { place, written, previous, lost, live_after, live_until });
+            self.map.note_damage(DamagedBatch { location, written, previous, lost, live_after, live_until });
         }
         Ok(())
     }

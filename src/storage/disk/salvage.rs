@@ -1,4 +1,4 @@
-//! Decodes the records of a batch, even if some of its bytes are lost. Pure.
+//! Decodes the log records of a batch, even if some of its bytes are lost. Pure.
 //!
 //! A record is valid if its header and its data lie in intact sectors and pass their checksums. After a lost header, the
 //! start of the next record is unknown. The next intact sector in which a record begins gives its offset. Bytes inside a
@@ -109,7 +109,7 @@ impl Payload {
         while salvaged.len() < run.records {
             let next = LogIndex(run.first.0 + salvaged.len() as u64);
             let here = self.header_at(at, run).filter(|header| header.index == next);
-            let found = here.map(|header| (at, header)).or_else(|| self.find_behind(at, next, run));
+            let found = here.map(|header| (at, header)).or_else(|| self.find_after(at, next, run));
             let Some((start, header)) = found else {
                 let lost = (next.0..=run.last().0).map(LogIndex);
                 salvaged.extend(lost.map(|index| Salvaged::Lost(Lost::unknown(index))));
@@ -133,7 +133,7 @@ impl Payload {
     }
 
     /// Returns the first record after `at` whose index is `next` or higher. Only intact sectors say where records begin.
-    fn find_behind(&self, at: usize, next: LogIndex, run: &Run) -> Option<(usize, RecordHeader)> {
+    fn find_after(&self, at: usize, next: LogIndex, run: &Run) -> Option<(usize, RecordHeader)> {
         let starts = self.sectors.iter().enumerate().filter_map(|(i, state)| match state {
             SectorState::Intact { first_record: Some(first) } => Some(i * SECTOR_PAYLOAD_BYTES + usize::from(*first)),
             _ => None,
@@ -183,10 +183,10 @@ mod tests {
 
     use super::*;
     use crate::record::{BatchEncoder, BatchHeader, sectors_of};
-    use crate::sector::{Sector, SectorMark, SectorPlace, Stamp, inspect};
+    use crate::sector::{Sector, SectorLocation, SectorMark, Stamp, inspect};
 
-    const PLACE: SectorPlace = SectorPlace { segment: 1, offset: 4096 };
-    const STAMP: Stamp = Stamp { incarnation: 1, batch: 1 };
+    const LOCATION: SectorLocation = SectorLocation { segment: 1, offset: 4096 };
+    const TAG: Stamp = Stamp { incarnation: 1, batch: 1 };
 
     fn entry(index: u64, bytes: usize) -> Entry {
         let data = (0..bytes).map(|i| (i as u64 * 31 + index) as u8).collect();
@@ -197,15 +197,15 @@ mod tests {
         let run = Run::of(&entries.iter().collect::<Vec<_>>());
         let header = BatchHeader { run, previous: None };
         let blocks = BatchEncoder::default()
-            .encode(&header, entries.iter().map(RecordRef::from), PLACE, STAMP, SectorMark::First)
+            .encode(&header, entries.iter().map(RecordRef::from), LOCATION, TAG, SectorMark::First)
             .to_vec();
         (run, blocks[..sectors_of(run.length) * SECTOR_BYTES].to_vec())
     }
 
     fn payload(run: &Run, sectors: &[u8]) -> Payload {
         let states = sectors.chunks_exact(SECTOR_BYTES).enumerate().map(|(i, sector)| {
-            let place = SectorPlace { offset: PLACE.offset + (i * SECTOR_BYTES) as u64, ..PLACE };
-            match inspect(sector, place) {
+            let location = SectorLocation { offset: LOCATION.offset + (i * SECTOR_BYTES) as u64, ..LOCATION };
+            match inspect(sector, location) {
                 Sector::Valid(_, part) => SectorState::Intact { first_record: part.first_record },
                 _ => SectorState::Lost,
             }
@@ -213,7 +213,7 @@ mod tests {
         Payload::gather(sectors, states.collect(), run.length)
     }
 
-    /// Whether `salvaged` is entry `i`, at its place among `entries`.
+    /// Whether `salvaged` is entry `i`, at its offset among `entries`.
     fn is_intact(salvaged: &Salvaged, entries: &[Entry], i: usize) -> bool {
         let before: usize = entries[..i].iter().map(|entry| RECORD_HEADER_BYTES + entry.data.len()).sum();
         let Entry { index, kind, data, .. } = entries[i].clone();
@@ -243,10 +243,10 @@ mod tests {
         let entries: Vec<Entry> = (5..).zip(lengths).map(|(index, bytes)| entry(index, bytes)).collect();
         let (run, sectors) = encode(&entries);
         let count = sectors.len() / SECTOR_BYTES;
-        let mut places = Vec::new();
+        let mut offsets = Vec::new();
         let mut at = BATCH_HEADER_BYTES;
         for bytes in lengths {
-            places.push((at, at + RECORD_HEADER_BYTES, at + RECORD_HEADER_BYTES + bytes));
+            offsets.push((at, at + RECORD_HEADER_BYTES, at + RECORD_HEADER_BYTES + bytes));
             at += RECORD_HEADER_BYTES + bytes;
         }
         for lost in 0..1_u32 << count {
@@ -258,7 +258,7 @@ mod tests {
                 (from / SECTOR_PAYLOAD_BYTES..to.div_ceil(SECTOR_PAYLOAD_BYTES)).any(|i| lost & (1 << i) != 0)
             };
             for (i, salvaged) in payload(&run, &sectors).salvage(&run).into_iter().enumerate() {
-                let (start, data, end) = places[i];
+                let (start, data, end) = offsets[i];
                 match salvaged {
                     Salvaged::Intact(_) => {
                         assert!(is_intact(&salvaged, &entries, i), "lost {lost:b}, record {i}");
@@ -267,7 +267,7 @@ mod tests {
                     Salvaged::Lost(lost_record) => {
                         assert_eq!(lost_record.index, entries[i].index);
                         let first = data - RECORD_HEADER_BYTES;
-                        let reached = i == 0 || !touches(places[i - 1].0, first);
+                        let reached = i == 0 || !touches(offsets[i - 1].0, first);
                         assert!(touches(start, end) || !reached, "lost {lost:b}, record {i}");
                         if let Some(header) = lost_record.header {
                             assert_eq!(header.checksum, crc32fast::hash(&entries[i].data));

@@ -1,8 +1,8 @@
-//! Examines one place of a segment, which holds a whole batch, nothing, the remains of a torn write, or damage.
+//! Examines one location of a segment, which holds a whole batch, nothing, the remains of a torn write, or damage.
 //!
 //! Recovery may silently cut a torn tail, because its fsync never returned. It must not cut damage to data that was
 //! durable. Three facts tell the two apart. The segment was zeroed before use. The disk writes each sector whole or not
-//! at all. The wal writes a batch only after the fsync of the batch before it has returned. So, at the place where
+//! at all. The wal writes a batch only after the fsync of the batch before it has returned. So, at the location where
 //! batch *b* would start:
 //!
 //! | the sectors of *b*'s extent | after them, to the end of the log | result |
@@ -28,7 +28,7 @@ use raftkv_base::guard::{Guard, holds};
 use super::record::{BatchHeader, Run, extent_max, sectors_of};
 use super::salvage::{LogRecord, Payload, SectorState, whole};
 use super::sector::{
-    BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorPlace, Stamp, inspect, is_zero,
+    BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorLocation, Stamp, inspect, is_zero,
 };
 use super::window::Window;
 
@@ -42,7 +42,7 @@ pub(super) struct IntactBatch {
 /// The first sector of a batch, if it is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    pub place: SectorPlace,
+    pub location: SectorLocation,
     pub stamp: Stamp,
     pub header: BatchHeader,
 }
@@ -51,20 +51,24 @@ pub(super) struct Head {
 /// start reads the whole log in this way.
 pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io::Result<Option<IntactBatch>> {
     let head = read_head(window, offset)?;
-    let Some(Head { place, stamp, header }) = head.filter(|head| head.stamp.batch == expected) else { return Ok(None) };
+    let Some(Head { location, stamp, header }) = head.filter(|head| head.stamp.batch == expected) else {
+        return Ok(None);
+    };
     let used = sectors_of(header.run.length) * SECTOR_BYTES;
-    let earlier = window.segment.earlier;
+    let previous_use = window.segment.previous_use;
     let blocks = window.get(offset, usize::try_from(header.run.extent()).expect("a batch is bounded"))?;
     let (sectors, behind) = blocks.split_at(used);
-    let is_padding = |sector: &[u8]| is_zero(sector) || earlier.is_some_and(|life| life.has_written_end_of(sector));
+    let is_padding = |sector: &[u8]| {
+        is_zero(sector) || previous_use.is_some_and(|previous_use| previous_use.has_written_end_of(sector))
+    };
     if !behind.chunks_exact(SECTOR_BYTES).all(is_padding) {
         return Ok(None);
     }
     let mut payload = Vec::with_capacity(used / SECTOR_BYTES * SECTOR_PAYLOAD_BYTES);
     for (i, sector) in sectors.chunks_exact(SECTOR_BYTES).enumerate() {
-        let place = SectorPlace { offset: offset + (i * SECTOR_BYTES) as u64, ..place };
+        let location = SectorLocation { offset: offset + (i * SECTOR_BYTES) as u64, ..location };
         // `read_head` has examined the first sector. If that has changed since, its records fail their checksums.
-        if i > 0 && part_of(sector, place, stamp, i).is_none() {
+        if i > 0 && part_of(sector, location, stamp, i).is_none() {
             return Ok(None);
         }
         payload.extend_from_slice(&sector[..SECTOR_PAYLOAD_BYTES]);
@@ -74,27 +78,27 @@ pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io:
 }
 
 /// Returns the position of a sector in its batch, if the sector is intact. It must have this `number` in the batch that
-/// `stamp` names.
-fn part_of(sector: &[u8], place: SectorPlace, stamp: Stamp, number: usize) -> Option<Part> {
-    match inspect(sector, place) {
+/// the tag names.
+fn part_of(sector: &[u8], location: SectorLocation, stamp: Stamp, number: usize) -> Option<Part> {
+    match inspect(sector, location) {
         Sector::Valid(found, part) if found == stamp && usize::from(part.number) == number => Some(part),
         _ => None,
     }
 }
 
-/// Returns the first sector of the batch at `offset`, if it is intact and the segment has room for the whole batch.
+/// Returns the first sector of the batch at `offset`, if it is intact and the segment has space for the whole batch.
 pub(super) fn read_head(window: &mut Window, offset: u64) -> io::Result<Option<Head>> {
     if offset + SECTOR_BYTES as u64 > window.end() {
         return Ok(None);
     }
-    let place = SectorPlace { segment: window.segment.sequence, offset };
+    let location = SectorLocation { segment: window.segment.sequence, offset };
     let Sector::Valid(stamp, part) = sector_at(window, offset)? else { return Ok(None) };
     if part.number != 0 {
         return Ok(None);
     }
-    let room = window.end() - offset;
+    let remaining_bytes = window.end() - offset;
     let header = BatchHeader::decode(window.get(offset, SECTOR_BYTES)?).ok();
-    Ok(header.filter(|header| header.run.extent() <= room).map(|header| Head { place, stamp, header }))
+    Ok(header.filter(|header| header.run.extent() <= remaining_bytes).map(|header| Head { location, stamp, header }))
 }
 
 /// Returns the intact parts of a batch's payload, and whether they are all of it. `None`: the batch would pass the
@@ -114,8 +118,8 @@ pub(super) fn read_payload(
         .chunks_exact(SECTOR_BYTES)
         .enumerate()
         .map(|(i, sector)| {
-            let place = SectorPlace { segment, offset: offset + (i * SECTOR_BYTES) as u64 };
-            part_of(sector, place, stamp, i)
+            let location = SectorLocation { segment, offset: offset + (i * SECTOR_BYTES) as u64 };
+            part_of(sector, location, stamp, i)
                 .map_or(SectorState::Lost, |part| SectorState::Intact { first_record: part.first_record })
         })
         .collect();
@@ -136,7 +140,7 @@ pub(super) fn rest_is_zero(window: &mut Window, offset: u64) -> io::Result<bool>
 
 fn sector_at(window: &mut Window, offset: u64) -> io::Result<Sector> {
     let segment = window.segment.sequence;
-    Ok(inspect(window.get(offset, SECTOR_BYTES)?, SectorPlace { segment, offset }))
+    Ok(inspect(window.get(offset, SECTOR_BYTES)?, SectorLocation { segment, offset }))
 }
 
 /// The remains of a write that never finished.
@@ -148,10 +152,10 @@ pub(super) struct Torn {
     pub incarnation: Option<u32>,
 }
 
-/// Bytes that no write leaves at this place, whether it finished or not.
+/// Corrupt bytes: neither a finished nor a torn write can produce them here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Corruption {
-    pub place: SectorPlace,
+    pub location: SectorLocation,
     pub what: String,
 }
 
@@ -162,9 +166,9 @@ pub(super) enum TailState {
     Damaged(Corruption),
 }
 
-/// Examines every sector from the place of a batch that is expected but not whole, up to the next intact batch.
+/// Examines every sector from the location of a batch that is expected but not whole, up to the next intact batch.
 pub(super) struct Survey {
-    origin: SectorPlace,
+    origin: SectorLocation,
     expected: u64,
     /// The lowest incarnation that can follow here, because incarnations never decrease along the log.
     incarnation_min: u32,
@@ -176,12 +180,12 @@ pub(super) struct Survey {
 
 impl Survey {
     /// `own` is the head of the expected batch, if that is intact.
-    pub fn new(origin: SectorPlace, expected: u64, incarnation_min: u32, own: Option<Head>) -> Survey {
+    pub fn new(origin: SectorLocation, expected: u64, incarnation_min: u32, own: Option<Head>) -> Survey {
         Survey { origin, expected, incarnation_min, own, torn: Torn::default(), half_written: false, corruption: None }
     }
 
     /// Continues in one segment, from `offset` to the window's end. Stops early at the head of a later batch, or of the
-    /// expected batch if that lies at another place. The stamps of wrong sectors go into `claims`.
+    /// expected batch if that lies at another location. The tags of wrong sectors go into `claims`.
     pub fn go_on(
         &mut self,
         window: &mut Window,
@@ -199,56 +203,58 @@ impl Survey {
                 continue;
             }
             next += SECTOR_BYTES as u64;
-            let place = SectorPlace { segment, offset };
-            let found = self.examine(window, place)?;
+            let location = SectorLocation { segment, offset };
+            let found = self.examine(window, location)?;
             if offset.is_multiple_of(BLOCK_BYTES)
                 && let Sector::Valid(..) = found
                 && let Some(head) = read_head(window, offset)?.filter(|head| self.is_later(head))
             {
                 return Ok(Some(head));
             }
-            self.take(place, found, claims);
+            self.take(location, found, claims);
         }
         Ok(None)
     }
 
-    /// Like [`inspect`], but knows the traces of an unfinished write over an earlier life.
-    fn examine(&self, window: &mut Window, place: SectorPlace) -> io::Result<Sector> {
-        let earlier = window.segment.earlier;
-        let sector = window.get(place.offset, SECTOR_BYTES)?;
-        let found = inspect(sector, place);
-        let (Sector::Invalid { .. }, Some(earlier)) = (found, earlier) else { return Ok(found) };
-        Ok(if self.is_padding(place) && earlier.has_written_end_of(sector) {
+    /// Like [`inspect`], but knows the traces of an unfinished write over a previous use.
+    fn examine(&self, window: &mut Window, location: SectorLocation) -> io::Result<Sector> {
+        let previous_use = window.segment.previous_use;
+        let sector = window.get(location.offset, SECTOR_BYTES)?;
+        let found = inspect(sector, location);
+        let (Sector::Invalid { .. }, Some(previous_use)) = (found, previous_use) else { return Ok(found) };
+        Ok(if self.is_padding(location) && previous_use.has_written_end_of(sector) {
             Sector::Zero
-        } else if self.is_within(place) && earlier.is_half_overwritten(sector, place, self.expected) {
+        } else if self.is_within(location) && previous_use.is_half_overwritten(sector, location, self.expected) {
             Sector::HalfWritten
         } else {
             found
         })
     }
 
-    /// Whether `place` lies after the last sector of the expected batch, in the same block.
-    fn is_padding(&self, place: SectorPlace) -> bool {
-        let Some(own) = self.own.filter(|own| own.place.segment == place.segment) else { return false };
+    /// Whether `location` lies after the last sector of the expected batch, in the same block.
+    fn is_padding(&self, location: SectorLocation) -> bool {
+        let Some(own) = self.own.filter(|own| own.location.segment == location.segment) else { return false };
         let used = (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64;
-        (used..own.header.run.extent()).contains(&(place.offset - own.place.offset))
+        (used..own.header.run.extent()).contains(&(location.offset - own.location.offset))
     }
 
     fn is_later(&self, head: &Head) -> bool {
-        let own = head.place == self.origin && head.stamp.batch == self.expected;
+        let own = head.location == self.origin && head.stamp.batch == self.expected;
         !own && head.stamp.batch >= self.expected && head.stamp.incarnation >= self.incarnation_min
     }
 
-    fn take(&mut self, place: SectorPlace, found: Sector, claims: &mut MisplacedBatches) {
+    fn take(&mut self, location: SectorLocation, found: Sector, claims: &mut MisplacedBatches) {
         let what = match found {
             Sector::Zero => return,
-            Sector::HalfWritten if self.is_within(place) => {
+            Sector::HalfWritten if self.is_within(location) => {
                 self.half_written = true;
                 self.torn.bytes += SECTOR_BYTES as u64;
                 return;
             }
             Sector::HalfWritten => "a sector is half written where nothing should be".into(),
-            Sector::Valid(stamp, part) if self.is_within(place) && self.is_expected(place, stamp, part.number) => {
+            Sector::Valid(stamp, part)
+                if self.is_within(location) && self.is_expected(location, stamp, part.number) =>
+            {
                 self.torn.incarnation = Some(stamp.incarnation);
                 self.torn.bytes += SECTOR_BYTES as u64;
                 return;
@@ -262,30 +268,30 @@ impl Survey {
                 "a sector fails its checksum or can't be read".into()
             }
         };
-        self.corruption.get_or_insert(Corruption { place, what });
+        self.corruption.get_or_insert(Corruption { location, what });
     }
 
-    /// Whether an unfinished write of the expected batch can have left something at `place`.
-    fn is_within(&self, place: SectorPlace) -> bool {
+    /// Whether an unfinished write of the expected batch can have left something at `location`.
+    fn is_within(&self, location: SectorLocation) -> bool {
         let sectors_max = match &self.own {
             Some(own) => sectors_of(own.header.run.length) as u64,
             None => extent_max() / SECTOR_BYTES as u64,
         };
-        place.segment == self.origin.segment && self.number(place) < sectors_max && !self.half_written
+        location.segment == self.origin.segment && self.number(location) < sectors_max && !self.half_written
     }
 
-    fn is_expected(&self, place: SectorPlace, stamp: Stamp, number: u16) -> bool {
+    fn is_expected(&self, location: SectorLocation, stamp: Stamp, number: u16) -> bool {
         // A valid first sector that has no usable head describes an impossible batch.
         let no_head = number == 0 && self.own.is_none();
         stamp.batch == self.expected
-            && u64::from(number) == self.number(place)
+            && u64::from(number) == self.number(location)
             && stamp.incarnation >= self.incarnation_min
             && self.torn.incarnation.is_none_or(|incarnation| incarnation == stamp.incarnation)
             && !no_head
     }
 
-    fn number(&self, place: SectorPlace) -> u64 {
-        (place.offset - self.origin.offset) / SECTOR_BYTES as u64
+    fn number(&self, location: SectorLocation) -> u64 {
+        (location.offset - self.origin.offset) / SECTOR_BYTES as u64
     }
 
     /// Call this after everything up to the end of the log was examined.
@@ -295,15 +301,15 @@ impl Survey {
             Some(corruption) if holds(Guard::DamageToldFromTorn) => TailState::Damaged(corruption),
             None if self.torn.bytes == 0 => TailState::Nothing,
             None if complete == Some(self.torn.bytes) && !self.half_written => {
-                TailState::Damaged(Corruption { place: self.origin, what: "a record fails its checksum".into() })
+                TailState::Damaged(Corruption { location: self.origin, what: "a record fails its checksum".into() })
             }
             _ => TailState::Torn(self.torn),
         }
     }
 }
 
-/// The batches that wrong sectors claim to belong to. If the disk writes a batch to a wrong place, the batch is missing
-/// at the right place, and the log seems to end there. The sectors at the wrong place still name the batch.
+/// The batches that wrong sectors claim to belong to. If the disk writes a batch to a wrong location, the batch is missing
+/// at the right location, and the log seems to end there. The sectors at the wrong location still name the batch.
 #[derive(Debug, Default)]
 pub(super) struct MisplacedBatches {
     /// The highest batch of each incarnation. If there are too many incarnations, only the lowest ones are kept.
@@ -323,9 +329,9 @@ impl MisplacedBatches {
     }
 
     /// Notes the claims of all sectors in a block that should hold no batch.
-    pub fn note_all(&mut self, sectors: &[u8], place: SectorPlace) {
+    pub fn note_all(&mut self, sectors: &[u8], location: SectorLocation) {
         for sector in sectors.chunks_exact(SECTOR_BYTES) {
-            match inspect(sector, place) {
+            match inspect(sector, location) {
                 Sector::Valid(stamp, _) => self.note(Some(stamp)),
                 Sector::Invalid { claims } => self.note(claims),
                 Sector::Zero | Sector::HalfWritten => {}

@@ -21,8 +21,8 @@ use raftkv_raft::MissingEntry;
 
 use super::disk::{Disk, is_full};
 use super::error::OpenError;
-use super::map::{BatchPlace, DamagedBatch, LogMap};
-use super::mark::MarkedPlace;
+use super::map::{BatchLocation, DamagedBatch, LogMap};
+use super::mark::MarkedRange;
 use super::record::BatchSummary;
 use super::repair::{Repairer, describe};
 use super::salvage::Salvaged;
@@ -50,7 +50,7 @@ pub struct ScrubStep {
     pub bytes_total: u64,
     /// Entries that are missing since this step, ascending.
     pub missing: Vec<MissingEntry>,
-    /// One sentence for each damaged place, for the operator. If there are any, the node is suspect.
+    /// One sentence for each damaged location, for the operator. If there are any, the node is suspect.
     pub damaged: Vec<String>,
     /// [`super::Wal::rewrite_slots`] must repair them, on the wal's thread.
     pub slots_are_damaged: bool,
@@ -67,12 +67,12 @@ impl Scrub {
             let map = map.lock();
             (map.origin(), map.tail(), map.bytes())
         };
-        let walk_to = |tail: (BatchPlace, BatchSummary)| Walk::new(disk.clone(), origin, tail.0.segment, Some(tail));
+        let walk_to = |tail: (BatchLocation, BatchSummary)| Walk::new(disk.clone(), origin, tail.0.segment, Some(tail));
         let walk = tail.map(walk_to);
         Scrub { disk, map, walk, bytes_done: 0, bytes_total }
     }
 
-    /// Goes on with the log's beginning if the log has dropped the place where this pass is.
+    /// Goes on with the log's beginning if the log has dropped the location where this pass is.
     fn skip_dropped(&mut self) {
         let origin = self.map.lock().origin();
         if let Some(walk) = self.walk.as_mut().filter(|walk| walk.at().segment < origin.segment) {
@@ -94,7 +94,7 @@ impl Scrub {
             found.headers.append(&mut walk.headers);
             found
                 .stray_bytes
-                .extend(walk.stray_bytes.drain(..).map(|(segment, corruption)| (segment, corruption.place.offset)));
+                .extend(walk.stray_bytes.drain(..).map(|(segment, corruption)| (segment, corruption.location.offset)));
             match step {
                 Err(OpenError::Damaged(damage)) => {
                     beyond_repair = Some(damage.place_and_what());
@@ -102,7 +102,7 @@ impl Scrub {
                 }
                 Err(error) => return Err(error.into()),
                 Ok(WalkStep::Batch(batch)) => {
-                    self.bytes_done += batch.place.extent;
+                    self.bytes_done += batch.location.extent;
                     found.batches.extend(damaged(&self.map, batch));
                 }
                 Ok(WalkStep::End(_)) => self.walk = None,
@@ -136,14 +136,14 @@ fn damaged(map: &Mutex<LogMap>, batch: WalkedBatch) -> Option<DamagedBatch> {
     if batch.is_whole {
         return None;
     }
-    let WalkedBatch { place, written, previous, records, .. } = batch;
+    let WalkedBatch { location, written, previous, records, .. } = batch;
     let lost = records.into_iter().filter_map(Salvaged::lost).collect();
     let map = map.lock();
-    match map.damaged().get(&place.batch) {
+    match map.damaged().get(&location.batch) {
         Some(known) => known.with_lost(lost),
         None => {
             let (live_after, live_until) = (map.start().index, map.live_until(&written.run));
-            Some(DamagedBatch { place, written, previous, lost, live_after, live_until })
+            Some(DamagedBatch { location, written, previous, lost, live_after, live_until })
         }
     }
 }
@@ -174,10 +174,10 @@ impl Damages {
         headers.chain(stray_bytes).chain(self.batches.iter().map(describe)).collect()
     }
 
-    fn places(&self) -> Vec<MarkedPlace> {
-        let headers = self.headers.iter().map(MarkedPlace::of_header);
-        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedPlace::of_rest(segment, *offset));
-        let batches = self.batches.iter().map(|batch| MarkedPlace::of_batch(&batch.place));
+    fn places(&self) -> Vec<MarkedRange> {
+        let headers = self.headers.iter().map(MarkedRange::of_header);
+        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedRange::of_rest(segment, *offset));
+        let batches = self.batches.iter().map(|batch| MarkedRange::of_batch(&batch.location));
         headers.chain(stray_bytes).chain(batches).collect()
     }
 

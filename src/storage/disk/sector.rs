@@ -1,5 +1,5 @@
-//! The 512-byte sector, the unit that a disk writes whole or not at all. A stamp in each sector names the write that it
-//! comes from. Pure.
+//! The 512-byte sector, the unit that a disk writes whole or not at all. Each sector ends with a *trailer* of 20 bytes.
+//! The incarnation and the batch number in it are the *sector tag*, which names the write that the sector comes from. Pure.
 //!
 //! ```text
 //!   0                    492            494            496           500     504            511  512
@@ -8,9 +8,9 @@
 //!                         batch, from 0   payload; 0xffff: none begins here
 //! ```
 //!
-//! All numbers are big-endian. The checksum covers the payload and the rest of the stamp. It also covers the segment's
+//! All numbers are big-endian. The checksum covers the payload and the rest of the trailer. It also covers the segment's
 //! sequence number and the sector's offset, which are not stored. So a sector is invalid if it was written to a wrong
-//! place, or if it remains from another use of the place.
+//! location, or if it remains from a previous use of the file.
 //!
 //! The sector number tells a batch's first sector from any other, whatever bytes a client stores. The offset of the
 //! first record is needed to find the records after a lost sector. The decoder looks for them nowhere else, because a
@@ -25,17 +25,17 @@
 //! | not zero, but its last byte is | a write stopped inside it: the process was killed while it copied in order |
 //! | anything else | damage |
 //!
-//! The third row is the reason why the stamp is at the *end* of the sector, and why its last byte has several bits set.
+//! The third row is the reason why the trailer is at the *end* of the sector, and why its last byte has several bits set.
 //! A write that copies in order and stops early leaves a zero there. A single flipped bit never does.
 //!
-//! A reused segment holds the sectors of its earlier life in place of zeros. `reuse` extends the table for them.
+//! A reused segment holds the sectors of its previous use in place of zeros. `reuse` extends the table for them.
 
 use crc32fast::Hasher;
 use raftkv_base::guard::{Guard, holds};
 
 pub(super) const SECTOR_BYTES: usize = 512;
-const STAMP_BYTES: usize = 20;
-pub(super) const SECTOR_PAYLOAD_BYTES: usize = SECTOR_BYTES - STAMP_BYTES;
+const TRAILER_BYTES: usize = 20;
+pub(super) const SECTOR_PAYLOAD_BYTES: usize = SECTOR_BYTES - TRAILER_BYTES;
 /// Batches start on a fresh block, so that an append never rewrites a block that holds durable data.
 pub const BLOCK_BYTES: u64 = 4096;
 
@@ -69,9 +69,9 @@ pub(super) struct Stamp {
     pub batch: u64,
 }
 
-/// The place of a sector. The sector's checksum depends on it.
+/// The location of a sector. The sector's checksum depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SectorPlace {
+pub(super) struct SectorLocation {
     pub segment: u64,
     /// In bytes from the segment's start.
     pub offset: u64,
@@ -91,7 +91,7 @@ pub(super) enum Sector {
     Zero,
     Valid(Stamp, Part),
     HalfWritten,
-    /// `claims` is the write that the sector seems to come from, if it has something like a stamp. It proves nothing.
+    /// `claims` is the write that the sector seems to come from, if it has something like a tag. It proves nothing.
     Invalid {
         claims: Option<Stamp>,
     },
@@ -120,14 +120,14 @@ impl AlignedBuffer {
     }
 }
 
-/// Stamps a sector that already holds its payload.
-pub(super) fn seal(sector: &mut [u8], place: SectorPlace, stamp: Stamp, part: Part, mark: SectorMark) {
+/// Writes the trailer of a sector that already holds its payload.
+pub(super) fn seal(sector: &mut [u8], location: SectorLocation, stamp: Stamp, part: Part, mark: SectorMark) {
     debug_assert!(stamp.incarnation != 0 && stamp.batch < 1 << 56);
     sector[NUMBER..FIRST_RECORD].copy_from_slice(&part.number.to_be_bytes());
     sector[FIRST_RECORD..INCARNATION].copy_from_slice(&part.first_record.unwrap_or(NO_RECORD).to_be_bytes());
     sector[INCARNATION..CHECKSUM].copy_from_slice(&stamp.incarnation.to_be_bytes());
     put_ending(sector, stamp.batch, mark);
-    let checksum = checksum(sector, place);
+    let checksum = checksum(sector, location);
     sector[CHECKSUM..BATCH].copy_from_slice(&checksum.to_be_bytes());
 }
 
@@ -136,13 +136,13 @@ pub(super) fn put_ending(sector: &mut [u8], batch: u64, mark: SectorMark) {
     sector[BATCH..].copy_from_slice(&(batch << 8 | mark as u64).to_be_bytes());
 }
 
-/// The batch number in the stamp, unchecked.
+/// The batch number in the trailer, unchecked.
 pub(super) fn batch_of(sector: &[u8]) -> u64 {
     be_u64(sector, BATCH) >> 8
 }
 
 /// Determines the state of a sector. `sector` has 512 bytes.
-pub(super) fn inspect(sector: &[u8], place: SectorPlace) -> Sector {
+pub(super) fn inspect(sector: &[u8], location: SectorLocation) -> Sector {
     if is_zero(sector) {
         return Sector::Zero;
     }
@@ -151,7 +151,7 @@ pub(super) fn inspect(sector: &[u8], place: SectorPlace) -> Sector {
     }
     let stamp = Stamp { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
     let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && stamp.incarnation != 0).then_some(stamp);
-    let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, place) || !holds(Guard::SectorChecked);
+    let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, location) || !holds(Guard::SectorChecked);
     if claims.is_none() || !is_intact {
         return Sector::Invalid { claims };
     }
@@ -160,11 +160,11 @@ pub(super) fn inspect(sector: &[u8], place: SectorPlace) -> Sector {
     Sector::Valid(stamp, Part { number: be_u16(sector, NUMBER), first_record })
 }
 
-fn checksum(sector: &[u8], place: SectorPlace) -> u32 {
+fn checksum(sector: &[u8], location: SectorLocation) -> u32 {
     let mut hasher = Hasher::new();
     if holds(Guard::PlaceSealed) {
-        let place = u128::from(place.segment) << 64 | u128::from(place.offset);
-        hasher.update(&place.to_be_bytes());
+        let location = u128::from(location.segment) << 64 | u128::from(location.offset);
+        hasher.update(&location.to_be_bytes());
     }
     hasher.update(&sector[..CHECKSUM]);
     hasher.update(&sector[BATCH..]);
@@ -195,20 +195,20 @@ pub(super) fn be_u64(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
-    const PLACE: SectorPlace = SectorPlace { segment: 3, offset: 8192 };
-    const STAMP: Stamp = Stamp { incarnation: 7, batch: 41 };
+    const LOCATION: SectorLocation = SectorLocation { segment: 3, offset: 8192 };
+    const TAG: Stamp = Stamp { incarnation: 7, batch: 41 };
     const PART: Part = Part { number: 3, first_record: Some(17) };
 
     fn sealed() -> Vec<u8> {
         let mut sector: Vec<u8> = (0..SECTOR_BYTES).map(|i| i as u8).collect();
-        seal(&mut sector, PLACE, STAMP, PART, SectorMark::First);
+        seal(&mut sector, LOCATION, TAG, PART, SectorMark::First);
         sector
     }
 
     #[test]
     fn a_sealed_sector_tells_its_write_and_its_part_of_it() {
-        assert_eq!(inspect(&sealed(), PLACE), Sector::Valid(STAMP, PART));
-        assert_eq!(inspect(&[0; SECTOR_BYTES], PLACE), Sector::Zero);
+        assert_eq!(inspect(&sealed(), LOCATION), Sector::Valid(TAG, PART));
+        assert_eq!(inspect(&[0; SECTOR_BYTES], LOCATION), Sector::Zero);
     }
 
     #[test]
@@ -216,7 +216,7 @@ mod tests {
         for bit in 0..SECTOR_BYTES * 8 {
             let mut sector = sealed();
             sector[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(inspect(&sector, PLACE), Sector::Invalid { .. }), "bit {bit}");
+            assert!(matches!(inspect(&sector, LOCATION), Sector::Invalid { .. }), "bit {bit}");
         }
     }
 
@@ -225,16 +225,16 @@ mod tests {
         for length in 1..SECTOR_BYTES {
             let mut sector = sealed();
             sector[0] = 1; // a first byte of zero would make the prefix of one byte an unwritten sector
-            seal(&mut sector, PLACE, STAMP, PART, SectorMark::First);
+            seal(&mut sector, LOCATION, TAG, PART, SectorMark::First);
             sector[length..].fill(0);
-            assert_eq!(inspect(&sector, PLACE), Sector::HalfWritten, "{length} bytes");
+            assert_eq!(inspect(&sector, LOCATION), Sector::HalfWritten, "{length} bytes");
         }
     }
 
     #[test]
     fn a_sector_at_another_place_or_in_another_segment_is_invalid() {
-        let elsewhere = Sector::Invalid { claims: Some(STAMP) };
-        assert_eq!(inspect(&sealed(), SectorPlace { offset: 8704, ..PLACE }), elsewhere);
-        assert_eq!(inspect(&sealed(), SectorPlace { segment: 4, ..PLACE }), elsewhere);
+        let elsewhere = Sector::Invalid { claims: Some(TAG) };
+        assert_eq!(inspect(&sealed(), SectorLocation { offset: 8704, ..LOCATION }), elsewhere);
+        assert_eq!(inspect(&sealed(), SectorLocation { segment: 4, ..LOCATION }), elsewhere);
     }
 }

@@ -5,7 +5,7 @@
 //! zeros and the name are durable before the first use. So an append changes no metadata, and the next segment only
 //! needs another file descriptor.
 //!
-//! A reused segment holds sectors of its earlier life in place of most zeros. Its header also records that life (see `reuse`).
+//! A reused segment holds sectors of its previous use in place of most zeros. Its header also records that use (see `reuse`).
 //!
 //! ```text
 //! the first 4 KiB block, big-endian; the rest of it is zero:
@@ -21,7 +21,7 @@ use raftkv_base::limits::LOG_FORMAT_VERSION;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
-use super::reuse::EarlierLife;
+use super::reuse::PreviousUse;
 use super::sector::{BLOCK_BYTES, SectorMark, be_u32, be_u64};
 use super::window::read_around_damage;
 use crate::limits::SEGMENT_BYTES_MAX;
@@ -45,7 +45,7 @@ pub(super) struct Segment {
     /// The damage to the segment's header. The file's name and length then replace the header.
     pub header_damage: Option<String>,
     /// `None`: the file was zeroed before use.
-    pub earlier: Option<EarlierLife>,
+    pub previous_use: Option<PreviousUse>,
 }
 
 pub(super) fn segment_name(sequence: u64) -> String {
@@ -64,7 +64,7 @@ pub(super) fn sequence_of_path(name: &str) -> Option<u64> {
     sequence_of(name.strip_prefix(WAL_DIR)?.strip_prefix('/')?)
 }
 
-pub(super) fn encode_header(sequence: u64, bytes: u64, earlier: Option<EarlierLife>) -> Vec<u8> {
+pub(super) fn encode_header(sequence: u64, bytes: u64, previous_use: Option<PreviousUse>) -> Vec<u8> {
     let mut header = Vec::with_capacity(BLOCK_BYTES as usize);
     header.extend_from_slice(MAGIC);
     header.extend_from_slice(&LOG_FORMAT_VERSION.to_be_bytes());
@@ -73,8 +73,8 @@ pub(super) fn encode_header(sequence: u64, bytes: u64, earlier: Option<EarlierLi
     let checksum = crc32fast::hash(&header);
     header.extend_from_slice(&checksum.to_be_bytes());
     header.resize(BLOCK_BYTES as usize, 0);
-    if let Some(earlier) = earlier {
-        earlier.put(&mut header, sequence);
+    if let Some(previous_use) = previous_use {
+        previous_use.put(&mut header, sequence);
     }
     header
 }
@@ -82,7 +82,7 @@ pub(super) fn encode_header(sequence: u64, bytes: u64, earlier: Option<EarlierLi
 impl Segment {
     /// A segment whose header was just written.
     pub fn new(file: Arc<dyn DiskFile>, sequence: u64, bytes: u64) -> Segment {
-        Segment { file, sequence, bytes, header_damage: None, earlier: None }
+        Segment { file, sequence, bytes, header_damage: None, previous_use: None }
     }
 
     /// Opens a segment. If its header is damaged, the file's name and length replace it. An intact header that
@@ -100,8 +100,8 @@ impl Segment {
         let intact = &header[..8] == MAGIC && be_u32(&header, 28) == crc32fast::hash(&header[..28]);
         // A header that names another segment is checked as that segment's, and then refused.
         let owner = if intact { be_u64(&header, 12) } else { sequence };
-        let earlier = EarlierLife::find(&header, owner);
-        let header_damage = if intact && header[32..] == encode_header(owner, length, earlier)[32..] {
+        let previous_use = PreviousUse::find(&header, owner);
+        let header_damage = if intact && header[32..] == encode_header(owner, length, previous_use)[32..] {
             check_header(&header, &name, sequence, length)?;
             None
         } else {
@@ -112,7 +112,13 @@ impl Segment {
                 Damage::at(&name, 0, format!("it has {length} bytes, which is not the length of a segment")).into()
             );
         }
-        Ok(Segment { file, sequence, bytes: length, header_damage, earlier: earlier.filter(|_| owner == sequence) })
+        Ok(Segment {
+            file,
+            sequence,
+            bytes: length,
+            header_damage,
+            previous_use: previous_use.filter(|_| owner == sequence),
+        })
     }
 
     pub fn name(&self) -> String {
@@ -121,26 +127,26 @@ impl Segment {
 
     /// The mark with which new sectors end.
     pub fn mark(&self) -> SectorMark {
-        EarlierLife::mark_after(self.earlier)
+        PreviousUse::mark_after(self.previous_use)
     }
 
     /// Turns the unwritten sectors into zeros, in a buffer that was read at `offset`.
-    pub fn hide_earlier_life(&self, sectors: &mut [u8], offset: u64) {
-        if let Some(earlier) = &self.earlier {
-            earlier.hide(sectors, offset);
+    pub fn hide_previous_use(&self, sectors: &mut [u8], offset: u64) {
+        if let Some(previous_use) = &self.previous_use {
+            previous_use.hide(sectors, offset);
         }
     }
 
     /// Makes the sectors between two offsets unwritten. The caller makes that durable.
     ///
-    /// Sectors of the earlier life are written again as they are. If the process were killed while it zeroed one of them, the
+    /// Sectors of the previous use are written again as they are. If the process were killed while it zeroed one of them, the
     /// next start would find a half-written sector outside any batch.
     pub fn erase(&self, start: u64, end: u64) -> io::Result<()> {
-        let Some(earlier) = &self.earlier else { return write_zeros(&*self.file, start, end) };
+        let Some(previous_use) = &self.previous_use else { return write_zeros(&*self.file, start, end) };
         for (at, zeros) in zero_pieces(start, end) {
             let mut piece = zeros.to_vec();
             read_around_damage(&*self.file, at, &mut piece)?;
-            earlier.retain(&mut piece, at);
+            previous_use.retain(&mut piece, at);
             overwrite(&*self.file, at, &piece)?;
         }
         Ok(())
@@ -148,7 +154,7 @@ impl Segment {
 
     /// Writes the header again. It is durable when this returns.
     pub fn remake_header(&self) -> io::Result<()> {
-        self.file.write_at(0, &encode_header(self.sequence, self.bytes, self.earlier))?;
+        self.file.write_at(0, &encode_header(self.sequence, self.bytes, self.previous_use))?;
         self.file.sync_data()
     }
 

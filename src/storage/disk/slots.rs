@@ -26,7 +26,7 @@ use raftkv_base::{HardState, NodeId, Term};
 use super::disk::{Disk, DiskFile, replace_small};
 use super::error::{Damage, OpenError};
 use super::scan::MisplacedBatches;
-use super::sector::{BLOCK_BYTES, SECTOR_BYTES, SectorPlace, be_u32, be_u64, is_zero};
+use super::sector::{BLOCK_BYTES, SECTOR_BYTES, SectorLocation, be_u32, be_u64, is_zero};
 use super::window::read_around_damage;
 
 pub(super) const TERM_FILE: &str = "term";
@@ -35,8 +35,8 @@ const MAGIC: &[u8; 8] = b"raftkvTV";
 const USED_BYTES: usize = 32;
 const CHECKSUM: usize = SECTOR_BYTES - 4;
 const FILE_BYTES: u64 = 2 * BLOCK_BYTES;
-/// A place that is in no segment.
-const NO_PLACE: SectorPlace = SectorPlace { segment: 0, offset: 0 };
+/// A location that is in no segment.
+const NO_LOCATION: SectorLocation = SectorLocation { segment: 0, offset: 0 };
 const SLOT_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];
 /// The highest counter that is accepted, so that no later write makes it overflow.
 const COUNTER_MAX: u64 = u64::MAX / 2;
@@ -140,7 +140,7 @@ impl SlotsFound {
 
     /// Notes the batches that were written here by mistake.
     pub fn note_claims(&self, claims: &mut MisplacedBatches) {
-        self.bad.iter().for_each(|block| claims.note_all(block, NO_PLACE));
+        self.bad.iter().for_each(|block| claims.note_all(block, NO_LOCATION));
     }
 
     pub fn state(&self) -> HardState {

@@ -11,11 +11,11 @@
 //! The data directory has the format of a feature level before an entry of kind `Level` is written, and before a snapshot of
 //! another node is installed (see [`super::identity`]). On a full disk, this change waits like a refused write to the log.
 //!
-//! [`super::allocator`] finds the room for each batch, and says what happens when the disk is nearly full.
+//! [`super::allocator`] finds the space for each batch, and says what happens when the disk is nearly full.
 //!
 //! ZFS never overwrites in place. btrfs and XFS do not if a snapshot or a copy shares the file's blocks. There, a full
 //! disk can refuse any write, even after it has written a part. [`Wal::persist`] then returns [`WalError::NoRoom`], and
-//! [`Wal::resume`] writes the same bytes at the same place before anything else. If the process ends first, recovery
+//! [`Wal::resume`] writes the same bytes at the same location before anything else. If the process ends first, recovery
 //! finds a torn write like any other. The first refusal frees all spare segments. If the disk refuses the write again, the
 //! wal removes a prepared segment to free its space.
 
@@ -34,7 +34,7 @@ use super::allocator::SegmentAllocator;
 use super::disk::{Disk, may_write_again};
 use super::error::{OpenError, WalError};
 use super::identity::IdentityFile;
-use super::map::{BatchPlace, LogMap};
+use super::map::{BatchLocation, LogMap};
 use super::prepare::{PreparedSegment, SegmentJob};
 use super::reader::LogReader;
 use super::record::{
@@ -352,7 +352,7 @@ impl Wal {
             Some(before) => &batch[..before],
             None => batch,
         };
-        if extent_max_of(batch) <= self.allocator.active_room_bytes() {
+        if extent_max_of(batch) <= self.allocator.active_free_bytes() {
             self.allocator.set_waiting(false);
             return Ok(batch.len());
         }
@@ -378,7 +378,7 @@ impl Wal {
         Ok(fitting)
     }
 
-    /// Whether the active and the prepared segments hold the entries of `batch`, split and placed as `persist` does.
+    /// Whether the active and the prepared segments hold the entries of `batch`, split and allocated as `persist` does.
     fn fits(&self, batch: &[Persist]) -> bool {
         let entries: Vec<&Entry> = batch.iter().flat_map(|persist| &persist.entries).collect();
         let mut rest = &entries[..];
@@ -408,12 +408,12 @@ impl Wal {
     fn append(&mut self, entries: &[&Entry]) -> io::Result<()> {
         let run = Run::of(entries);
         let extent = run.extent();
-        let (segment, place) = self.allocator.allocate(extent)?;
+        let (segment, location) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };
         let records = entries.iter().map(|entry| RecordRef::from(*entry));
-        let blocks = self.encoder.encode(&header, records, place, self.stamp, segment.mark());
+        let blocks = self.encoder.encode(&header, records, location, self.stamp, segment.mark());
         let begun = self.timer.as_ref().map(|timer| (timer.clock)());
-        let whole = segment.file.write_blocks(place.offset, blocks);
+        let whole = segment.file.write_blocks(location.offset, blocks);
         if holds(Guard::ShortWriteNoticed) {
             whole?;
         }
@@ -430,8 +430,9 @@ impl Wal {
             report(now, now.since(begun));
         }
         let written = BatchSummary { run, incarnation: self.stamp.incarnation };
-        let place = BatchPlace { segment: place.segment, offset: place.offset, batch: self.stamp.batch, extent };
-        self.publish(place, written);
+        let location =
+            BatchLocation { segment: location.segment, offset: location.offset, batch: self.stamp.batch, extent };
+        self.publish(location, written);
         self.previous = Some(written);
         self.allocator.advance(extent);
         self.stamp.batch += 1;
@@ -439,10 +440,10 @@ impl Wal {
     }
 
     /// Shows the durable batch to readers.
-    fn publish(&self, place: BatchPlace, written: BatchSummary) {
+    fn publish(&self, location: BatchLocation, written: BatchSummary) {
         let mut map = self.map.lock();
         map.push(&written.run);
-        map.place(place, written);
+        map.locate(location, written);
     }
 
     /// Returns the next job for the background thread, so that later segment changes need not wait. `None`: enough
@@ -485,7 +486,7 @@ impl Wal {
     }
 }
 
-/// The room that `batch` takes if each entry needs a write of its own.
+/// The space that `batch` takes if each entry needs a write of its own.
 fn extent_max_of(batch: &[Persist]) -> u64 {
     let entries = batch.iter().flat_map(|persist| &persist.entries);
     entries.map(|entry| extent_of(BATCH_HEADER_BYTES + record_bytes(entry))).sum()

@@ -24,20 +24,20 @@ use std::sync::Arc;
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError};
-use super::map::{BatchPlace, LogOrigin};
+use super::map::{BatchLocation, LogOrigin};
 use super::record::BatchSummary;
 use super::salvage::Salvaged;
 use super::scan::{
     Corruption, Head, IntactBatch, MisplacedBatches, Survey, TailState, Torn, read_batch, read_head, read_payload,
     rest_is_zero,
 };
-use super::sector::{SectorPlace, Stamp};
+use super::sector::{SectorLocation, Stamp};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::{Window, read_around_damage};
 
 /// A batch, whole or damaged.
 pub(super) struct WalkedBatch {
-    pub place: BatchPlace,
+    pub location: BatchLocation,
     pub written: BatchSummary,
     pub previous: Option<BatchSummary>,
     /// One for each record, in order.
@@ -56,7 +56,7 @@ pub(super) enum LogEnd {
     /// Only zeros follow the last batch.
     Clean,
     /// An unfinished write follows the last batch.
-    Torn { place: SectorPlace, torn: Torn },
+    Torn { location: SectorLocation, torn: Torn },
     /// Damage follows the last batch, and may have been more of the log.
     Uncertain(Corruption),
 }
@@ -68,7 +68,7 @@ pub(super) struct Walk {
     /// The segment that is being read; `None` before the first read.
     window: Option<Window>,
     /// Where the next batch is expected.
-    at: SectorPlace,
+    at: SectorLocation,
     /// The number of the next batch.
     pub batch: u64,
     pub previous: Option<BatchSummary>,
@@ -78,19 +78,24 @@ pub(super) struct Walk {
     /// Segments whose header is damaged.
     pub headers: Vec<Segment>,
     /// Bytes after a segment's last batch that belong to no batch, although the log continues in the next segment. They
-    /// extend from the given place to the segment's end.
+    /// extend from the given location to the segment's end.
     pub stray_bytes: Vec<(Segment, Corruption)>,
     /// The last batch to read, if it is known. The walk reads nothing after it.
-    limit: Option<(BatchPlace, BatchSummary)>,
+    limit: Option<(BatchLocation, BatchSummary)>,
 }
 
 impl Walk {
     /// `last` is the sequence number of the last segment. `limit` is the last batch to read. Without a limit, the walk
     /// looks for the log's end.
-    pub fn new(disk: Arc<dyn Disk>, origin: LogOrigin, last: u64, limit: Option<(BatchPlace, BatchSummary)>) -> Walk {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        origin: LogOrigin,
+        last: u64,
+        limit: Option<(BatchLocation, BatchSummary)>,
+    ) -> Walk {
         Walk {
             disk,
-            last: limit.map_or(last, |(place, _)| place.segment),
+            last: limit.map_or(last, |(location, _)| location.segment),
             window: None,
             at: segment_start(origin.segment),
             batch: origin.batch,
@@ -103,7 +108,7 @@ impl Walk {
         }
     }
 
-    /// Goes on at a later place, because the segments before it are gone.
+    /// Goes on at a later location, because the segments before it are gone.
     pub fn skip_to(&mut self, origin: LogOrigin) {
         self.window = None;
         self.at = segment_start(origin.segment);
@@ -119,24 +124,24 @@ impl Walk {
             Err(OpenError::Damaged(_)) => None,
             found => found?,
         };
-        let Some(Head { place, stamp, header }) = found else { return Ok(false) };
-        let window = self.open(place.segment)?;
-        if place.segment != self.at.segment {
+        let Some(Head { location, stamp, header }) = found else { return Ok(false) };
+        let window = self.open(location.segment)?;
+        if location.segment != self.at.segment {
             self.note_header(&window.segment)?;
         }
-        (self.window, self.at) = (Some(window), place);
+        (self.window, self.at) = (Some(window), location);
         (self.batch, self.previous) = (stamp.batch, header.previous);
         self.incarnation = header.previous.map_or(0, |previous| previous.incarnation);
         Ok(true)
     }
 
     /// Where the next batch is expected.
-    pub fn at(&self) -> SectorPlace {
+    pub fn at(&self) -> SectorLocation {
         self.at
     }
 
     pub fn next(&mut self) -> Result<WalkStep, OpenError> {
-        if self.limit.is_some_and(|(place, _)| self.batch > place.batch) {
+        if self.limit.is_some_and(|(location, _)| self.batch > location.batch) {
             return Ok(WalkStep::End(LogEnd::Clean));
         }
         let (expected, offset) = (self.batch, self.at.offset);
@@ -156,44 +161,44 @@ impl Walk {
         self.not_whole(origin)
     }
 
-    /// Decides by the table above. `origin` is the place of the expected batch if it is the log's last one.
-    fn not_whole(&mut self, origin: SectorPlace) -> Result<WalkStep, OpenError> {
+    /// Decides by the table above. `origin` is the location of the expected batch if it is the log's last one.
+    fn not_whole(&mut self, origin: SectorLocation) -> Result<WalkStep, OpenError> {
         let own = self.own_head(origin)?;
         let mut survey = Survey::new(origin, self.batch, self.incarnation, own);
         let next = match self.look_ahead(&mut survey, origin)? {
             Some(head) => {
-                Some(NextBatch { place: head.place, batch: head.stamp.batch, previous: head.header.previous })
+                Some(NextBatch { location: head.location, batch: head.stamp.batch, previous: head.header.previous })
             }
-            None => self.limit.map(|(place, written)| NextBatch {
-                place: SectorPlace { segment: place.segment, offset: place.offset + place.extent },
-                batch: place.batch + 1,
+            None => self.limit.map(|(location, written)| NextBatch {
+                location: SectorLocation { segment: location.segment, offset: location.offset + location.extent },
+                batch: location.batch + 1,
                 previous: Some(written),
             }),
         };
         let own =
-            own.map(|head| (head.place, BatchSummary { run: head.header.run, incarnation: head.stamp.incarnation }));
+            own.map(|head| (head.location, BatchSummary { run: head.header.run, incarnation: head.stamp.incarnation }));
         match (next, own) {
             (Some(next), _) if next.batch == self.batch => self.skip_stray_bytes(&next, survey.tail_state()),
             (Some(next), own) if next.batch == self.batch + 1 => self.identified_by(&next, own),
-            (Some(_), Some((place, written))) => self.damaged(place, written),
+            (Some(_), Some((location, written))) => self.damaged(location, written),
             (Some(next), None) => Err(self.unidentified(&next)),
             (None, own) => match (survey.tail_state(), own) {
                 (TailState::Nothing, _) => Ok(WalkStep::End(LogEnd::Clean)),
                 (TailState::Torn(torn), _) => {
                     #[cfg(feature = "mutants")]
                     crate::mutants::refuse_torn_tail(origin)?;
-                    Ok(WalkStep::End(LogEnd::Torn { place: origin, torn }))
+                    Ok(WalkStep::End(LogEnd::Torn { location: origin, torn }))
                 }
-                (TailState::Damaged(_), Some((place, written))) => self.damaged(place, written),
+                (TailState::Damaged(_), Some((location, written))) => self.damaged(location, written),
                 (TailState::Damaged(corruption), None) => Ok(WalkStep::End(LogEnd::Uncertain(corruption))),
             },
         }
     }
 
-    /// Returns the first sector of the expected batch at `place`, if it is intact and agrees with the batches before it.
-    fn own_head(&mut self, place: SectorPlace) -> Result<Option<Head>, OpenError> {
-        let mut window = self.open(place.segment)?;
-        let head = read_head(&mut window, place.offset)?;
+    /// Returns the first sector of the expected batch at `location`, if it is intact and agrees with the batches before it.
+    fn own_head(&mut self, location: SectorLocation) -> Result<Option<Head>, OpenError> {
+        let mut window = self.open(location.segment)?;
+        let head = read_head(&mut window, location.offset)?;
         Ok(head.filter(|head| {
             head.stamp.batch == self.batch
                 && head.stamp.incarnation >= self.incarnation
@@ -201,7 +206,7 @@ impl Walk {
         }))
     }
 
-    fn look_ahead(&mut self, survey: &mut Survey, origin: SectorPlace) -> Result<Option<Head>, OpenError> {
+    fn look_ahead(&mut self, survey: &mut Survey, origin: SectorLocation) -> Result<Option<Head>, OpenError> {
         for sequence in origin.segment..=self.last {
             let mut window = self.open(sequence)?;
             let offset = if sequence == origin.segment { origin.offset } else { SEGMENT_HEADER_BYTES };
@@ -214,52 +219,52 @@ impl Walk {
 
     /// The expected batch begins the next segment. The bytes here belong to no batch.
     fn skip_stray_bytes(&mut self, next: &NextBatch, tail_state: TailState) -> Result<WalkStep, OpenError> {
-        if next.place != segment_start(self.at.segment + 1) {
+        if next.location != segment_start(self.at.segment + 1) {
             let what = format!("batch {} is here, but should begin where the batch before it ends", next.batch);
-            return Err(Damage::at(segment_name(next.place.segment), next.place.offset, what).into());
+            return Err(Damage::at(segment_name(next.location.segment), next.location.offset, what).into());
         }
         let corruption = match tail_state {
             TailState::Damaged(corruption) => corruption,
-            _ => Corruption { place: self.at, what: "a part of a batch lies after the segment's last batch".into() },
+            _ => Corruption { location: self.at, what: "a part of a batch lies after the segment's last batch".into() },
         };
         let segment = self.window()?.segment.clone();
         self.stray_bytes.push((segment, corruption));
-        let window = self.open(next.place.segment)?;
+        let window = self.open(next.location.segment)?;
         self.move_to(window)?;
         self.next()
     }
 
-    /// The header of the next batch describes the expected one, but not its place. The batch's own first sector gives
-    /// the place, if that sector is intact and agrees. Otherwise the batch was written to the first segment that had
-    /// room for it.
+    /// The header of the next batch describes the expected one, but not its location. The batch's own first sector gives
+    /// the location, if that sector is intact and agrees. Otherwise the batch was written to the first segment that had
+    /// space for it.
     fn identified_by(
         &mut self,
         next: &NextBatch,
-        own: Option<(SectorPlace, BatchSummary)>,
+        own: Option<(SectorLocation, BatchSummary)>,
     ) -> Result<WalkStep, OpenError> {
         let contradiction = |what: &str| {
             let what = format!("batch {} {what}", next.batch);
-            Err(Damage::at(segment_name(next.place.segment), next.place.offset, what).into())
+            Err(Damage::at(segment_name(next.location.segment), next.location.offset, what).into())
         };
         let Some(written) = next.previous.filter(|written| written.incarnation >= self.incarnation) else {
             return contradiction("describes the batch before it in a way that is impossible");
         };
-        let room = self.window()?.segment.bytes - self.at.offset;
+        let remaining_bytes = self.window()?.segment.bytes - self.at.offset;
         let extent = written.run.extent();
-        let place = match own {
-            Some((place, own)) if own == written => place,
-            _ if extent <= room => self.at,
+        let location = match own {
+            Some((location, own)) if own == written => location,
+            _ if extent <= remaining_bytes => self.at,
             _ => segment_start(self.at.segment + 1),
         };
-        let behind = SectorPlace { offset: place.offset + extent, ..place };
-        if next.place != behind && next.place != segment_start(place.segment + 1) {
+        let behind = SectorLocation { offset: location.offset + extent, ..location };
+        if next.location != behind && next.location != segment_start(location.segment + 1) {
             return contradiction("does not begin where the batch before it ends");
         }
-        self.damaged(place, written)
+        self.damaged(location, written)
     }
 
     fn unidentified(&self, next: &NextBatch) -> OpenError {
-        let SectorPlace { segment, offset } = next.place;
+        let SectorLocation { segment, offset } = next.location;
         let (first, last) = (self.batch, next.batch - 1);
         let what = format!(
             "batches {first} to {last} are so damaged that their entries are unknown; the next sound batch, {}, is in \
@@ -286,16 +291,16 @@ impl Walk {
         Ok(WalkStep::Batch(self.go_on(written, records, true)))
     }
 
-    /// Takes the remains of the expected batch, whose content and place are known.
-    fn damaged(&mut self, place: SectorPlace, written: BatchSummary) -> Result<WalkStep, OpenError> {
-        if place != self.at {
-            let window = self.open(place.segment)?;
+    /// Takes the remains of the expected batch, whose content and location are known.
+    fn damaged(&mut self, location: SectorLocation, written: BatchSummary) -> Result<WalkStep, OpenError> {
+        if location != self.at {
+            let window = self.open(location.segment)?;
             self.move_to(window)?;
         }
         let stamp = Stamp { incarnation: written.incarnation, batch: self.batch };
-        let Some((payload, _)) = read_payload(self.window()?, place.offset, &written.run, stamp)? else {
+        let Some((payload, _)) = read_payload(self.window()?, location.offset, &written.run, stamp)? else {
             let what = format!("batch {} would pass the segment's end", self.batch);
-            return Err(Damage::at(segment_name(place.segment), place.offset, what).into());
+            return Err(Damage::at(segment_name(location.segment), location.offset, what).into());
         };
         let records = payload.salvage(&written.run);
         Ok(WalkStep::Batch(self.go_on(written, records, false)))
@@ -303,12 +308,12 @@ impl Walk {
 
     fn go_on(&mut self, written: BatchSummary, records: Vec<Salvaged>, is_whole: bool) -> WalkedBatch {
         let extent = written.run.extent();
-        let place = BatchPlace { segment: self.at.segment, offset: self.at.offset, batch: self.batch, extent };
+        let location = BatchLocation { segment: self.at.segment, offset: self.at.offset, batch: self.batch, extent };
         let previous = self.previous.replace(written);
         self.at.offset += extent;
         self.batch += 1;
         self.incarnation = written.incarnation;
-        WalkedBatch { place, written, previous, records, is_whole }
+        WalkedBatch { location, written, previous, records, is_whole }
     }
 
     fn move_to(&mut self, window: Window) -> io::Result<()> {
@@ -330,7 +335,7 @@ impl Walk {
     fn open(&self, sequence: u64) -> Result<Window, OpenError> {
         let segment = Segment::open(&*self.disk, sequence)?;
         let end = match self.limit {
-            Some((place, _)) if place.segment == sequence => place.offset + place.extent,
+            Some((location, _)) if location.segment == sequence => location.offset + location.extent,
             _ => segment.bytes,
         };
         Ok(Window::new(segment, end))
@@ -342,7 +347,7 @@ impl Walk {
         if segment.header_damage.is_some() {
             let mut header = vec![0; SEGMENT_HEADER_BYTES as usize];
             read_around_damage(&*segment.file, 0, &mut header)?;
-            self.claims.note_all(&header, SectorPlace { segment: segment.sequence, offset: 0 });
+            self.claims.note_all(&header, SectorLocation { segment: segment.sequence, offset: 0 });
             self.headers.push(segment.clone());
         }
         Ok(())
@@ -351,11 +356,11 @@ impl Walk {
 
 /// The facts that the walk needs about the next batch with an intact first sector.
 struct NextBatch {
-    place: SectorPlace,
+    location: SectorLocation,
     batch: u64,
     previous: Option<BatchSummary>,
 }
 
-fn segment_start(sequence: u64) -> SectorPlace {
-    SectorPlace { segment: sequence, offset: SEGMENT_HEADER_BYTES }
+fn segment_start(sequence: u64) -> SectorLocation {
+    SectorLocation { segment: sequence, offset: SEGMENT_HEADER_BYTES }
 }

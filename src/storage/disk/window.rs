@@ -1,7 +1,7 @@
 //! Reads a segment from front to back, past sectors that can't be read. It changes nothing on disk, and any thread may
 //! use it. Its users decide whether the bytes are intact.
 //!
-//! In a reused segment, a sector that is valid for the earlier life reads as zeros: both mean "never written".
+//! In a reused segment, a sector that is valid for the previous use reads as zeros: both mean "never written".
 
 use std::io;
 
@@ -12,7 +12,7 @@ use super::segment::Segment;
 /// How much a reader of batches requests from the disk at once.
 const WINDOW_BYTES: usize = 256 * 1024;
 
-/// This byte fills the place of an unreadable sector. No write leaves such a sector, and it names no batch.
+/// A read returns this byte for each byte of an unreadable sector. No write leaves such a sector, and it names no batch.
 pub(super) const UNREADABLE: u8 = 0x5a;
 
 /// A read error counts as damage to the data, unless the disk did not cause it.
@@ -70,7 +70,7 @@ impl Window {
                 self.bytes.clear();
                 return Err(error);
             }
-            self.segment.hide_earlier_life(&mut self.bytes, offset);
+            self.segment.hide_previous_use(&mut self.bytes, offset);
         }
         let at = (offset - self.start) as usize;
         Ok(&self.bytes[at..at + length])

@@ -39,7 +39,7 @@ impl fmt::Display for EtcdMember {
     }
 }
 
-/// An entry of etcd's log. The log stores the place of a snapshot in the same form.
+/// An entry of etcd's log. The log stores the position of a snapshot in the same form.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct LogPosition {
     #[prost(uint64, tag = "1")]

@@ -86,7 +86,7 @@ pub(crate) fn requirements(database: &DatabaseSummary, members: &[EtcdMember], o
     }
 }
 
-/// The node needs its first snapshot, room for the next one, and two segments. A received image takes that room meanwhile.
+/// The node needs its first snapshot, space for the next one, and two segments. A received image takes that space meanwhile.
 pub(crate) fn needed_disk_bytes(database: &DatabaseSummary, segment_bytes: u64) -> u64 {
     database.image.bytes.saturating_add(segment_bytes).saturating_mul(2)
 }
@@ -250,7 +250,7 @@ impl Takeover<'_> {
     fn follow(&self, plan: &ClusterPlan<'_>, answers: &[TakeoverStatus]) -> Result<Round, TakeoverError> {
         let planned = Some(WideId::new(plan.members.cluster.0));
         if self.port.state().status.staged != planned {
-            self.check_room(&plan.source.database)?;
+            self.check_space(&plan.source.database)?;
             if plan.source.database.image == self.database.image.id {
                 self.stage(plan, &self.database.image)?;
             } else if let Some(image) = self.take_or_await_image(plan) {
@@ -283,7 +283,7 @@ impl Takeover<'_> {
         })
     }
 
-    fn check_room(&self, database: &DatabaseSummary) -> Result<(), TakeoverError> {
+    fn check_space(&self, database: &DatabaseSummary) -> Result<(), TakeoverError> {
         check_requirements(self.settings, &self.report, database)?;
         let needed = needed_disk_bytes(database, self.settings.segment_bytes);
         check_disk_space(self.directory, needed, self.database.image.id.bytes)

@@ -1,17 +1,17 @@
 //! Edits of a data directory, encoded as bytes. Any bytes are valid edits, so a mutator can change them freely.
 //!
 //! ```text
-//! an edit:  | kind u8 | file u8 | place u16 | length u8 | value u8 | from u16 |      big-endian
+//! an edit:  | kind u8 | file u8 | offset u16 | length u8 | value u8 | from u16 |      big-endian
 //! ```
 //!
-//! | kind modulo 8 | effect at `place` (modulo the file's length) |
+//! | kind modulo 8 | effect at `offset` (modulo the file's length) |
 //! |---|---|
 //! | 0 | flips the bits of `value` in one byte |
 //! | 1 | fills `length` bytes with `value` |
 //! | 2 | fills one to eight sectors with `value`, or with zeros if `value` is even |
 //! | 3, 4 | copies one to eight sectors from offset `from` of the same file, or of the file with the number `value` |
 //! | 5, 6 | writes a number of 4 or 8 bytes: an extreme value, or one based on `from` |
-//! | 7 | cuts the file at `place`, extends it, removes it, or replaces it by another file's content |
+//! | 7 | cuts the file at `offset`, extends it, removes it, or replaces it by another file's content |
 //!
 //! [`seal`] then corrects the checksums of the changed sectors, like an attacker who knows the format. For this, it has
 //! its own description of the format in `src/storage/disk`.
@@ -82,11 +82,11 @@ fn replacement(file: &[u8], edit: &[u8; EDIT_BYTES], at: usize, other: &[u8]) ->
 
 /// Changes the length or the content of a whole file. Returns false if the file is to be removed.
 fn reshape(file: &mut Vec<u8>, edit: &[u8; EDIT_BYTES], other: Vec<u8>) -> bool {
-    let place = usize::from(u16::from_be_bytes([edit[2], edit[3]]));
+    let offset = usize::from(u16::from_be_bytes([edit[2], edit[3]]));
     match edit[4] % 8 {
-        0 | 1 => file.truncate(place),
-        2 => file.truncate(place / SEGMENT_HEADER_BYTES * SEGMENT_HEADER_BYTES),
-        3 => file.resize(FILE_BYTES_MAX.min(file.len() + place), edit[5]),
+        0 | 1 => file.truncate(offset),
+        2 => file.truncate(offset / SEGMENT_HEADER_BYTES * SEGMENT_HEADER_BYTES),
+        3 => file.resize(FILE_BYTES_MAX.min(file.len() + offset), edit[5]),
         4 => file.resize(FILE_BYTES_MAX.min(file.len() + SEGMENT_HEADER_BYTES), 0),
         5 => *file = other,
         6 => file.clear(),

@@ -93,7 +93,7 @@ fn check_log(truth: &Truth, opened: &OpenedLog) {
 }
 
 /// The lowest bits of the first byte decide whether slots A and B get correct checksums. Then come the contents of A
-/// and B, and any number of `| place u16 | xor u8 |` that apply to the whole file.
+/// and B, and any number of `| offset u16 | xor u8 |` that apply to the whole file.
 pub fn term_slots(bytes: &[u8]) -> bool {
     let Some((flags, rest)) = bytes.split_first() else { return false };
     let Some((says, flips)) = rest.split_at_checked(2 * SLOT_BYTES) else { return false };
@@ -104,8 +104,8 @@ pub fn term_slots(bytes: &[u8]) -> bool {
         file[slot * 4096 + 8..][..SLOT_BYTES].copy_from_slice(says);
     }
     for flip in flips.as_chunks::<3>().0 {
-        let place = usize::from(u16::from_be_bytes([flip[0], flip[1]])) % file.len();
-        file[place] ^= flip[2];
+        let offset = usize::from(u16::from_be_bytes([flip[0], flip[1]])) % file.len();
+        file[offset] ^= flip[2];
     }
     for slot in (0..2).filter(|slot| flags >> slot & 1 == 1) {
         let slot = &mut file[slot * 4096..][..512];

@@ -1,5 +1,5 @@
 //! The node finds and reports damage to durable data, and never repairs it by forgetting. The tests
-//! cover small logs completely: every bit, every sector, every block at every other place.
+//! cover small logs completely: every bit, every sector, every block at every other location.
 
 use raftkv::base::{ClusterId, LogIndex};
 use raftkv::disk::{MemoryDisk, OpenError, Wal};
@@ -128,18 +128,18 @@ fn every_sector_that_is_garbage_or_can_not_be_read_is_put_back() {
     assert_eq!((tally.intact, tally.refused), (0, 0), "{tally:?}");
 }
 
-/// Copies each block of a batch to every other place: over another batch, a header, free space or a term slot. Then
-/// does the same with zeros at the block's own place, as after a write to a wrong place.
+/// Copies each block of a batch to every other location: over another batch, a header, free space or a term slot. Then
+/// does the same with zeros at the block's own location, as after a write to a wrong location.
 #[test]
 fn every_block_at_every_other_place_loses_nothing_in_silence() {
     let truth = Truth::of_two_segments();
     let (mut copied, mut astray) = (Tally::default(), Tally::default());
     let blocks = |file: &'static str| (0..truth.bytes(file).len() / BLOCK).map(move |block| (file, block * BLOCK));
-    let places: Vec<_> = [FIRST, SECOND, "term"].into_iter().flat_map(blocks).collect();
+    let locations: Vec<_> = [FIRST, SECOND, "term"].into_iter().flat_map(blocks).collect();
     let is_batch = |(file, at): &&(&str, usize)| *file != "term" && *at != 0 && truth.bytes(file)[at + 3] != 0;
-    for (from, from_at) in places.iter().filter(is_batch) {
+    for (from, from_at) in locations.iter().filter(is_batch) {
         let block = &truth.bytes(from)[*from_at..from_at + BLOCK];
-        for (to, to_at) in places.iter().filter(|place| **place != (*from, *from_at)) {
+        for (to, to_at) in locations.iter().filter(|location| **location != (*from, *from_at)) {
             let what = format!("{from}, byte {from_at}, at {to}, byte {to_at}");
             let disk = truth.disk.fork();
             disk.alter(to, *to_at, block);
@@ -244,12 +244,12 @@ fn slots_that_contradict_each_other_refuse_the_start() {
 /// Mutant: recovery accepts a slot with any counter. The next write would overflow the counter.
 #[test]
 fn a_slot_that_says_it_is_a_write_that_nobody_can_have_reached_is_not_intact() {
-    for place in [0, BLOCK] {
+    for offset in [0, BLOCK] {
         let disk = disk_with(1, 10);
         let mut slot = disk.contents("term").unwrap()[..SECTOR - 4].to_vec();
         slot[12..20].copy_from_slice(&u64::MAX.to_be_bytes());
         slot.extend_from_slice(&crc32fast::hash(&slot).to_be_bytes());
-        disk.alter("term", place, &slot);
+        disk.alter("term", offset, &slot);
         let mut opened = open_intact(&disk);
         assert_eq!(opened.recovered.hard_state, hard_state(1, 1));
         assert!(opened.report.warnings[0].contains("which no node can reach"), "{:?}", opened.report);
@@ -408,7 +408,7 @@ fn a_sector_of_another_segment_or_of_an_earlier_start_is_damage() {
     truth.check(&disk, "a sector of another segment", &mut tally);
     assert_eq!(tally.uncertain, 1, "{tally:?}");
 
-    // Two starts of the process write the same batch at the same place. A mixture of both is not a batch.
+    // Two starts of the process write the same batch at the same location. A mixture of both is not a batch.
     let disk = disk_with(1, 600);
     let next = [persist(None, vec![entry(2, 1, 600)])];
     open_intact(&disk).wal.persist(&next).unwrap();
@@ -448,7 +448,7 @@ fn a_segment_that_is_short_or_of_another_number_refuses_the_start() {
     assert!(damage_of(&long).what.contains("the file has 16385"));
 }
 
-/// Mutant: recovery derives the place of a damaged batch from the sizes of the segments alone. The first start would
+/// Mutant: recovery derives the location of a damaged batch from the sizes of the segments alone. The first start would
 /// succeed, but the next one, with one more entry, would fail.
 #[test]
 fn a_damaged_batch_is_where_its_own_first_sector_is_also_behind_a_segment_that_grew() {

@@ -5,7 +5,7 @@ use raftkv::disk::{DiskOperation, MemoryDisk, SnapshotStep};
 
 use crate::wal::machine::*;
 
-/// The log's last segment, and the place of its last block.
+/// The log's last segment, and the location of its last block.
 fn last_block(disk: &MemoryDisk) -> (String, usize) {
     let content = |name: &str| disk.contents(name).unwrap();
     let has_batch = |name: &String| name.starts_with("wal/") && content(name)[4096..].iter().any(|byte| *byte != 0);
@@ -47,7 +47,7 @@ fn a_damaged_part_of_the_log_that_a_later_snapshot_replaces_is_given_up() {
     }
 }
 
-/// The disk has written the last batch to a wrong place, over two others. The log seems to end before it.
+/// The disk has written the last batch to a wrong location, over two others. The log seems to end before it.
 #[test]
 fn a_damaged_part_of_the_log_shows_that_the_end_is_there() {
     let disk = disk_with_snapshots();

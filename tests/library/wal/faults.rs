@@ -9,7 +9,7 @@ use crate::wal::support::*;
 
 /// Starts on a disk that has a log, and writes new terms, new entries and replaced entries over several segments.
 /// Returns the states that the next start may find. `None`: nothing failed.
-fn live(disk: &MemoryDisk, model: &mut Model, what: &str) -> Option<Vec<Model>> {
+fn run_process(disk: &MemoryDisk, model: &mut Model, what: &str) -> Option<Vec<Model>> {
     let mut opened = match open(disk) {
         Ok(opened) => opened,
         Err(_) => return Some(vec![model.clone()]),
@@ -47,7 +47,7 @@ fn fail_everywhere(operation: DiskOperation, fail: impl Fn(&MemoryDisk, u64)) {
         let before = disk.performed(operation);
         fail(&disk, nth);
         let what = format!("{operation:?} {nth}");
-        let Some(possible) = live(&disk, &mut model, &what) else {
+        let Some(possible) = run_process(&disk, &mut model, &what) else {
             assert!(disk.performed(operation) - before < nth, "{what} failed, but no error was reported");
             assert!(nth > 1 || operation == DiskOperation::Remove, "{operation:?} never happened");
             return;

@@ -113,7 +113,7 @@ fn the_chunks_of_two_images_are_never_mixed() {
         assert!(machine.write(LAST + 5) && machine.snapshot_at_once());
         disk.contents(&snapshots_of(&disk)[0]).unwrap()
     };
-    // Each chunk is intact, and in its place.
+    // Each chunk is intact, and at its position.
     let mixed = [&image[..2 * 4096], &other[FIRST_CHUNK + 4096..]].concat();
     let refused = read(&mixed).unwrap_err().to_string();
     assert_has(&refused, &["damaged at byte"]);

@@ -80,16 +80,16 @@ fn whatever_is_damaged_is_named_and_a_start_agrees() {
             let damaged = intact.fork();
             flip(&damaged, &name, offset);
             let found = look(&damaged);
-            let place = format!("{name}, byte {offset}: {:?}", found.damage);
-            assert!(found.damage.iter().any(|damage| damage.file == name), "{place}");
+            let location = format!("{name}, byte {offset}: {:?}", found.damage);
+            assert!(found.damage.iter().any(|damage| damage.file == name), "{location}");
             match start(&damaged) {
                 Ok(opened) => {
-                    assert!(found.refusal.is_none(), "{place}");
-                    assert_eq!(found.log.unwrap().last.index, opened.recovered.log.last_index, "{place}");
+                    assert!(found.refusal.is_none(), "{location}");
+                    assert_eq!(found.log.unwrap().last.index, opened.recovered.log.last_index, "{location}");
                 }
                 Err(error) => {
                     refused += 1;
-                    assert_eq!(refusal(&found), Some(error.to_string()), "{place}");
+                    assert_eq!(refusal(&found), Some(error.to_string()), "{location}");
                 }
             }
         }

@@ -6,7 +6,7 @@
 //! | `damage` | durable data that is wrong or missing |
 //! | `power` | losses of power at every operation |
 //! | `faults` | operations that fail |
-//! | `no_room` | writes that a full disk refuses, and that are repeated |
+//! | `refused_writes` | writes that a full disk refuses, and that are repeated |
 //! | `space` | prepared segments on a disk that fills up |
 //! | `reading` | changes of segments, readers, and entries in memory |
 //! | `repair` | lost entries that are put back |
@@ -26,9 +26,9 @@ mod format;
 mod images;
 mod inspection;
 mod machine;
-mod no_room;
 mod power;
 mod reading;
+mod refused_writes;
 mod repair;
 mod scrub;
 mod snapshots;

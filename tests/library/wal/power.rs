@@ -42,7 +42,7 @@ fn maybe_prepare(disk: &MemoryDisk, opened: &mut OpenedLog, random: &mut Random)
 }
 
 /// Starts and works until the power fails at operation `off_at`. Returns every state in which the disk may be.
-fn live(disk: &MemoryDisk, model: &mut Model, random: &mut Random, off_at: u64) -> Vec<Model> {
+fn run_process(disk: &MemoryDisk, model: &mut Model, random: &mut Random, off_at: u64) -> Vec<Model> {
     disk.power_off_at(off_at);
     let Ok(mut opened) = open(disk) else { return vec![model.clone()] };
     assert_eq!(model_of(&opened), *model);
@@ -73,7 +73,7 @@ fn what_was_acknowledged_is_there_whenever_the_power_goes() {
         for off_at in 1..90 {
             let mut random = Random::new(off_at);
             let (disk, mut model) = (MemoryDisk::new(), Model::default());
-            let possible = live(&disk, &mut model, &mut random, off_at);
+            let possible = run_process(&disk, &mut model, &mut random, off_at);
             end(&disk, how, &mut random);
             settle(&disk, &possible, &format!("{how:?}, power off at operation {off_at}"));
         }
@@ -85,16 +85,16 @@ fn what_was_acknowledged_is_there_after_many_lives() {
     for seed in 0..40 {
         let mut random = Random::new(seed);
         let (disk, mut model) = (MemoryDisk::new(), Model::default());
-        for life in 0..12 {
+        for run in 0..12 {
             let off_at = 1 + random.below(60);
-            let possible = live(&disk, &mut model, &mut random, off_at);
+            let possible = run_process(&disk, &mut model, &mut random, off_at);
             let how = [End::Crash, End::Chance, End::Kept, End::GarbledTerm][random.below(4) as usize];
             if random.below(3) == 0 {
                 disk.kill();
             } else {
                 end(&disk, how, &mut random);
             }
-            let what = format!("seed {seed}, life {life}, {how:?}, power off at operation {off_at}");
+            let what = format!("seed {seed}, run {run}, {how:?}, power off at operation {off_at}");
             model = settle(&disk, &possible, &what);
         }
     }

@@ -11,10 +11,10 @@ use crate::wal::support::*;
 fn the_log_goes_on_in_the_next_segment_and_over_starts() {
     let disk = MemoryDisk::new();
     let mut model = Model::default();
-    for life in 0..6 {
+    for run in 0..6 {
         let mut opened = open_intact(&disk);
-        assert_eq!(model_of(&opened), model, "life {life}");
-        work(&mut opened, &mut model, &mut Random::new(life), 20);
+        assert_eq!(model_of(&opened), model, "run {run}");
+        work(&mut opened, &mut model, &mut Random::new(run), 20);
         disk.kill();
     }
     assert_eq!(model_of(&open_intact(&disk)), model);

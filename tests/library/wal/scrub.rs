@@ -166,7 +166,7 @@ fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
     assert_eq!(scrub(&mut opened).damaged, [""; 0]);
 }
 
-/// Without room for the mark, the scrub leaves the damage as it is. So it can find the damage again.
+/// Without space for the mark, the scrub leaves the damage as it is. So it can find the damage again.
 #[test]
 fn what_is_found_on_a_full_disk_is_found_again_once_there_is_room_for_the_mark() {
     let disk = disk_with(2, 600);

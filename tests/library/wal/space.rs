@@ -1,4 +1,4 @@
-//! The node notices a full disk before an append fails. It keeps running, and continues once there is room.
+//! The node notices a full disk before an append fails. It keeps running, and continues once there is space.
 
 use raftkv::base::limits::DISK_LOW_WATER_BYTES;
 use raftkv::disk::{MemoryDisk, OpenedLog, SegmentJob, Space, Wal, WalSettings};
@@ -54,7 +54,7 @@ fn write(
     last
 }
 
-/// The disk is full from the nth entry on, whatever is prepared by then. Later there is room again.
+/// The disk is full from the nth entry on, whatever is prepared by then. Later there is space again.
 #[test]
 fn from_whichever_entry_on_the_disk_is_full_no_append_fails_and_all_goes_on_when_there_is_room() {
     let (mut low, mut exhausted) = (0, 0);
@@ -159,7 +159,7 @@ fn of_what_does_not_fit_a_full_disk_nothing_is_begun_and_it_fits_once_there_is_r
         assert!(!rest.is_empty() && (full_from > 0 || written >= 7), "full from {full_from}: {written} are written");
         assert_eq!(opened.wal.last_index().0, written);
         assert_eq!(opened.wal.space(), Space::Exhausted);
-        // Term and vote need no room.
+        // Term and vote need no space.
         let vote = [persist(Some(hard_state(2, 1)), vec![])];
         assert_eq!(opened.wal.fitting(&vote).unwrap(), 1);
         opened.wal.persist(&vote).unwrap();

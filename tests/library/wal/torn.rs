@@ -8,7 +8,7 @@ use crate::wal::support::*;
 
 const SECTOR: usize = 512;
 
-/// A disk before a batch is written, the place and the bytes of the batch, and the log without and with it.
+/// A disk before a batch is written, the location and the bytes of the batch, and the log without and with it.
 struct Written {
     before: MemoryDisk,
     file: String,

@@ -77,7 +77,7 @@ impl BackupPart {
     }
 }
 
-/// The files of a directory, in the order of the chains and then of the log.
+/// The files of a directory, in the order of the backup chains and then of the log.
 pub struct Catalog {
     pub parts: Vec<BackupPart>,
 }
@@ -102,7 +102,7 @@ impl Catalog {
         Err(ReadError::NoBase { name: directory.display().to_string() })
     }
 
-    /// The files of each chain, the oldest chain first.
+    /// The files of each backup chain, the oldest chain first.
     pub fn chains(&self) -> impl DoubleEndedIterator<Item = &[BackupPart]> {
         self.parts.chunk_by(|one, other| one.chain == other.chain)
     }
@@ -135,7 +135,7 @@ pub fn without_base(chain: &[BackupPart]) -> ReadError {
     ReadError::ChainWithoutBase { name: chain[0].name() }
 }
 
-/// Names the new files of one chain.
+/// Names the new files of one backup chain.
 pub struct PartNamer {
     pub directory: PathBuf,
     pub series: String,
@@ -154,7 +154,7 @@ impl PartNamer {
         PartNamer { directory: directory.to_path_buf(), series, chain, last_number }
     }
 
-    /// Skips the numbers that `earlier` has used. Its files may be missing now, and must not join this chain if they return.
+    /// Skips the numbers that `earlier` has used. Its files may be missing now, and must not join this backup chain if they return.
     pub fn skip(&mut self, earlier: &PartNamer) {
         self.chain = self.chain.max(earlier.chain + 1);
         self.last_number = self.last_number.max(earlier.last_number);

@@ -24,7 +24,7 @@
 //! file. Only the process that has created a file appends to it, and never after a failed write. So no nonce is used twice.
 //!
 //! The length has its own checksum, so that a flipped bit does not look like an unfinished write. Each later version keeps the
-//! magic, the version and the checksum of the head in their places.
+//! magic, the version and the checksum of the head at their offsets.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -53,12 +53,12 @@ const FRAME_HEADER_BYTES: usize = 12;
 /// A page arrives in one frame of the network, where an entry has a shorter header than here.
 const BODY_BYTES_MAX: usize = 4 * FRAME_BYTES_MAX;
 
-/// The place in the log at which a file begins.
+/// The position in the log at which a file begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileStart {
     pub cluster: ClusterId,
     pub after: EntryId,
-    /// No entry of the chain up to `after` has a later date, as far as the service has seen.
+    /// No entry of the backup chain up to `after` has a later date, as far as the service has seen.
     pub date_ms: u64,
     /// The CRC-32 of the data of the entry `after`, if the service knows it.
     pub checksum: Option<u32>,
@@ -85,9 +85,9 @@ pub enum ChangesError {
     /// The file ends with a torn write. A kill causes this, and so does a service that writes right now.
     #[error("{name}: it ends within the write at byte {at}")]
     Torn { name: String, at: u64 },
-    /// `place` begins with the name of the file.
-    #[error("{place}: {what}")]
-    Damaged { place: String, what: String },
+    /// `location` begins with the name of the file.
+    #[error("{location}: {what}")]
+    Damaged { location: String, what: String },
     #[error("{name}: the entries {first} to {last} before it are missing")]
     EntriesMissing { name: String, first: LogIndex, last: LogIndex },
     #[error(
@@ -222,8 +222,8 @@ pub struct ChangesReader {
 impl ChangesReader {
     pub fn open(path: &Path, keyring: &mut Keyring) -> Result<ChangesReader, ChangesError> {
         let name = path.display().to_string();
-        let file =
-            File::open(path).map_err(|error| ChangesError::Damaged { place: name.clone(), what: error.to_string() })?;
+        let file = File::open(path)
+            .map_err(|error| ChangesError::Damaged { location: name.clone(), what: error.to_string() })?;
         let mut frames = ChangesFrames { name: name.clone(), source: BufReader::new(file), at: 0, next_at: 0 };
         let key_head = frames.head()?;
         let mut body = frames.next()?.ok_or_else(|| frames.torn())?;
@@ -324,7 +324,7 @@ impl ChangesFrames {
     }
 
     fn damaged(&self, what: &str) -> ChangesError {
-        ChangesError::Damaged { place: self.name.clone(), what: format!("damaged at byte {}: {what}", self.at) }
+        ChangesError::Damaged { location: self.name.clone(), what: format!("damaged at byte {}: {what}", self.at) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads how far the files of a chain reach, without building a state.
+//! Reads how far the files of a backup chain reach, without building a state.
 
 use super::base::OpenBase;
 use super::catalog::{BackupPart, without_base};

@@ -3,7 +3,7 @@
 //! | event | effect |
 //! |---|---|
 //! | a page arrives | it is durable before the next poll. An empty page is stored once a second |
-//! | no node has the next entry, the last one differs, or another cluster answers | a new chain begins with a new base |
+//! | no node has the next entry, the last one differs, or another cluster answers | a new backup chain begins with a new base |
 //! | the last base, later changes or the directory are lost | the same, as soon as the directory exists |
 //! | the interval is over, or the changes have outgrown the last base | a thread writes a base, and the changes go on |
 //! | a regular base is complete, and the changes have reached it | outdated files are removed |
@@ -109,13 +109,13 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
     service.run()
 }
 
-/// Finds the end of the chain that an earlier run has left.
+/// Finds the end of the backup chain that an earlier run has left.
 fn resume(
     directory: &Path,
     encryption: Encryption,
     schedule: &BaseSchedule,
     inventory: &mut Inventory,
-) -> Result<(Option<Chain>, Encryption), FollowError> {
+) -> Result<(Option<BackupChain>, Encryption), FollowError> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
         log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
     }
@@ -131,7 +131,7 @@ fn resume(
     if has_key && is_encrypted == Some(false) {
         return Err(ResumeError::NotEncrypted.into());
     }
-    let mut chain = resumed.map(|resumed| Chain::new(resumed.journal, &catalog, schedule));
+    let mut chain = resumed.map(|resumed| BackupChain::new(resumed.journal, &catalog, schedule));
     if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
         && let Err(why) = check_since_last_base(parts, &mut keyring)
     {
@@ -141,8 +141,8 @@ fn resume(
     Ok((chain, keyring.into_encryption()?))
 }
 
-/// The chain to which the service appends.
-struct Chain {
+/// The backup chain to which the service appends.
+struct BackupChain {
     journal: ChangesJournal,
     /// The size of the last base. `None`: no base is complete, so nothing can be restored yet.
     base_bytes: Option<u64>,
@@ -159,8 +159,8 @@ struct Chain {
     stored_at: Option<Instant>,
 }
 
-impl Chain {
-    fn new(journal: ChangesJournal, catalog: &Catalog, schedule: &BaseSchedule) -> Chain {
+impl BackupChain {
+    fn new(journal: ChangesJournal, catalog: &Catalog, schedule: &BaseSchedule) -> BackupChain {
         let PartNamer { series, chain, .. } = &journal.namer;
         let last_base = catalog.parts.iter().rfind(|part| part.chain == *chain && part.is_base());
         let regular_due = Instant::now() + catalog.time_to_base(series, schedule.every);
@@ -171,7 +171,7 @@ impl Chain {
             .filter_map(BackupPart::age)
             .max()
             .unwrap_or_default();
-        Chain {
+        BackupChain {
             base_bytes: last_base.map(BackupPart::bytes),
             base_index: last_base.map_or(LogIndex::ZERO, |base| base.index),
             is_broken: false,
@@ -187,7 +187,7 @@ impl Chain {
         part.chain == self.journal.namer.chain && part.index >= self.base_index
     }
 
-    /// Why `page` does not continue this chain.
+    /// Why `page` does not continue this backup chain.
     fn gap_before(&self, page: &LogPage) -> Option<&'static str> {
         if self.journal.cluster() != page.cluster {
             Some("another cluster answers")
@@ -244,7 +244,7 @@ struct FollowService {
     relogin: Relogin,
     schedule: BaseSchedule,
     host: Box<dyn ServiceHost>,
-    chain: Option<Chain>,
+    chain: Option<BackupChain>,
     job: Option<BaseJob>,
     /// The date in the last page, and when it arrived. Bases get their dates from the cluster, like the entries.
     node_clock: Option<(u64, Instant)>,
@@ -361,7 +361,7 @@ impl FollowService {
         Ok(is_complete)
     }
 
-    /// `page` does not continue the present chain, if there is one.
+    /// `page` does not continue the present backup chain, if there is one.
     fn begin_chain(&mut self, page: &LogPage) -> Result<(), BackupError> {
         self.finish_base();
         let catalog = Catalog::read(self.directory.path())?;
@@ -373,7 +373,7 @@ impl FollowService {
             log::warn!(target: LOG_TARGET, "a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
         }
         let start = FileStart { cluster: download.cluster, after: download.last, date_ms: 0, checksum: None };
-        let chain = Chain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
+        let chain = BackupChain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
         let kind = chain.due_base(&self.schedule).expect("a new chain has no base");
         self.chain = Some(chain);
         self.start_job(download, kind)

@@ -1,4 +1,4 @@
-//! Appends the pages of the log to the changes of one chain, and finds their end after a restart.
+//! Appends the pages of the log to the changes of one backup chain, and finds their end after a restart.
 //!
 //! A new file begins at each base, after each restart, and after each failed write. It begins after the last durable entry, so the
 //! remains of an unfinished write in the file before it do no harm.
@@ -34,7 +34,7 @@ pub struct ChangesJournal {
     pub checked_ms: Option<u64>,
 }
 
-/// The end of the newest chain of a directory.
+/// The end of the newest backup chain of a directory.
 pub struct ResumedJournal {
     pub journal: ChangesJournal,
     pub is_encrypted: bool,
@@ -52,7 +52,7 @@ impl ChangesJournal {
         }
     }
 
-    /// Goes on after the last intact page of the newest chain. `None`: it has no readable file of changes. An error says why the
+    /// Goes on after the last intact page of the newest backup chain. `None`: it has no readable file of changes. An error says why the
     /// service can't use the directory.
     pub fn resume(
         directory: &Path,
@@ -137,7 +137,7 @@ impl ChangesJournal {
         self.append(&StoredPage { date_ms, checkpoint, entries }, encryption, inventory)
     }
 
-    /// Whether the node has another entry in the place of the last stored one.
+    /// Whether the node has another entry at the index of the last stored entry.
     pub fn is_contradicted_by(&self, page: &LogPage) -> bool {
         self.end.checksum.zip(page.after_checksum).is_some_and(|(stored, told)| stored != told)
     }

@@ -1,8 +1,8 @@
 //! Continuous backups: `raftkv backup --follow` keeps a base and every later change, so that any moment can be restored.
 //!
 //! A *base* is an image of the whole state. The *changes* are the committed entries of the log. A restore loads a base, and
-//! applies the entries with the code of a node. A *chain* holds the bases and changes of one unbroken log. The service begins a
-//! new chain after it has missed entries, so a *gap* lies between two chains.
+//! applies the entries with the code of a node. A *backup chain* holds the bases and changes of one unbroken log. The service
+//! begins a new backup chain after it has missed entries, so a *gap* lies between two chains.
 //!
 //! ```text
 //! chain 1:  base       base            base        chain 2:  base
@@ -17,13 +17,13 @@
 //! | `catalog` | the names of the files, and which of them are outdated |
 //! | `changes` | the format of a file of changes |
 //! | `base` | writes a base on a thread, and opens one |
-//! | `journal` | appends to the changes of a chain, and finds their end after a restart |
-//! | `continuity` | reads how far the files of a chain reach |
+//! | `journal` | appends to the changes of a backup chain, and finds their end after a restart |
+//! | `continuity` | reads how far the files of a backup chain reach |
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
 //! | `lost_access` | the changes of users that an earlier moment lacks |
-//! | `verification` | `raftkv verify`: the spans, the gaps and the damage |
+//! | `verification` | `raftkv verify`: the restore windows, the gaps and the damage |
 
 mod base;
 mod catalog;

@@ -1,4 +1,4 @@
-//! Applies the changes of a chain to one of its bases, with the code of a node. Changes nothing on disk.
+//! Applies the changes of a backup chain to one of its bases, with the code of a node. Changes nothing on disk.
 //!
 //! The replay compares its state with each checkpoint. It reads a file up to its first fault, and goes on if the next file begins
 //! early enough.
@@ -98,11 +98,11 @@ pub struct ChainReplay<'a> {
     is_digest_exact: bool,
     /// Whether the base is encrypted. Anybody could have written a plain file beside it.
     is_encrypted: bool,
-    /// Damage hides later changes of the chain.
+    /// Damage hides later changes of the backup chain.
     has_lost_end: bool,
     /// The faults that were met, each with the name of its file.
     pub damage: Vec<ChangesError>,
-    /// The last file of the chain ends within a write.
+    /// The last file of the backup chain ends within a write.
     pub unfinished: Option<ChangesError>,
 }
 
@@ -180,8 +180,8 @@ impl<'a> ChainReplay<'a> {
             let missing = format!("the entries {} to {} are missing after it", last.next(), next.index);
             let is_explained = self.damage.last().is_some_and(|error| error.to_string().starts_with(&done.name()));
             if !is_explained {
-                let place = torn.map_or_else(|| done.name(), |torn| torn.to_string());
-                self.damage.push(ChangesError::Damaged { place, what: missing });
+                let location = torn.map_or_else(|| done.name(), |torn| torn.to_string());
+                self.damage.push(ChangesError::Damaged { location, what: missing });
             }
             self.files.clear();
             self.has_lost_end = true;
@@ -221,7 +221,7 @@ impl<'a> ChainReplay<'a> {
     ) -> Result<Option<ReplayOutcome>, ChangesError> {
         let mut reader = ChangesReader::open(&part.path, keyring)?;
         let (start, last, bytes) = (reader.start, self.position.last, part.bytes());
-        let fault = |what: &str| Err(ChangesError::Damaged { place: part.name(), what: what.to_string() });
+        let fault = |what: &str| Err(ChangesError::Damaged { location: part.name(), what: what.to_string() });
         if start.cluster != self.position.cluster() || start.after.index != part.index {
             return fault("it belongs to another place than its name says");
         }
@@ -240,7 +240,7 @@ impl<'a> ChainReplay<'a> {
                 Ok(None) => progress(reader.bytes_read(), bytes),
                 Ok(Some(ReplayOutcome::Diverged(checked))) => {
                     let what = format!("the state differs from that of the cluster after entry {}", reader.last.index);
-                    self.damage.push(ChangesError::Damaged { place: part.name(), what });
+                    self.damage.push(ChangesError::Damaged { location: part.name(), what });
                     return Ok(Some(ReplayOutcome::Diverged(checked)));
                 }
                 Ok(stop) => return Ok(stop),

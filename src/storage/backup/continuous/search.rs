@@ -1,6 +1,7 @@
 //! Finds the base for a moment, and builds the state of that moment. Changes nothing on disk.
 //!
-//! The search takes the newest chain that has the moment. In it, the replay begins with the last intact base before the moment.
+//! The search takes the newest backup chain that has the moment. In it, the replay begins with the last intact base
+//! before the moment.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::host::ReadObserver;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SearchPurpose {
     Keys,
-    /// The keys and the users. Users change without a revision, so only a date identifies the end of a span.
+    /// The keys and the users. Users change without a revision, so only a date identifies the end of a restore window.
     Restore,
 }
 
@@ -119,7 +120,7 @@ pub fn state_at(
                 return Ok((replay.store, replay.position));
             }
             ChainMatch::EndsEarlier if target == RecoveryTarget::End => break,
-            // After the data directories were put back, an older chain has later revisions.
+            // After the data directories were put back, an older backup chain has later revisions.
             ChainMatch::EndsEarlier => {}
             ChainMatch::BeginsLater => {
                 has_lost_end |= target == RecoveryTarget::End && chain.iter().any(BackupPart::is_base)
@@ -129,11 +130,11 @@ pub fn state_at(
     Err(search.into_error(&catalog))
 }
 
-/// The relation of a chain to the target.
+/// The relation of a backup chain to the target.
 enum ChainMatch<'a> {
     Reached(Box<ChainReplay<'a>>),
     EndsEarlier,
-    /// The chain begins after the target, or has no intact base.
+    /// The backup chain begins after the target, or has no intact base.
     BeginsLater,
 }
 
@@ -155,7 +156,8 @@ struct PointSearch<'a> {
 }
 
 impl<'a> PointSearch<'a> {
-    /// Replays the end of the newest readable chain of a cluster. This comes before the search, so that only one state is in memory.
+    /// Replays the end of the newest readable backup chain of a cluster. This comes before the search, so that only one
+    /// state is in memory.
     fn record_latest_access(&mut self, chain: &[BackupPart]) -> Result<(), ReadError> {
         if self.latest_access.contains_key(&chain[0].series) {
             return Ok(());
@@ -172,7 +174,7 @@ impl<'a> PointSearch<'a> {
         Ok(())
     }
 
-    /// `replay` has reached the target in a chain of `series`.
+    /// `replay` has reached the target in a backup chain of `series`.
     fn warn(&mut self, catalog: &Catalog, series: &str, replay: &ChainReplay) {
         self.warn_about_faults();
         if catalog.parts.last().is_some_and(|newest| newest.series == series) {
@@ -210,7 +212,7 @@ impl<'a> PointSearch<'a> {
         Some(EarlierCluster { series: chain[0].series.clone(), last_date_ms: last_date_ms(chain, &mut self.keyring) })
     }
 
-    /// Replays the chain only up to its first write. A cluster with users is not empty.
+    /// Replays the backup chain only up to its first write. A cluster with users is not empty.
     fn has_stayed_empty(&mut self, chain: &[BackupPart]) -> bool {
         let base =
             chain.iter().rfind(|part| part.is_base()).and_then(|part| OpenBase::open(part, &mut self.keyring).ok());
@@ -253,7 +255,7 @@ impl<'a> PointSearch<'a> {
     }
 
     fn record_later(&mut self, base: &BackupPart) {
-        // After a nearer moment before the target was found, older chains have no nearer one after it.
+        // After a nearer moment before the target was found, older backup chains have no nearer one after it.
         if self.before.is_none() {
             self.later.push(base.clone());
         }

@@ -1,4 +1,4 @@
-//! Verifies a continuous backup: replays every chain, and reports the spans that can be restored, the gaps, and the damage.
+//! Verifies a continuous backup: replays every backup chain, and reports the restore windows, the gaps, and the damage.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub struct RestorableSpan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
     AnotherCluster,
-    /// The service has missed changes, and has begun a new chain.
+    /// The service has missed changes, and has begun a new backup chain.
     Missed,
     /// Stored changes are damaged or missing.
     Lost,
@@ -46,7 +46,7 @@ impl RestorableSpan {
 pub struct Verification {
     pub spans: Vec<RestorableSpan>,
     pub damage: Vec<ReadError>,
-    /// The chains that end with a torn write or lack a base. A kill leaves such chains, so they don't count as damage.
+    /// The backup chains that end with a torn write or lack a base. A kill leaves such chains, so they don't count as damage.
     pub unfinished: Vec<ReadError>,
 }
 
@@ -91,7 +91,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Compares a base with the replay that has reached it, or else begins a span with it.
+    /// Compares a base with the replay that has reached it, or else begins a restore window with it.
     fn verify_base<'a>(
         &mut self,
         mut base: OpenBase,
@@ -100,11 +100,11 @@ impl Verification {
         observer: &'a dyn ReadObserver,
     ) -> Result<(), ReadError> {
         let point = RestorePoint::of_base(&base);
-        if let (Some(replay), Some(span)) = (&running, self.spans.last_mut()) {
+        if let (Some(replay), Some(window)) = (&running, self.spans.last_mut()) {
             if replay.store.view().digest() == base.image.about().digest {
                 base.check()?;
-                span.bases += 1;
-                span.to.date_ms = span.to.date_ms.max(point.date_ms);
+                window.bases += 1;
+                window.to.date_ms = window.to.date_ms.max(point.date_ms);
                 return Ok(());
             }
             self.damage.push(ReadError::DivergedBase { name: base.part.name() });
@@ -117,7 +117,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Extends the last span. Returns the replay if it has reached `target`.
+    /// Extends the last restore window. Returns the replay if it has reached `target`.
     fn extend<'a>(
         &mut self,
         mut replay: ChainReplay<'a>,
@@ -128,8 +128,8 @@ impl Verification {
         self.damage.extend(replay.damage.drain(..).map(ReadError::Changes));
         self.unfinished.extend(replay.unfinished.take().map(ReadError::Changes));
         let end = if let ReplayOutcome::Diverged(checked) = stop { checked } else { replay.position.point };
-        let span = self.spans.last_mut().expect("each replay has begun a span");
-        span.to = RestorePoint { revision: end.revision, date_ms: end.date_ms.max(span.to.date_ms) };
+        let window = self.spans.last_mut().expect("each replay has begun a span");
+        window.to = RestorePoint { revision: end.revision, date_ms: end.date_ms.max(window.to.date_ms) };
         Ok((stop == ReplayOutcome::Reached).then_some(replay))
     }
 }

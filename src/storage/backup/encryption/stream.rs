@@ -11,8 +11,8 @@
 //! bytes. The last piece can be shorter, and says that it is the last.
 //! ```
 //!
-//! Argon2id makes the key from a passphrase, with the salt and the cost in the head. Each piece proves that it is whole, and in
-//! its place. So a reader notices every change, and also a missing end.
+//! Argon2id makes the key from a passphrase, with the salt and the cost in the head. Each piece proves that it is whole, and at
+//! its position in the file. So a reader notices every change, and also a missing end.
 
 use std::io;
 use std::io::{ErrorKind, Read, Write};

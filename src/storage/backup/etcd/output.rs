@@ -17,7 +17,7 @@ pub struct EtcdOutput<'a> {
     pub file: NewFile,
     /// Names the file in the result.
     pub name: String,
-    /// The place for a temporary copy of the image, which is not encrypted.
+    /// The folder for a temporary copy of the image, which is not encrypted.
     pub temporary_folder: PathBuf,
     pub observer: &'a dyn ReadObserver,
 }

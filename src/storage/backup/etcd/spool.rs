@@ -44,7 +44,7 @@ impl From<io::Error> for SpoolError {
 pub(crate) struct Spool {
     data: File,
     index: File,
-    /// The place of the items in `data`.
+    /// The location of the items in `data`.
     items: Range<u64>,
     /// The key and the value of the last read.
     buffer: Vec<u8>,

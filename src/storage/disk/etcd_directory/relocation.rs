@@ -129,7 +129,7 @@ fn old_files(path: &Path, node_folder: &Path) -> Result<Vec<(PathBuf, PathBuf)>,
     Ok(moves)
 }
 
-/// A relative link would lead elsewhere from its new place.
+/// A relative link would lead elsewhere from its new location.
 fn is_movable(path: &Path) -> bool {
     !path.is_symlink() && !is_mount_point(path)
 }

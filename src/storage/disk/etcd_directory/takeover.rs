@@ -127,7 +127,7 @@ impl TakeoverDirectory {
         Some((identity, written(folder.join(IDENTITY_FILE))?.min(written(fence)?)))
     }
 
-    /// The place of a path in etcd's folders, which the fence moves.
+    /// The location of a path in etcd's folders, which the fence moves.
     fn present_path(&self, original: &Path) -> PathBuf {
         let kept = self.member.join(KEPT);
         let Ok(inside) = original.strip_prefix(&self.member) else { return original.to_path_buf() };
@@ -263,7 +263,7 @@ impl TakeoverDirectory {
     fn move_etcd_folder(&self, name: &str, kept: &Path) -> io::Result<()> {
         let (from, to) = (self.member.join(name), kept.join(name));
         if from.is_dir() && from.is_symlink() {
-            // A relative link would lead elsewhere from its new place.
+            // A relative link would lead elsewhere from its new location.
             let failed = |error| file_error("rename", from.display().to_string(), error);
             if !has(kept, name) {
                 symlink(from.canonicalize()?, &to).map_err(failed)?;

@@ -7,7 +7,7 @@
 //!                                     Unix time, in ms                                                  of all before
 //! ```
 //!
-//! Each later version keeps the magic, the version and the checksum in these places. So a program can tell a newer version
+//! Each later version keeps the magic, the version and the checksum at these offsets. So a program can tell a newer version
 //! from damage. The base of a continuous backup has the magic "raftkvBS".
 
 use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;

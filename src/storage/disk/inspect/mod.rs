@@ -6,22 +6,22 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `place` | finds out whether a path is a data directory, and whether a node runs on it |
+//! | `stopped_dir` | finds out whether a path is a data directory, and whether a node runs on it |
 //! | `segments` | what each segment holds, and the entries in it |
 //!
 //! Memory holds one batch or one chunk of a snapshot at a time, and a few words for each segment.
 
-mod place;
 mod segments;
+mod stopped_dir;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use place::StoppedDir;
 use raftkv_api::TakenBackup;
 use raftkv_base::{ClusterId, EntryId, EntryKind, HardState, LogIndex, Members};
 use segments::damage_beside_batches;
 pub use segments::{InspectedEntry, InspectedSegment, SegmentState, Segments};
+pub use stopped_dir::StoppedDir;
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError};
@@ -235,7 +235,7 @@ impl Inspection {
             let (_, origin) = snapshots.origin();
             let read = judge(disk, snapshots.first_segment(), origin, known, &mut |batch| {
                 segments.note(batch);
-                on_read(segments.bytes_before(batch.place.segment) + batch.place.offset + batch.place.extent);
+                on_read(segments.bytes_before(batch.location.segment) + batch.location.offset + batch.location.extent);
             });
             if let Err(OpenError::Damaged(damage)) = &read {
                 lost.push(damage.clone());
@@ -276,7 +276,7 @@ impl Inspection {
         self.damage.extend(batches.values().map(repair::damage_of));
         if let Some(corruption) = &scanned.uncertain {
             let what = format!("{}; the log may have continued after entry {}", corruption.what, map.last());
-            self.damage.push(Damage::at(segment_name(corruption.place.segment), corruption.place.offset, what));
+            self.damage.push(Damage::at(segment_name(corruption.location.segment), corruption.location.offset, what));
         }
         if let Some(Cut { file, offset, bytes, batch }) = &scanned.cut {
             self.notes.push(format!(

@@ -59,7 +59,7 @@ pub struct InspectedEntry<'a> {
     pub id: EntryId,
     /// `None`: the entry is lost.
     pub content: Option<(EntryKind, Bytes)>,
-    /// Another entry has taken its place in the log.
+    /// Another entry has replaced it in the log.
     pub is_replaced: bool,
 }
 
@@ -118,14 +118,14 @@ impl Segments {
 
     /// Adds the next batch.
     pub(super) fn note(&mut self, batch: &WalkedBatch) {
-        let WalkedBatch { place, written, previous, records, .. } = batch;
-        let Some(row) = self.rows.get_mut(&place.segment) else { return };
+        let WalkedBatch { location, written, previous, records, .. } = batch;
+        let Some(row) = self.rows.get_mut(&location.segment) else { return };
         let run = &written.run;
         let origin = LogOrigin {
-            segment: place.segment,
-            batch: place.batch,
+            segment: location.segment,
+            batch: location.batch,
             previous: *previous,
-            counted_from: place.batch,
+            counted_from: location.batch,
             ..LogOrigin::default()
         };
         row.origin.get_or_insert(origin);
@@ -133,8 +133,8 @@ impl Segments {
         row.lowest = if row.batches == 0 { run.first } else { row.lowest.min(run.first) };
         row.highest = row.highest.max(run.last());
         row.batches += 1;
-        row.used_bytes = place.offset + place.extent;
-        if place.batch < self.counted_from {
+        row.used_bytes = location.offset + location.extent;
+        if location.batch < self.counted_from {
             return;
         }
         let id = |index| EntryId { index, term: run.term };
@@ -224,8 +224,8 @@ impl Segments {
                 }
                 Ok(WalkStep::End(LogEnd::Uncertain(corruption))) => {
                     damage.push(Damage::at(
-                        segment_name(corruption.place.segment),
-                        corruption.place.offset,
+                        segment_name(corruption.location.segment),
+                        corruption.location.offset,
                         corruption.what,
                     ));
                     break;
@@ -258,7 +258,7 @@ impl Segments {
             let mut walk = Walk::new(disk.clone(), origin, last.unwrap_or(*sequence), None);
             loop {
                 let batch = match walk.next() {
-                    Ok(WalkStep::Batch(batch)) if batch.place.segment == *sequence => batch,
+                    Ok(WalkStep::Batch(batch)) if batch.location.segment == *sequence => batch,
                     Err(OpenError::Damaged(_)) if walk.skip_damage()? => continue,
                     Ok(_) | Err(OpenError::Damaged(_)) => break,
                     Err(error) => return Err(error),
@@ -304,19 +304,20 @@ pub(super) fn damage_beside_batches(walk: &Walk) -> Vec<Damage> {
     });
     let stray_bytes = walk.stray_bytes.iter().map(|(segment, corruption)| {
         let what = format!("{}; it belongs to no batch, and no entry is lost", corruption.what);
-        Damage::at(segment.name(), corruption.place.offset, what)
+        Damage::at(segment.name(), corruption.location.offset, what)
     });
     headers.chain(stray_bytes).collect()
 }
 
 /// Whether and where a batch is damaged, if nothing is known about the log around it.
 fn damage_of(batch: &WalkedBatch) -> Option<Damage> {
-    let WalkedBatch { place, written, previous, records, is_whole } = batch;
+    let WalkedBatch { location, written, previous, records, is_whole } = batch;
     if *is_whole {
         return None;
     }
     let lost = records.iter().cloned().filter_map(Salvaged::lost).collect();
     let (live_after, live_until) = (LogIndex::ZERO, written.run.last().next());
-    let damaged = DamagedBatch { place: *place, written: *written, previous: *previous, lost, live_after, live_until };
+    let damaged =
+        DamagedBatch { location: *location, written: *written, previous: *previous, lost, live_after, live_until };
     Some(repair::damage_of(&damaged))
 }

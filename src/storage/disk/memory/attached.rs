@@ -115,7 +115,7 @@ impl Disk for Attached {
     }
 
     fn shrink(&self, name: &str, _bytes: u64) -> io::Result<bool> {
-        // Tests that plan their faults count on one operation for each removed file.
+        // Tests that schedule their faults count on one operation for each removed file.
         if !self.shared.state.lock().faults.is_seeded() {
             return Ok(false);
         }

@@ -1,6 +1,6 @@
 //! Decides which operations of the disk in memory fail, and counts the faults. It touches no file.
 //!
-//! A test plans each fault for the nth operation. A simulation gives a seed and rates instead. Without a seed, nothing
+//! A test schedules each fault for the nth operation. A simulation gives a seed and rates instead. Without a seed, nothing
 //! happens at random.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub enum DiskFault {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct PlannedFault {
+pub(super) struct ScheduledFault {
     pub operation: DiskOperation,
     /// 1 is the next operation.
     pub nth: u64,
@@ -75,7 +75,7 @@ impl DiskFailure {
 pub(super) struct FaultInjector {
     /// How many operations of each kind the current process has performed.
     performed: [u64; DiskOperation::ALL.len()],
-    planned: Vec<PlannedFault>,
+    scheduled: Vec<ScheduledFault>,
     /// The machine goes off in this operation (1: the next that changes something). 0: it is off.
     power_off_in: Option<u64>,
     random: Option<Random>,
@@ -98,18 +98,18 @@ impl FaultInjector {
         self.rates = rates;
     }
 
-    pub fn plan(&mut self, faults: impl IntoIterator<Item = PlannedFault>) {
-        self.planned.extend(faults);
+    pub fn schedule(&mut self, faults: impl IntoIterator<Item = ScheduledFault>) {
+        self.scheduled.extend(faults);
     }
 
     pub fn power_off_at(&mut self, nth: u64) {
         self.power_off_in = Some(nth);
     }
 
-    /// Drops the plans for the process. The rates stay, because they describe the hardware.
+    /// Drops the scheduled faults of the process. The rates stay, because they describe the hardware.
     pub fn end_process(&mut self) {
         self.performed.fill(0);
-        self.planned.clear();
+        self.scheduled.clear();
         self.power_off_in = None;
     }
 
@@ -117,17 +117,17 @@ impl FaultInjector {
         self.performed[operation as usize]
     }
 
-    /// Counts an operation on the file `name`, and fails it if a plan says so.
+    /// Counts an operation on the file `name`, and fails it if a fault is scheduled for it.
     pub fn begin(&mut self, operation: DiskOperation, name: &str) -> Result<(), DiskFailure> {
         self.performed[operation as usize] += 1;
         if operation != DiskOperation::Read {
             self.check_power(name)?;
         }
-        for fault in self.planned.iter_mut().filter(|fault| fault.operation == operation) {
+        for fault in self.scheduled.iter_mut().filter(|fault| fault.operation == operation) {
             fault.nth = fault.nth.saturating_sub(1);
         }
-        let Some(due) = self.planned.iter().position(|fault| fault.nth == 0) else { return Ok(()) };
-        let PlannedFault { kind, written, .. } = self.planned.swap_remove(due);
+        let Some(due) = self.scheduled.iter().position(|fault| fault.nth == 0) else { return Ok(()) };
+        let ScheduledFault { kind, written, .. } = self.scheduled.swap_remove(due);
         Err(DiskFailure::Error { kind, written })
     }
 
@@ -143,7 +143,7 @@ impl FaultInjector {
         self.fail_at_rate(self.rates.sync_error, DiskFault::SyncError, name)
     }
 
-    /// Decides whether a write of whole pages within a file goes to a wrong place. Returns the offset of that place.
+    /// Decides whether a write of whole pages within a file goes to a wrong location. Returns the offset of that location.
     pub fn misdirect(&mut self, offset: usize, length: usize, file_length: usize) -> Option<usize> {
         let is_aligned = length > 0 && offset.is_multiple_of(PAGE_BYTES) && length.is_multiple_of(PAGE_BYTES);
         if !is_aligned || offset + length > file_length || !self.happens(self.rates.misdirected_write) {

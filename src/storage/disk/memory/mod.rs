@@ -11,14 +11,14 @@
 //! | the machine goes off | the current operation fails, and so does every later change |
 //! | a write fails | its first bytes may be in the cache |
 //! | a sync fails | the cache keeps the bytes as *clean*: a later sync succeeds without writing them, as on Linux |
-//! | a write is misdirected | the cache has the bytes at the right place, the medium at a wrong place |
+//! | a write is misdirected | the cache has the bytes at the right location, the medium at a wrong location |
 //! | the medium decays | bytes change, or a sector becomes unreadable |
 //! | the disk is full | no file can grow; with copy-on-write, overwrites fail too |
 //!
 //! | file | content |
 //! |---|---|
 //! | `attached` | the operations of one process |
-//! | `faults` | decides which operations fail: by plan, or at random |
+//! | `faults` | decides which operations fail: on schedule, or at random |
 //! | `file`, `pages`, `names` | the bytes and the names, each in the cache and on the medium |
 //! | `simulation` | the methods that only simulations need |
 
@@ -40,7 +40,7 @@ use raftkv_base::Random;
 
 use self::attached::Attached;
 pub use self::faults::{DiskFault, DiskRates};
-use self::faults::{FaultInjector, PlannedFault};
+use self::faults::{FaultInjector, ScheduledFault};
 use self::file::MemoryFile;
 use self::names::NameTable;
 use super::disk::Disk;
@@ -108,7 +108,7 @@ struct DiskState {
     faults: FaultInjector,
     held: u64,
     waiting: u64,
-    /// The limit for all files together, in bytes. `None`: there is always room.
+    /// The limit for all files together, in bytes. `None`: there is always space.
     capacity: Option<u64>,
     /// An overwrite takes new space before it frees the old space.
     copies_on_write: bool,
@@ -176,21 +176,21 @@ impl MemoryDisk {
 
     /// Like [`MemoryDisk::fail_nth`], with an error of this kind.
     pub fn fail_nth_with(&self, operation: DiskOperation, nth: u64, kind: io::ErrorKind) {
-        self.shared.state.lock().faults.plan([PlannedFault { operation, nth, written: 0, kind }]);
+        self.shared.state.lock().faults.schedule([ScheduledFault { operation, nth, written: 0, kind }]);
     }
 
-    /// Refuses `count` writes for lack of room, beginning with the nth from now, even if the file does not grow. File
+    /// Refuses `count` writes for lack of space, beginning with the nth from now, even if the file does not grow. File
     /// systems that never overwrite in place do the same. Each refused write still writes its first `written` bytes.
     pub fn refuse_writes(&self, nth: u64, count: u64, written: usize) {
         let (operation, kind) = (DiskOperation::Write, io::ErrorKind::StorageFull);
-        let refused = (nth..nth + count).map(|nth| PlannedFault { operation, nth, written, kind });
-        self.shared.state.lock().faults.plan(refused);
+        let refused = (nth..nth + count).map(|nth| ScheduledFault { operation, nth, written, kind });
+        self.shared.state.lock().faults.schedule(refused);
     }
 
     /// Makes the nth write from now on fail after `written` bytes.
     pub fn shorten_nth_write(&self, nth: u64, written: usize) {
         let (operation, kind) = (DiskOperation::Write, io::ErrorKind::Other);
-        self.shared.state.lock().faults.plan([PlannedFault { operation, nth, written, kind }]);
+        self.shared.state.lock().faults.schedule([ScheduledFault { operation, nth, written, kind }]);
     }
 
     /// Turns the machine off at the nth operation that changes something (1: the next). This operation and all later

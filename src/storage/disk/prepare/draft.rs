@@ -8,7 +8,7 @@ use raftkv_base::guard::{Guard, holds};
 
 use super::Pace;
 use crate::disk::{Disk, DiskFile};
-use crate::reuse::{CheckStep, EarlierLife, Spare, SpareCheck};
+use crate::reuse::{CheckStep, PreviousUse, Spare, SpareCheck};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
 
 pub(super) struct SegmentDraft {
@@ -27,7 +27,7 @@ enum DraftStage {
     },
     Spare(Spare),
     Checking(Box<SpareCheck>),
-    Durable(Option<EarlierLife>),
+    Durable(Option<PreviousUse>),
 }
 
 impl SegmentDraft {
@@ -90,10 +90,10 @@ impl SegmentDraft {
                 self.stage = DraftStage::Checking(Box::new(SpareCheck::begin(disk, spare, self.bytes)?));
             }
             DraftStage::Checking(check) => {
-                if let CheckStep::Done(file, life) = check.step()? {
-                    file.write_blocks(0, &encode_header(self.sequence, self.bytes, Some(life)))?;
+                if let CheckStep::Done(file, previous_use) = check.step()? {
+                    file.write_blocks(0, &encode_header(self.sequence, self.bytes, Some(previous_use)))?;
                     file.sync_data()?;
-                    self.stage = DraftStage::Durable(Some(life));
+                    self.stage = DraftStage::Durable(Some(previous_use));
                 }
             }
             DraftStage::Durable(_) => {}
@@ -103,13 +103,13 @@ impl SegmentDraft {
 
     /// Gives the durable file its final name, durably. The segment has the file under that name, so that errors show it.
     pub fn publish(&self, disk: &dyn Disk) -> io::Result<Segment> {
-        let DraftStage::Durable(earlier) = self.stage else { panic!("{} is not durable yet", self.name) };
+        let DraftStage::Durable(previous_use) = self.stage else { panic!("{} is not durable yet", self.name) };
         let published = segment_name(self.sequence);
         disk.rename(&self.name, &published)?;
         if holds(Guard::NameSynced) {
             disk.sync_dir(WAL_DIR)?;
         }
-        Ok(Segment { earlier, ..Segment::new(disk.open(&published)?, self.sequence, self.bytes) })
+        Ok(Segment { previous_use, ..Segment::new(disk.open(&published)?, self.sequence, self.bytes) })
     }
 
     /// Removes the file after an error, because others need its space. If that fails too, the next start removes it.

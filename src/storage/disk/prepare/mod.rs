@@ -85,7 +85,7 @@ impl SegmentPreparation {
         SegmentPreparation::at(if failing { PreparationState::Failing } else { PreparationState::Open })
     }
 
-    /// A preparation without a job, for a disk that has no room.
+    /// A preparation without a job, for a disk that has no space.
     pub fn placeholder() -> SegmentPreparation {
         SegmentPreparation::at(PreparationState::Placeholder)
     }
@@ -163,7 +163,7 @@ pub(super) enum TakenOver {
 }
 
 /// Prepares the next segment on a background thread, in steps. The result goes to [`super::Wal::add_segment`]. If the job
-/// fails for lack of room, it can begin again after a while. If the job is dropped, [`super::Wal::wants_segment`] offers
+/// fails for lack of space, it can begin again after a while. If the job is dropped, [`super::Wal::wants_segment`] offers
 /// another one.
 pub struct SegmentJob {
     sequence: u64,
@@ -244,7 +244,7 @@ impl SegmentJob {
         let draft = match self.spares.take() {
             Some(spare) => SegmentDraft::of_spare(spare, self.sequence, self.bytes),
             None => {
-                check_room(disk, self.bytes)?;
+                check_space(disk, self.bytes)?;
                 SegmentDraft::of_zeros(".background.new", self.sequence, self.bytes)
             }
         };
@@ -259,8 +259,8 @@ impl Drop for SegmentJob {
     }
 }
 
-/// Fails if another segment would leave too little room for other files.
-pub(super) fn check_room(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+/// Fails if another segment would leave too little space for other files.
+pub(super) fn check_space(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
     let (free, needed) = (disk.free_bytes()?, bytes.saturating_add(DISK_LOW_WATER_BYTES));
     if free >= needed {
         return Ok(());

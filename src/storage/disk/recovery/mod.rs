@@ -58,7 +58,7 @@ pub struct RecoveryReport {
     /// The damaged snapshots, if none is intact, and another node must send the state.
     pub lost_state: Vec<String>,
     pub cut: Option<Cut>,
-    /// One sentence for each damaged place. If there are any, the suspect mark is on disk.
+    /// One sentence for each damaged location. If there are any, the suspect mark is on disk.
     pub damaged: Vec<String>,
     /// One sentence for each torn write that was cut, each term slot that was rewritten, each damaged snapshot, and each
     /// damaged part of the log that a snapshot replaces.
@@ -96,7 +96,7 @@ pub(super) struct Recovery {
     pub active: Segment,
     pub offset: u64,
     pub ready: VecDeque<Segment>,
-    /// The stamp of the next batch.
+    /// The tag of the next batch.
     pub stamp: Stamp,
     /// The last batch of the log.
     pub previous: Option<BatchSummary>,
@@ -124,7 +124,7 @@ pub(super) fn recover(
                 && may_write_again(error)
                 && let Some(last) = unused
             {
-                // The start fails for lack of room, whether the removal succeeds or not.
+                // The start fails for lack of space, whether the removal succeeds or not.
                 if let Err(error) = give_up_unused(&**disk, last) {
                     log::info!("{} is not removed to make room: {error}", segment_name(last));
                 }
@@ -254,9 +254,13 @@ impl ScannedLog {
         }
         let (cut, torn, corruption) = match end {
             LogEnd::Clean => (None, None, None),
-            LogEnd::Torn { place, torn } => {
-                let file = segment_name(place.segment);
-                (Some(Cut { file, offset: place.offset, bytes: torn.bytes, batch: walk.batch }), torn.incarnation, None)
+            LogEnd::Torn { location, torn } => {
+                let file = segment_name(location.segment);
+                (
+                    Some(Cut { file, offset: location.offset, bytes: torn.bytes, batch: walk.batch }),
+                    torn.incarnation,
+                    None,
+                )
             }
             LogEnd::Uncertain(corruption) => (None, None, Some(corruption)),
         };
@@ -266,7 +270,7 @@ impl ScannedLog {
         }
         names.note_claims(&**disk, &mut walk.claims)?;
         let misdirected = walk.claims.reach(walk.batch, walk.incarnation.saturating_add(1)).then(|| Corruption {
-            place: at,
+            location: at,
             what: "a batch from the log's end was written to a wrong place, and is missing here".into(),
         });
         Ok(ScannedLog { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, mark })
@@ -376,11 +380,11 @@ mod tests {
         assert_eq!(read.len(), 13, "once for each batch, and at the end");
         let segments = read[0].segments;
         assert!(segments > 1);
-        let place = |read: &ReadSoFar| (read.segment, read.index);
-        assert_eq!((place(&read[0]), place(&read[12])), ((1, LogIndex::ZERO), (segments, LogIndex(12))));
+        let position = |read: &ReadSoFar| (read.segment, read.index);
+        assert_eq!((position(&read[0]), position(&read[12])), ((1, LogIndex::ZERO), (segments, LogIndex(12))));
     }
 
-    /// Without its first segments, a log is read from the place where it begins, and ends in the same way.
+    /// Without its first segments, a log is read from the location where it begins, and ends in the same way.
     #[test]
     fn a_log_without_its_first_segments_is_read_from_its_origin() {
         let disk = MemoryDisk::new();
@@ -395,10 +399,10 @@ mod tests {
         let mut walk = Walk::new(files.clone(), LogOrigin::default(), whole.active.sequence, None);
         let mut origins = vec![LogOrigin::default()];
         while let WalkStep::Batch(batch) = walk.next().unwrap() {
-            if batch.place.segment > origins.last().unwrap().segment {
+            if batch.location.segment > origins.last().unwrap().segment {
                 let previous = batch.previous.unwrap();
                 let entry = EntryId { index: previous.run.last(), term: previous.run.term };
-                let (segment, batch) = (batch.place.segment, batch.place.batch);
+                let (segment, batch) = (batch.location.segment, batch.location.batch);
                 origins.push(LogOrigin { segment, batch, previous: Some(previous), entry, counted_from: batch });
             }
         }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError, WITHOUT_SNAPSHOT};
 use crate::scan::MisplacedBatches;
-use crate::sector::{BLOCK_BYTES, SectorPlace};
+use crate::sector::{BLOCK_BYTES, SectorLocation};
 use crate::segment::{FIRST_SEQUENCE, Segment, WAL_DIR, segment_name, sequence_of};
 use crate::window::Window;
 
@@ -61,14 +61,14 @@ impl Names {
         Some(*self.sequences.first()?..=*self.sequences.last()?)
     }
 
-    /// The disk may have written the log's end to a wrong place, and that place may be in a segment before the log.
+    /// The disk may have written the log's end to a wrong location, and that location may be in a segment before the log.
     pub fn note_claims(&self, disk: &dyn Disk, claims: &mut MisplacedBatches) -> io::Result<()> {
         for segment in self.outdated.iter().copied() {
             let file = disk.open(&segment_name(segment))?;
             let bytes = file.len()? / BLOCK_BYTES * BLOCK_BYTES;
             let mut window = Window::new(Segment::new(file, segment, bytes), bytes);
             for offset in (0..bytes).step_by(BLOCK_BYTES as usize) {
-                claims.note_all(window.get(offset, BLOCK_BYTES as usize)?, SectorPlace { segment, offset });
+                claims.note_all(window.get(offset, BLOCK_BYTES as usize)?, SectorLocation { segment, offset });
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use raftkv_base::LogIndex;
 
-use crate::sector::SectorPlace;
+use crate::sector::SectorLocation;
 use crate::walk::WalkedBatch;
 
 /// The progress of the reading at a start.
@@ -59,7 +59,7 @@ impl<'a> Progress<'a> {
     }
 
     /// The log is read up to `at`, which is after the entry at `index`.
-    pub fn on_log(&mut self, at: SectorPlace, index: LogIndex) {
+    pub fn on_log(&mut self, at: SectorLocation, index: LogIndex) {
         let before = at.segment.saturating_sub(self.first);
         (self.so_far.segment, self.so_far.index) = (before + 1, index);
         // An older segment may have another size.
@@ -91,8 +91,8 @@ mod tests {
         let mut report = |so_far: ReadSoFar| percents.push((so_far.segment, so_far.is_loading, so_far.percent()));
         let mut progress = Progress::new(&mut report, 1000);
         progress.begin(5..=6, 2000);
-        progress.on_log(SectorPlace { segment: 5, offset: 0 }, LogIndex(7));
-        progress.on_log(SectorPlace { segment: 6, offset: 500 }, LogIndex(9));
+        progress.on_log(SectorLocation { segment: 5, offset: 0 }, LogIndex(7));
+        progress.on_log(SectorLocation { segment: 6, offset: 500 }, LogIndex(9));
         progress.on_snapshot((0, 2000));
         progress.on_snapshot((1000, 2000));
         progress.on_snapshot((2000, 2000));

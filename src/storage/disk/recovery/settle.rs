@@ -4,7 +4,7 @@
 //! 2. If any durable data is damaged, the suspect mark becomes durable before anything else changes (`mark`).
 //! 3. Damaged headers of segments are remade, and damaged batches are labelled (`repair`). A labelled batch has a first
 //!    sector that says what the batch held, and counts as damaged even if its neighbours are damaged later.
-//! 4. All places that earlier starts repaired are written again.
+//! 4. All ranges that earlier starts repaired are written again.
 //! 5. The last batch is written again. The space after it is zeroed: as far as a torn write can reach, or to the
 //!    segment's end if the log's end is damaged.
 //! 6. Damaged batches are remade if they lack no entry that the log still needs.
@@ -17,7 +17,7 @@
 //!
 //! The same danger exists for zeros. Recovery zeroes the reach of one batch after the log's end, and at the start of
 //! each prepared segment, even if the space reads as zero. Otherwise the remains of a cut batch could reappear after
-//! the next loss of power, after newer batches. In a reused segment, the sectors of the earlier life count as zeros.
+//! the next loss of power, after newer batches. In a reused segment, the sectors of the previous use count as zeros.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -32,7 +32,7 @@ use super::{Cut, Recovery, RecoveryReport, ScannedLog};
 use crate::disk::{Disk, is_full};
 use crate::error::{Damage, OpenError};
 use crate::map::{DamagedBatch, LogMap};
-use crate::mark::{Mark, MarkedPlace};
+use crate::mark::{Mark, MarkedRange};
 use crate::prepare::prepare_at_once;
 use crate::record::extent_max;
 use crate::repair;
@@ -130,7 +130,7 @@ impl ScannedLog {
         }
         match prepare_at_once(disk, self.active.sequence, settings.segment_bytes) {
             Ok(active) => self.active = active,
-            // Without room for a new segment, the old one is good enough if it can hold any entry.
+            // Without space for a new segment, the old one is good enough if it can hold any entry.
             Err(error) if is_full(&error) && self.active.bytes >= settings.segment_bytes_min() => {}
             Err(error) => return Err(error),
         }
@@ -147,10 +147,15 @@ impl ScannedLog {
         cut.into_iter().chain(slots.warning.clone()).collect()
     }
 
-    /// One sentence for each damaged place, for the operator.
+    /// One sentence for each damaged location, for the operator.
     fn damaged(&self) -> Vec<String> {
         let at = |corruption: &Corruption| {
-            format!("{}, byte {}: {}", segment_name(corruption.place.segment), corruption.place.offset, corruption.what)
+            format!(
+                "{}, byte {}: {}",
+                segment_name(corruption.location.segment),
+                corruption.location.offset,
+                corruption.what
+            )
         };
         let headers = self.walk.headers.iter().filter_map(|segment| {
             segment
@@ -173,32 +178,32 @@ impl ScannedLog {
 
     /// Returns the mark that is valid from now on, after making it durable. `None`: the node is not suspect.
     fn mark(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<Mark>> {
-        let headers = self.walk.headers.iter().map(MarkedPlace::of_header);
+        let headers = self.walk.headers.iter().map(MarkedRange::of_header);
         let stray_bytes = self
             .walk
             .stray_bytes
             .iter()
-            .map(|(segment, corruption)| MarkedPlace::of_rest(segment, corruption.place.offset));
-        let batches = self.replay.map.damaged().values().map(|batch| MarkedPlace::of_batch(&batch.place));
-        let end = self.uncertain.iter().map(|_| MarkedPlace::of_rest(&self.active, self.walk.at().offset));
-        let places: Vec<MarkedPlace> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
+            .map(|(segment, corruption)| MarkedRange::of_rest(segment, corruption.location.offset));
+        let batches = self.replay.map.damaged().values().map(|batch| MarkedRange::of_batch(&batch.location));
+        let end = self.uncertain.iter().map(|_| MarkedRange::of_rest(&self.active, self.walk.at().offset));
+        let places: Vec<MarkedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
         if places.is_empty() && self.mark.is_none() {
             return Ok(None);
         }
         let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(incarnation));
         mark.end_uncertain = self.end_uncertain();
-        places.into_iter().for_each(|place| mark.add(place));
+        places.into_iter().for_each(|range| mark.add(range));
         // `since` is 0 if the mark could not be read. Then the mark is written anew.
         let is_new = self.mark.as_ref() != Some(&mark) || mark.since == 0;
         if is_new && holds(Guard::MarkFirst) {
             mark.write(disk)?;
         } else {
-            Mark::make_durable(disk)?; // this needs no room
+            Mark::make_durable(disk)?; // this needs no space
         }
         Ok(Some(mark))
     }
 
-    /// Repairs the damage of this start first. After that, every place that earlier starts repaired can be read and
+    /// Repairs the damage of this start first. After that, every range that earlier starts repaired can be read and
     /// written again.
     fn repair(&self, disk: &dyn Disk) -> Result<(), OpenError> {
         self.walk.headers.iter().try_for_each(Segment::remake_header)?;
@@ -208,7 +213,7 @@ impl ScannedLog {
         self.walk
             .stray_bytes
             .iter()
-            .try_for_each(|(segment, corruption)| segment.clear_from(corruption.place.offset))?;
+            .try_for_each(|(segment, corruption)| segment.clear_from(corruption.location.offset))?;
         self.mark.iter().try_for_each(|earlier| self.rewrite_marked(disk, earlier))
     }
 
@@ -219,8 +224,8 @@ impl ScannedLog {
             let end = if sequence == last { end.offset } else { segment.bytes };
             let name = segment.name();
             let all = mark.more.then_some((0, end));
-            let marked = mark.places.iter().filter(|place| place.file == name);
-            let marked = marked.map(|place| (place.offset, place.offset.saturating_add(place.bytes)));
+            let marked = mark.places.iter().filter(|range| range.file == name);
+            let marked = marked.map(|range| (range.offset, range.offset.saturating_add(range.bytes)));
             for (from, to) in all.into_iter().chain(marked) {
                 rewrite(&*segment.file, from, to.min(end))?;
             }
@@ -235,9 +240,9 @@ impl ScannedLog {
             return Ok(());
         }
         let Segment { file, bytes, .. } = &self.active;
-        if let Some((place, _)) = self.replay.map.tail() {
+        if let Some((location, _)) = self.replay.map.tail() {
             // This includes a damaged batch, because its intact records count as durable from now on.
-            rewrite(&**file, place.offset, place.offset + place.extent)?;
+            rewrite(&**file, location.offset, location.offset + location.extent)?;
         }
         let end = if self.uncertain.is_some() { *bytes } else { (*bytes).min(offset + extent_max()) };
         if holds(Guard::CutZeroed) {
@@ -253,7 +258,7 @@ impl ScannedLog {
         let dead: Vec<_> = self.replay.map.damaged().values().rev().filter(complete).cloned().collect();
         for batch in dead {
             repair::remake(disk, &batch, &BTreeMap::new())?;
-            self.replay.map.forget_damage(batch.place.batch);
+            self.replay.map.forget_damage(batch.location.batch);
         }
         Ok(())
     }

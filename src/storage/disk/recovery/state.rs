@@ -87,6 +87,6 @@ impl ScannedLog {
     /// end, and perhaps also entries after the snapshot.
     fn note_early_end(&mut self, end: LogIndex, snapshot: LogIndex) {
         let what = format!("the log ends with entry {end}, although a snapshot ends with entry {snapshot}");
-        self.uncertain.get_or_insert(Corruption { place: self.walk.at(), what });
+        self.uncertain.get_or_insert(Corruption { location: self.walk.at(), what });
     }
 }

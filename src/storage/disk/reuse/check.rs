@@ -1,5 +1,5 @@
-//! Reads a spare in pieces, and zeroes each sector that is not valid for the life that has just ended. Otherwise the next start
-//! would find damage in the free space. These sectors are the header, older lives after the last batch, and damaged sectors.
+//! Reads a spare in pieces, and zeroes each sector that is not valid for the segment that the file has just held. Otherwise the next start
+//! would find damage in the free space. These sectors are the header, remains of older segments after the last batch, and damaged sectors.
 //! It runs on the thread that prepares the segment.
 
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 
-use super::{EarlierLife, Spare};
+use super::{PreviousUse, Spare};
 use crate::disk::{Disk, DiskFile};
 use crate::sector::{AlignedBuffer, SECTOR_BYTES, batch_of};
 use crate::segment::{SEGMENT_HEADER_BYTES, write_zeros};
@@ -20,14 +20,14 @@ pub(crate) struct SpareCheck {
     /// The file is checked up to here.
     offset: u64,
     bytes: u64,
-    life: EarlierLife,
+    previous_use: PreviousUse,
     buffer: AlignedBuffer,
 }
 
 pub(crate) enum CheckStep {
     More,
-    /// Each sector of the file is zero, or valid for this life. The caller writes the header, and syncs the file.
-    Done(Arc<dyn DiskFile>, EarlierLife),
+    /// Each sector of the file is zero, or valid for its previous use. The caller writes the header, and syncs the file.
+    Done(Arc<dyn DiskFile>, PreviousUse),
 }
 
 impl SpareCheck {
@@ -37,11 +37,11 @@ impl SpareCheck {
         let mut buffer = AlignedBuffer::default();
         let header = buffer.take(SEGMENT_HEADER_BYTES as usize);
         file.read_blocks(0, header)?;
-        let mark = EarlierLife::mark_after(EarlierLife::find(header, spare.sequence));
+        let mark = PreviousUse::mark_after(PreviousUse::find(header, spare.sequence));
         // The disk may misplace the new header. A start repairs a missing header, but refuses that of another segment.
         write_zeros(&*file, 0, SEGMENT_HEADER_BYTES)?;
-        let life = EarlierLife { sequence: spare.sequence, last_batch: 0, mark };
-        Ok(SpareCheck { file, offset: SEGMENT_HEADER_BYTES, bytes, life, buffer })
+        let previous_use = PreviousUse { sequence: spare.sequence, last_batch: 0, mark };
+        Ok(SpareCheck { file, offset: SEGMENT_HEADER_BYTES, bytes, previous_use, buffer })
     }
 
     /// Lets the file system zero the unchecked rest, if it can. The reads would take half of a disk that is too slow already.
@@ -55,14 +55,15 @@ impl SpareCheck {
     /// Checks the next piece. An unreadable sector is an error, and the file is then not worth reusing.
     pub fn step(&mut self) -> io::Result<CheckStep> {
         if self.offset == self.bytes {
-            return Ok(CheckStep::Done(Arc::clone(&self.file), self.life));
+            return Ok(CheckStep::Done(Arc::clone(&self.file), self.previous_use));
         }
         let piece = self.buffer.take((self.bytes - self.offset).min(PIECE_BYTES) as usize);
         self.file.read_blocks(self.offset, piece)?;
-        if self.life.retain(piece, self.offset) && holds(Guard::SpareChecked) {
+        if self.previous_use.retain(piece, self.offset) && holds(Guard::SpareChecked) {
             self.file.write_blocks(self.offset, piece)?;
         }
-        self.life.last_batch = piece.chunks_exact(SECTOR_BYTES).map(batch_of).fold(self.life.last_batch, u64::max);
+        self.previous_use.last_batch =
+            piece.chunks_exact(SECTOR_BYTES).map(batch_of).fold(self.previous_use.last_batch, u64::max);
         self.offset += piece.len() as u64;
         Ok(CheckStep::More)
     }

@@ -10,20 +10,20 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `life` | the record of a file's earlier life, and how it tells unwritten sectors from torn and damaged ones |
+//! | `previous_use` | the record of a file's previous use, and how it tells unwritten sectors from torn and damaged ones |
 //! | `spares` | which dropped segments wait for reuse, and when the node frees them |
 //! | `check` | reads a spare, and zeroes everything that the record does not explain |
 //!
 //! The readers of a running node share the thread that drops segments, and never go back before the log's beginning. The commands
 //! that read a directory refuse a running node. The node can't see other programs that have a file open, such as `cp`. They may
-//! read sectors of the next life, which are invalid under the old name.
+//! read sectors of the next use, which are invalid under the old name.
 
 mod check;
-mod life;
+mod previous_use;
 mod spares;
 #[cfg(test)]
 mod tests;
 
 pub(super) use check::{CheckStep, SpareCheck};
-pub(super) use life::EarlierLife;
+pub(super) use previous_use::PreviousUse;
 pub(super) use spares::{Spare, SpareSegments};

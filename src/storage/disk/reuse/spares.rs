@@ -14,7 +14,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{LEAN_STORAGE_LEVEL, data_format_of};
 
 use crate::disk::{Disk, remove_if_there};
-use crate::limits::SLOW_FREEING_ROOM_BYTES_MIN;
+use crate::limits::SLOW_FREEING_SPACE_BYTES_MIN;
 use crate::map::LogMap;
 
 /// A dropped segment.
@@ -40,7 +40,7 @@ impl SpareSegments {
         SpareSegments { disk, map, segment_bytes, is_allowed: AtomicBool::new(false), waiting: Mutex::default() }
     }
 
-    /// The directory durably has this format. Older versions would take an earlier life for damage.
+    /// The directory durably has this format. Older versions would take a previous use for damage.
     pub fn on_format(&self, format: u32) {
         self.is_allowed.store(format >= data_format_of(LEAN_STORAGE_LEVEL), Ordering::Relaxed);
     }
@@ -48,7 +48,7 @@ impl SpareSegments {
     /// Whether the format and the free space allow spares.
     pub fn are_kept(&self) -> bool {
         self.is_allowed.load(Ordering::Relaxed)
-            && self.disk.free_bytes().is_ok_and(|bytes| bytes >= SLOW_FREEING_ROOM_BYTES_MIN)
+            && self.disk.free_bytes().is_ok_and(|bytes| bytes >= SLOW_FREEING_SPACE_BYTES_MIN)
     }
 
     /// The number of the log's segments before the one with its last batch.

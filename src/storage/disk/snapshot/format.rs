@@ -1,7 +1,7 @@
 //! The format of a snapshot file. Pure.
 //!
 //! ```text
-//! block 0 and block 1: the place in this node's log, twice; big-endian:
+//! block 0 and block 1: the position in this node's log, twice; big-endian:
 //!   0                   8             12          16               24         32                              104
 //!   | magic "raftkvSS" | version u32 | flags u32 | last index u64 | term u64 | where the log begins (72 bytes) |
 //!   104         108
@@ -52,7 +52,7 @@ use crate::map::LogOrigin;
 use crate::record::BatchSummary;
 use crate::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
 
-/// The places of the two copies of the head.
+/// The offsets of the two copies of the head.
 pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];
 /// The offset of the first chunk.
 pub(super) const HEAD_BYTES: u64 = 2 * BLOCK_BYTES;
@@ -79,7 +79,7 @@ fn damaged<T>(what: impl Into<String>) -> Result<T, Unreadable> {
     Err(Unreadable::Damaged(what.into()))
 }
 
-// ---- the place in the log ----------------------------------------------------------------------------------
+// ---- the position in the log -------------------------------------------------------------------------------
 
 /// How a snapshot belongs to this node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -295,7 +295,7 @@ pub(super) fn check_count(found: u64, said: u64) -> Result<(), Unreadable> {
     if found == said { Ok(()) } else { damaged(format!("it has {found} records, and its end says {said}")) }
 }
 
-// ---- what a snapshot holds ---------------------------------------------------------------------------------
+// ---- the content of a snapshot -----------------------------------------------------------------------------
 
 /// The first chunk of a snapshot.
 pub fn about_chunk(about: &SnapshotAbout) -> Vec<u8> {

@@ -38,7 +38,7 @@ pub(in super::super) struct FoundSnapshots {
     log_is_whole: bool,
     /// The newest snapshot has replaced the log, which had this first segment.
     replaced_from: Option<u64>,
-    /// The place and the kind of damage of each snapshot whose state can't be loaded.
+    /// The location and the kind of damage of each snapshot whose state can't be loaded.
     pub damaged: Vec<String>,
     /// Sentences about damaged snapshots, and about a damaged part of the log that a snapshot replaces.
     pub warnings: Vec<String>,
@@ -250,11 +250,11 @@ impl FoundSnapshots {
         &mut self,
         mut load: impl FnMut(&str, EntryId) -> Result<T, OpenError>,
     ) -> Result<Option<T>, OpenError> {
-        for place in (0..self.counted.len()).rev() {
-            let FoundSnapshot { name, head, .. } = &self.counted[place];
+        for position in (0..self.counted.len()).rev() {
+            let FoundSnapshot { name, head, .. } = &self.counted[position];
             match load(name, head.last) {
                 Ok(state) => {
-                    self.unneeded.extend(self.counted.drain(place + 1..).map(|damaged| damaged.name));
+                    self.unneeded.extend(self.counted.drain(position + 1..).map(|damaged| damaged.name));
                     let headless = self.counted.iter().filter_map(|found| found.damage.as_ref());
                     let remade = headless.map(|damage| {
                         format!("the head of a snapshot is damaged, and is written again: {}", damage.place_and_what())

@@ -25,7 +25,7 @@ pub(super) struct SnapshotInterval {
 impl SnapshotInterval {
     /// `added_history_bytes` is `None` if the snapshot holds its history.
     pub fn after(snapshot_bytes: u64, added_history_bytes: Option<u64>, bytes_min: u64) -> SnapshotInterval {
-        // The caller looks once for each new segment, and a segment has a little less room than its size. Without the tolerance,
+        // The caller looks once for each new segment, and a segment holds a little less than its size. Without the tolerance,
         // every second look would find nothing to do.
         let bytes_min = bytes_min / 4 * 3;
         let written = snapshot_bytes + added_history_bytes.unwrap_or(0).min(HISTORY_FACTOR_MAX * snapshot_bytes);

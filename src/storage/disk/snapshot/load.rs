@@ -60,7 +60,7 @@ struct Chunks {
 
 /// An intact chunk.
 struct DecodedChunk {
-    /// Its place in the file.
+    /// Its location in the file.
     start: u64,
     end: u64,
     content: ChunkContent,

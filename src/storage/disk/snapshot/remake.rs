@@ -5,7 +5,7 @@
 //! | the last entry, and the first batch that counts | the name of the file |
 //! | where the log begins | the head of the snapshot before this one, or the first batch on disk |
 //!
-//! So a damaged snapshot costs a node at most its state, and never its log. The log on disk may begin before the place that
+//! So a damaged snapshot costs a node at most its state, and never its log. The log on disk may begin before the location that
 //! the lost head named. That does no harm.
 
 use std::io;

@@ -28,27 +28,27 @@ impl<W: Write> ChunkSink<W> {
     }
 
     pub fn add_record(&mut self, record: RecordParts<'_>) -> io::Result<()> {
-        self.make_room(ChunkKind::Records, record_bytes(record))?;
+        self.ensure_capacity(ChunkKind::Records, record_bytes(record))?;
         put_record(&mut self.chunk, record);
         self.records += 1;
         Ok(())
     }
 
     pub fn add_item(&mut self, item: &[u8]) -> io::Result<()> {
-        self.make_room(ChunkKind::Auxiliary, ITEM_HEADER_BYTES + item.len())?;
+        self.ensure_capacity(ChunkKind::Auxiliary, ITEM_HEADER_BYTES + item.len())?;
         put_item(&mut self.chunk, item);
         Ok(())
     }
 
     /// Writes the last chunk, and returns the output.
     pub fn finish(mut self) -> io::Result<W> {
-        self.make_room(ChunkKind::End, size_of::<u64>())?;
+        self.ensure_capacity(ChunkKind::End, size_of::<u64>())?;
         self.chunk.extend_from_slice(&self.records.to_be_bytes());
         self.write_chunk()?;
         Ok(self.output)
     }
 
-    fn make_room(&mut self, kind: ChunkKind, bytes: usize) -> io::Result<()> {
+    fn ensure_capacity(&mut self, kind: ChunkKind, bytes: usize) -> io::Result<()> {
         let is_empty = self.chunk.len() == CHUNK_HEADER_BYTES;
         let fits = is_empty || (kind == self.kind && self.chunk.len() + bytes <= SNAPSHOT_CHUNK_BYTES);
         if !fits {

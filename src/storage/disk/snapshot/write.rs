@@ -37,7 +37,7 @@ pub enum SnapshotStep {
     Waits,
     /// The snapshot is durable.
     Done(Snapshot),
-    /// The state had its snapshot already. [`Snapshots::needs_history_repair`] says whether the disk had room for the history.
+    /// The state had its snapshot already. [`Snapshots::needs_history_repair`] says whether the disk had space for the history.
     HistoryRepairEnded,
     /// The file holds what was written, but not the state with the right digest: the state in memory is damaged.
     StateIsDamaged,
@@ -68,7 +68,7 @@ enum Stage {
     Begin(Frozen),
     Write(Writer),
     Free(Frozen, Written),
-    Place(Written),
+    WriteHead(Written),
     Check(Snapshot, Check),
     AwaitTrims(Snapshot),
     /// Frees the records, which a repair of the history does not need.
@@ -142,9 +142,9 @@ impl SnapshotJob {
             Stage::Write(writer) => self.write(writer)?,
             Stage::Free(mut frozen, written) => {
                 let is_free = frozen.free_some(FREED_NODES_MAX);
-                self.stage = if is_free { Stage::Place(written) } else { Stage::Free(frozen, written) };
+                self.stage = if is_free { Stage::WriteHead(written) } else { Stage::Free(frozen, written) };
             }
-            Stage::Place(written) => return self.place(written),
+            Stage::WriteHead(written) => return self.write_head(written),
             Stage::Check(snapshot, check) => return self.check(snapshot, check),
             Stage::AwaitTrims(snapshot) => return self.await_trims(snapshot),
             Stage::BeginRepair(mut frozen) => {
@@ -165,7 +165,7 @@ impl SnapshotJob {
         // Every byte is written and read back.
         let done = match &self.stage {
             Stage::Begin(_) | Stage::BeginRepair(_) | Stage::Over => 0,
-            Stage::Write(Writer { written, .. }) | Stage::Free(_, written) | Stage::Place(written) => written.bytes,
+            Stage::Write(Writer { written, .. }) | Stage::Free(_, written) | Stage::WriteHead(written) => written.bytes,
             Stage::Check(snapshot, check) => snapshot.bytes + check.bytes_read(),
             Stage::AwaitTrims(snapshot) => 2 * snapshot.bytes,
             Stage::History(snapshot, writer) => snapshot.map_or(0, |snapshot| 2 * snapshot.bytes) + writer.bytes_done(),
@@ -180,7 +180,7 @@ impl SnapshotJob {
         match &self.stage {
             Stage::Begin(_) | Stage::BeginRepair(_) => 0,
             Stage::Write(writer) => OperationProgress::percent(writer.chunks.records(), self.about.records) / 2,
-            Stage::Free(..) | Stage::Place(_) => 50,
+            Stage::Free(..) | Stage::WriteHead(_) => 50,
             Stage::Check(snapshot, check) => 50 + OperationProgress::percent(check.bytes_read(), snapshot.bytes) / 2,
             Stage::AwaitTrims(_) | Stage::History(..) => 99,
             Stage::Over => 100,
@@ -192,7 +192,7 @@ impl SnapshotJob {
         match std::mem::replace(&mut self.stage, Stage::Over) {
             Stage::Begin(frozen) | Stage::BeginRepair(frozen) | Stage::Free(frozen, _) => Some(frozen),
             Stage::Write(Writer { chunks, .. }) => Some(chunks.into_state()),
-            Stage::Place(_) | Stage::Check(..) | Stage::AwaitTrims(_) | Stage::History(..) | Stage::Over => None,
+            Stage::WriteHead(_) | Stage::Check(..) | Stage::AwaitTrims(_) | Stage::History(..) | Stage::Over => None,
         }
     }
 
@@ -209,7 +209,7 @@ impl SnapshotJob {
         }
         self.is_unfinished = true;
         create_folder(&*self.disk)?;
-        let file = self.with_room(0, || self.disk.create(&self.unfinished_name()))?;
+        let file = self.with_space(0, || self.disk.create(&self.unfinished_name()))?;
         let (chunks, written) = (ChunkMaker::new(frozen), Written { file, bytes: HEAD_BYTES });
         self.write(Writer { chunks, written, copy: AlignedBuffer::default() })
     }
@@ -218,7 +218,7 @@ impl SnapshotJob {
         let chunk = writer.chunks.next(&self.about);
         let Written { file, bytes } = &mut writer.written;
         // An aligned write never makes the wal wait.
-        self.with_room(*bytes, || file.write_blocks(*bytes, writer.copy.of(&chunk)))?;
+        self.with_space(*bytes, || file.write_blocks(*bytes, writer.copy.of(&chunk)))?;
         *bytes += chunk.len() as u64;
         self.stage = match writer.chunks.is_complete() {
             true => Stage::Free(writer.chunks.into_state(), writer.written),
@@ -227,19 +227,19 @@ impl SnapshotJob {
         Ok(())
     }
 
-    /// Writes the place in the log, and makes the file durable.
-    fn place(&mut self, written: Written) -> io::Result<SnapshotStep> {
+    /// Writes the head with the position in the log, and makes the file durable.
+    fn write_head(&mut self, written: Written) -> io::Result<SnapshotStep> {
         let last = self.about.last;
         let origin = {
             let map = self.map.lock();
             map.holds(last).then(|| (map.origin_after(last.index), map.start().index > LogIndex::ZERO))
         };
         let Some((origin, follows_another)) = origin else {
-            self.stage = Stage::Place(written);
+            self.stage = Stage::WriteHead(written);
             return Ok(SnapshotStep::Waits);
         };
         let head = Head { last, origin, replaces_log: false, follows_another };
-        self.with_room(written.bytes, || write_head(&*written.file, &head))?;
+        self.with_space(written.bytes, || write_head(&*written.file, &head))?;
         let reader = ChunkReader::new(Arc::clone(&written.file), self.unfinished_name(), written.bytes);
         let snapshot = Snapshot { head, bytes: written.bytes, log_bytes: self.log_bytes };
         self.stage = Stage::Check(snapshot, Check::begin(reader, last)?);
@@ -309,9 +309,9 @@ impl SnapshotJob {
         Ok(SnapshotStep::Done(snapshot))
     }
 
-    /// Runs `write` on a file that has `written_bytes`. If the disk is full, and the history files take the room that the snapshot
+    /// Runs `write` on a file that has `written_bytes`. If the disk is full, and the history files take the space that the snapshot
     /// lacks, removes them and runs `write` again.
-    fn with_room<T>(&self, written_bytes: u64, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn with_space<T>(&self, written_bytes: u64, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let error = match write() {
             Err(error) if may_write_again(&error) => error,
             result => return result,

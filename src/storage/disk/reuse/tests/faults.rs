@@ -7,7 +7,7 @@ use crate::sector::SectorMark;
 use crate::segment::segment_name;
 use crate::{MemoryDisk, Offered, Scope, inspect};
 
-/// The second batch of a reused segment. Its block and the free space were full of the earlier life.
+/// The second batch of a reused segment. Its block and the free space were full of the previous use.
 struct Overwrite {
     before: MemoryDisk,
     after: MemoryDisk,
@@ -24,7 +24,7 @@ fn overwrite(mark: SectorMark, sectors: usize) -> Overwrite {
     let after = MemoryDisk::new();
     let mut log = TestLog::after_rounds(after.attach(), rounds);
     let active = Segment::open(&*log.disk, rounds as u64 + 1).unwrap();
-    assert!(active.earlier.is_some());
+    assert!(active.previous_use.is_some());
     let before = after.fork();
     log.append(sectors).unwrap();
     let block = after.contents(&active.name()).unwrap()[OFFSET..][..BLOCK].to_vec();
@@ -92,8 +92,8 @@ fn every_flipped_bit_in_the_last_sector_is_reported() {
 #[test]
 fn a_flipped_bit_in_the_header_or_the_free_space_loses_no_entry() {
     let Overwrite { after, file, index, .. } = overwrite(SectorMark::Second, 2);
-    let free_stamp = 3 * BLOCK + 490..3 * BLOCK + SECTOR;
-    for byte in (0..33).chain(SECTOR..SECTOR + 22).chain(7 * SECTOR..7 * SECTOR + 22).chain(free_stamp) {
+    let free_trailer = 3 * BLOCK + 490..3 * BLOCK + SECTOR;
+    for byte in (0..33).chain(SECTOR..SECTOR + 22).chain(7 * SECTOR..7 * SECTOR + 22).chain(free_trailer) {
         for bit in 0..8 {
             let disk = after.fork();
             disk.flip_bit(&file, byte, bit);

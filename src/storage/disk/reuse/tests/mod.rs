@@ -118,7 +118,7 @@ impl TestLog {
     }
 
     fn is_last_segment_reused(&self) -> bool {
-        self.segments().last().unwrap().earlier.is_some()
+        self.segments().last().unwrap().previous_use.is_some()
     }
 
     fn spares(&self) -> Vec<String> {

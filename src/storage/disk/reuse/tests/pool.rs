@@ -1,7 +1,7 @@
 //! Which dropped segments are reused, and how much space they take.
 
 use super::*;
-use crate::limits::{SEGMENTS_READY, SLOW_FREEING_ROOM_BYTES_MIN};
+use crate::limits::{SEGMENTS_READY, SLOW_FREEING_SPACE_BYTES_MIN};
 use crate::segment::segment_name;
 use crate::{MemoryDisk, Pace, RealDisk, Space, log_bytes};
 
@@ -13,7 +13,7 @@ fn a_steady_load_reuses_every_segment_although_the_intervals_vary() {
     assert_eq!(peak, (2 * 7 + 1 + SEGMENTS_READY as u64) * SEGMENT_BYTES);
     for segments in [5, 7, 5, 6, 7, 7] {
         log.round(segments).unwrap();
-        assert!(log.segments().iter().all(|segment| segment.earlier.is_some()));
+        assert!(log.segments().iter().all(|segment| segment.previous_use.is_some()));
         assert_eq!(log_bytes(&*log.disk).unwrap(), peak);
     }
 }
@@ -75,7 +75,7 @@ fn a_second_snapshot_a_filling_disk_and_a_refused_write_each_free_the_spares() {
     let causes: [fn(&MemoryDisk, &mut TestLog); 3] = [
         |_, log| log.append(1).and_then(|()| log.snapshot()).unwrap(),
         |disk, log| {
-            disk.set_capacity(SLOW_FREEING_ROOM_BYTES_MIN);
+            disk.set_capacity(SLOW_FREEING_SPACE_BYTES_MIN);
             log.opened.snapshots.obsolete.check_room_for_spares();
         },
         |disk, log| {
@@ -97,7 +97,7 @@ fn a_second_snapshot_a_filling_disk_and_a_refused_write_each_free_the_spares() {
 /// A log with one spare in real files.
 fn real_log(folder: &tempfile::TempDir) -> TestLog {
     let disk = Arc::new(RealDisk::open(folder.path()).unwrap());
-    assert!(disk.free_bytes().unwrap() > SLOW_FREEING_ROOM_BYTES_MIN, "the file system is too full for spares");
+    assert!(disk.free_bytes().unwrap() > SLOW_FREEING_SPACE_BYTES_MIN, "the file system is too full for spares");
     TestLog::after_rounds(disk, 2)
 }
 

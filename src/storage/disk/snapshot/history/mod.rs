@@ -139,8 +139,8 @@ impl HistoryFiles {
     pub fn add(&mut self, new: HistoryFile) {
         self.files.retain(|(file, _)| !file.has_name_of(&new));
         self.sent.retain(|_, files| !files.iter().any(|file| file.has_name_of(&new)));
-        let place = self.files.partition_point(|(file, _)| *file < new);
-        self.files.insert(place, (new, FileState::Unverified));
+        let position = self.files.partition_point(|(file, _)| *file < new);
+        self.files.insert(position, (new, FileState::Unverified));
     }
 
     /// A start has loaded the state at `revision`. Returns the names of the files with only later versions, for the caller to remove.

@@ -116,7 +116,7 @@ impl Node {
         disk.list(SNAPSHOT_DIR).unwrap().iter().filter_map(|name| HistoryFile::find(&*disk, name)).collect()
     }
 
-    fn spans(&self) -> Vec<(u64, u64)> {
+    fn revision_ranges(&self) -> Vec<(u64, u64)> {
         self.files().iter().map(|file| (file.after.0, file.until.0)).collect()
     }
 
@@ -172,7 +172,7 @@ fn a_snapshot_writes_only_the_new_versions_also_after_a_start() {
     assert_eq!((node.history(), node.log.report.warnings.len()), ((0, 20), 0));
     node.put(10, 16).snapshot().unwrap();
     node.append_entry().snapshot().unwrap();
-    assert_eq!(node.spans(), [(0, 10), (10, 20), (20, 30)]);
+    assert_eq!(node.revision_ranges(), [(0, 10), (10, 20), (20, 30)]);
     assert_eq!(node.restarted().history(), (0, 30));
 }
 
@@ -180,9 +180,9 @@ fn a_snapshot_writes_only_the_new_versions_also_after_a_start() {
 fn the_next_snapshot_removes_trimmed_files() {
     let mut node = Node::with_files(3);
     node.trim(15).snapshot().unwrap();
-    assert_eq!((node.spans(), node.restarted().history()), (vec![(10, 20), (20, 30)], (15, 30)));
+    assert_eq!((node.revision_ranges(), node.restarted().history()), (vec![(10, 20), (20, 30)], (15, 30)));
     node.trim(30).snapshot().unwrap();
-    assert_eq!(node.spans(), []);
+    assert_eq!(node.revision_ranges(), []);
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn a_start_with_the_older_snapshot_drops_the_files_of_the_newer_state() {
     let node = Node::with_files(3);
     node.disk.flip_bit(&node.newest_snapshot(), 3 * 4096 + 20, 0);
     let mut node = node.restarted();
-    assert_eq!((node.history(), node.spans()), ((0, 20), vec![(0, 10), (10, 20)]));
+    assert_eq!((node.history(), node.revision_ranges()), ((0, 20), vec![(0, 10), (10, 20)]));
     node.put(15, 24).snapshot().unwrap();
     assert_eq!(node.restarted().history(), (0, 35));
 }
@@ -362,7 +362,7 @@ fn the_history_stays_if_its_room_would_not_hold_the_snapshot() {
     node.put(10, 16);
     node.disk.set_capacity(node.disk.used_bytes());
     assert!(node.snapshot().is_err());
-    assert_eq!(node.spans(), [(0, 10)]);
+    assert_eq!(node.revision_ranges(), [(0, 10)]);
 }
 
 #[test]
@@ -370,11 +370,11 @@ fn a_receiver_gets_the_history_and_can_pass_it_on() {
     let mut second = Node::with_files(0);
     second.put(12, 24).snapshot().unwrap();
     second.install(&mut Node::with_files(3), |_| ());
-    assert_eq!((second.history(), second.spans(), second.scrub()), ((0, 30), vec![], vec![]));
+    assert_eq!((second.history(), second.revision_ranges(), second.scrub()), ((0, 30), vec![], vec![]));
     let mut third = Node::with_files(0);
     third.install(&mut second, |_| ());
     third.put(10, 16).snapshot().unwrap();
-    assert_eq!((third.spans(), third.restarted().history()), (vec![(0, 40)], (0, 40)));
+    assert_eq!((third.revision_ranges(), third.restarted().history()), (vec![(0, 40)], (0, 40)));
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn a_transfer_keeps_trimmed_files_as_long_as_its_snapshot() {
     receiver.install(&mut sender, |sender| sender.put(10, 16).trim(35).snapshot().unwrap());
     assert_eq!(receiver.history(), (0, 30));
     sender.append_entry().snapshot().unwrap();
-    assert_eq!(sender.spans(), [(35, 40)]);
+    assert_eq!(sender.revision_ranges(), [(35, 40)]);
 }
 
 #[test]
@@ -437,7 +437,7 @@ fn a_snapshot_leaves_out_the_versions_whose_trim_is_durable_and_waits_only_a_sho
         }
         assert!((0..100).any(|_| matches!(job.step().unwrap(), SnapshotStep::Done(_))));
         node.log.snapshots.drop_obsolete_history().unwrap();
-        assert_eq!(node.spans().first().map_or(20, |(after, _)| *after), oldest);
+        assert_eq!(node.revision_ranges().first().map_or(20, |(after, _)| *after), oldest);
         let started = node.restarted();
         assert_eq!((started.history(), started.log.report.warnings.len()), ((oldest, 20), 0));
     }
@@ -458,7 +458,7 @@ fn a_snapshot_waits_for_fast_trims_but_not_for_slow_trims_or_beyond_its_bound_on
             job.on_trimmed(node.append_entry().last, Revision(step / steps_per_revision));
             matches!(job.step().unwrap(), SnapshotStep::Done(_))
         }));
-        let written_after = node.spans().first().map_or(500, |(after, _)| *after);
+        let written_after = node.revision_ranges().first().map_or(500, |(after, _)| *after);
         assert!(oldest.contains(&written_after), "{written_after} is not in {oldest:?}");
     }
 }

@@ -27,7 +27,7 @@ pub struct StoppedDir {
 impl StoppedDir {
     pub fn open(path: &Path) -> Result<StoppedDir, OpenError> {
         let path = &checked_node_folder(path)?;
-        check_place(path)?;
+        check_path(path)?;
         let lock = LockState::read(path)?;
         if lock.is_held {
             return Err(OpenError::Configuration(format!(
@@ -56,7 +56,7 @@ impl StoppedDir {
     }
 }
 
-fn check_place(path: &Path) -> Result<(), OpenError> {
+fn check_path(path: &Path) -> Result<(), OpenError> {
     let found = path.metadata().map_err(|error| file_error("open", path.display().to_string(), error))?;
     let why = if found.is_dir() { why_no_data_dir(path)? } else { Some(what_file(path, found.is_file())?) };
     match why {

@@ -1,5 +1,5 @@
 //! A full disk can refuse a write even if the file does not grow. The wal repeats such a write at the
-//! same place before anything else. A full disk ends neither a node nor a start, and nothing is lost if the process
+//! same location before anything else. A full disk ends neither a node nor a start, and nothing is lost if the process
 //! ends meanwhile.
 
 use std::io::ErrorKind;
@@ -26,7 +26,7 @@ fn ended(disk: &MemoryDisk, power_lost: bool, random: &mut Random) -> MemoryDisk
     ended
 }
 
-/// Ends the process in several ways while `batch` waits for room. The next start must be intact, and find everything
+/// Ends the process in several ways while `batch` waits for space. The next start must be intact, and find everything
 /// that was acknowledged.
 fn check_every_end(disk: &MemoryDisk, model: &Model, batch: &[Persist], what: &str) {
     let possible = model.outcomes_of(batch);
@@ -38,8 +38,8 @@ fn check_every_end(disk: &MemoryDisk, model: &Model, batch: &[Persist], what: &s
     }
 }
 
-/// Makes `batch` durable on a disk that sometimes has no room. Returns how often the disk refused.
-fn persist_patiently(
+/// Makes `batch` durable on a disk that sometimes has no space. Returns how often the disk refused.
+fn persist_with_retries(
     opened: &mut OpenedLog,
     disk: &MemoryDisk,
     model: &mut Model,
@@ -57,8 +57,8 @@ fn persist_patiently(
     refused
 }
 
-/// Repeats a start until the disk has room. A refused start must change nothing that the next one needs.
-fn open_patiently(disk: &MemoryDisk, what: &str) -> (OpenedLog, u64) {
+/// Repeats a start until the disk has space. A refused start must change nothing that the next one needs.
+fn open_with_retries(disk: &MemoryDisk, what: &str) -> (OpenedLog, u64) {
     let mut refused = 0;
     loop {
         match open(disk) {
@@ -79,12 +79,12 @@ fn every_write_that_has_no_room_is_made_again_and_nothing_is_lost_whatever_ends_
             assert!(nth < 500, "the test never ends");
             let (disk, mut model, mut random) = (base.fork(), base_model.clone(), Random::new(3));
             disk.refuse_writes(nth, times, written);
-            let (mut opened, mut refused) = open_patiently(&disk, &what);
+            let (mut opened, mut refused) = open_with_retries(&disk, &what);
             assert_eq!(model_of(&opened), model, "{what}");
             for _ in 0..12 {
                 refused += prepare(&mut opened, &disk);
                 let batch = model.next_batch(&mut random);
-                refused += persist_patiently(&mut opened, &disk, &mut model, &batch, &what);
+                refused += persist_with_retries(&mut opened, &disk, &mut model, &batch, &what);
             }
             disk.crash();
             let opened = open_intact(&disk);
@@ -125,7 +125,7 @@ fn what_has_no_room_gets_that_of_the_segments_made_ahead_while_it_runs_and_at_it
     for left in [2, 1, 1] {
         disk.refuse_writes(1, 2, 600);
         let batch = [persist(None, vec![entry(model.log.len() as u64 + 1, 1, 700)])];
-        assert_eq!(persist_patiently(&mut opened, &disk, &mut model, &batch, "a write"), 2);
+        assert_eq!(persist_with_retries(&mut opened, &disk, &mut model, &batch, "a write"), 2);
         assert_eq!(segments(&disk), left);
         assert!(opened.wal.space() > Space::Plenty || left == 2);
     }
@@ -183,7 +183,7 @@ fn a_vote_that_had_no_room_is_written_to_the_same_slot_again_also_if_another_vot
         for term in [7, 8] {
             let what = format!("term {term}, slot {nth}, {written} bytes");
             let vote = [persist(Some(hard_state(term, 2)), vec![])];
-            let refused = persist_patiently(&mut opened, &disk, &mut model, &vote, &what);
+            let refused = persist_with_retries(&mut opened, &disk, &mut model, &vote, &what);
             assert_eq!(refused, if term == 7 { 2 } else { 0 }, "{what}");
         }
         disk.crash();

@@ -1,12 +1,12 @@
-//! The *earlier life* of a reused segment: the segment that its file held before. Pure.
+//! The *previous use* of a reused segment: the segment that its file held before. Pure.
 //!
-//! Before its first batch, each sector of a reused segment is zero, or valid for the earlier life. The two lives end their
+//! Before its first batch, each sector of a reused segment is zero, or valid for the previous use. The two uses end their
 //! sectors with different marks. So the earlier mark takes the role of a zero in the last byte (see `sector`):
 //!
 //! | a sector ends with the earlier mark, and | meaning |
 //! |---|---|
-//! | is valid for the earlier life | never written |
-//! | names a batch up to the earlier life's last one | a write stopped before the batch number |
+//! | is valid for the previous use | never written |
+//! | names a batch up to the previous use's last one | a write stopped before the batch number |
 //! | would be valid with the expected batch number and the new mark | a write stopped in the last 8 bytes |
 //! | anything else | damage, such as a misplaced sector of another segment |
 //!
@@ -19,12 +19,12 @@
 //! ```
 //!
 //! The checksum also covers the segment's new sequence number. If both copies are lost, the batches stay valid, but the
-//! sectors of the earlier life count as damage.
+//! sectors of the previous use count as damage.
 
 use raftkv_base::guard::{Guard, holds};
 
 use crate::sector::{
-    SECTOR_BYTES, Sector, SectorMark, SectorPlace, batch_of, be_u32, be_u64, inspect, is_zero, put_ending,
+    SECTOR_BYTES, Sector, SectorLocation, SectorMark, batch_of, be_u32, be_u64, inspect, is_zero, put_ending,
 };
 
 const COPY_OFFSETS: [usize; 2] = [SECTOR_BYTES, 7 * SECTOR_BYTES];
@@ -33,14 +33,14 @@ const CHECKSUM: usize = MARK + 1;
 const RECORD_BYTES: usize = CHECKSUM + 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct EarlierLife {
+pub(crate) struct PreviousUse {
     pub sequence: u64,
     /// The highest batch number in its sectors. All batches of the log have higher numbers.
     pub last_batch: u64,
     pub mark: SectorMark,
 }
 
-impl EarlierLife {
+impl PreviousUse {
     /// Writes both copies of the record into the header of segment `owner`.
     pub fn put(&self, header: &mut [u8], owner: u64) {
         for at in COPY_OFFSETS {
@@ -54,49 +54,49 @@ impl EarlierLife {
     }
 
     /// Reads the first intact copy in the header of segment `owner`.
-    pub fn find(header: &[u8], owner: u64) -> Option<EarlierLife> {
+    pub fn find(header: &[u8], owner: u64) -> Option<PreviousUse> {
         let mut copies = COPY_OFFSETS.into_iter().map(|at| &header[at..at + RECORD_BYTES]);
         let record = copies.find(|record| be_u32(record, CHECKSUM) == checksum(record, owner))?;
         let mark = SectorMark::from_byte(record[MARK])?;
-        Some(EarlierLife { sequence: be_u64(record, 0), last_batch: be_u64(record, 8), mark })
+        Some(PreviousUse { sequence: be_u64(record, 0), last_batch: be_u64(record, 8), mark })
     }
 
-    /// The mark of the life that follows `earlier`.
-    pub fn mark_after(earlier: Option<EarlierLife>) -> SectorMark {
-        match earlier.map(|earlier| earlier.mark) {
+    /// The mark of the segment that reuses a file after `previous_use`.
+    pub fn mark_after(previous_use: Option<PreviousUse>) -> SectorMark {
+        match previous_use.map(|previous_use| previous_use.mark) {
             Some(SectorMark::First) if holds(Guard::SectorMarkAlternates) => SectorMark::Second,
             _ => SectorMark::First,
         }
     }
 
-    /// Whether the sector ends with the mark of this life.
+    /// Whether the sector ends with the mark of this previous use.
     pub fn has_marked(&self, sector: &[u8]) -> bool {
         sector[SECTOR_BYTES - 1] == self.mark as u8
     }
 
-    /// Whether the sector at `offset` is valid for this life.
+    /// Whether the sector at `offset` is valid for this previous use.
     pub fn has_written(&self, sector: &[u8], offset: u64) -> bool {
-        let place = SectorPlace { segment: self.sequence, offset };
+        let location = SectorLocation { segment: self.sequence, offset };
         self.has_marked(sector)
-            && (matches!(inspect(sector, place), Sector::Valid(..)) || !holds(Guard::EarlierLifeChecked))
+            && (matches!(inspect(sector, location), Sector::Valid(..)) || !holds(Guard::EarlierLifeChecked))
     }
 
-    /// Whether the sector still ends like one of this life, whatever its beginning is.
+    /// Whether the sector still ends like one of this previous use, whatever its beginning is.
     pub fn has_written_end_of(&self, sector: &[u8]) -> bool {
         self.has_marked(sector) && batch_of(sector) <= self.last_batch
     }
 
     /// Whether a write of `batch` can have stopped inside this invalid sector.
-    pub fn is_half_overwritten(&self, sector: &[u8], place: SectorPlace, batch: u64) -> bool {
+    pub fn is_half_overwritten(&self, sector: &[u8], location: SectorLocation, batch: u64) -> bool {
         if !self.has_marked(sector) {
             return false;
         }
         let mut finished = sector.to_vec();
-        put_ending(&mut finished, batch, EarlierLife::mark_after(Some(*self)));
-        self.has_written_end_of(sector) || matches!(inspect(&finished, place), Sector::Valid(..))
+        put_ending(&mut finished, batch, PreviousUse::mark_after(Some(*self)));
+        self.has_written_end_of(sector) || matches!(inspect(&finished, location), Sector::Valid(..))
     }
 
-    /// Zeroes the sectors of this life in a buffer that was read at `offset`.
+    /// Zeroes the sectors of this previous use in a buffer that was read at `offset`.
     pub fn hide(&self, sectors: &mut [u8], offset: u64) {
         for (sector, at) in sectors.chunks_exact_mut(SECTOR_BYTES).zip((offset..).step_by(SECTOR_BYTES)) {
             if self.has_written(sector, at) {
