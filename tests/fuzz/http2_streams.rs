@@ -102,7 +102,7 @@ fn an_unread_answer_is_reset_with_a_code_after_which_no_client_repeats_the_reque
 }
 
 #[test]
-fn a_small_answer_overtakes_a_large_one() {
+fn a_small_answer_overtakes_a_large_answer() {
     let streamed = unary(1, "/etcdserverpb.KV/RangeStream", &read_of("a"));
     for large in [unary(1, RANGE, &read_of("a")), streamed, get(1, "/v1/kv/a")] {
         let mut peer = Peer::on_slow_link();

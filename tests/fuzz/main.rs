@@ -148,7 +148,7 @@ fn try_damaged(name: &str) {
 }
 
 #[test]
-fn what_the_encoders_make_is_accepted() {
+fn the_output_of_each_encoder_is_accepted() {
     // The inputs of these targets have faults on purpose.
     let has_faults = |name: &str| ["wal", "gateway", "resp"].iter().any(|start| name.starts_with(start));
     for target in TARGETS.iter().filter(|target| !has_faults(target.name)) {
@@ -161,7 +161,7 @@ fn what_the_encoders_make_is_accepted() {
 }
 
 #[test]
-fn every_prefix_of_what_is_valid_is_decoded_or_refused() {
+fn every_prefix_of_a_valid_input_is_decoded_or_refused() {
     for target in TARGETS {
         for seed in 0..20 {
             let whole = (target.valid)(&mut Random::new(seed));

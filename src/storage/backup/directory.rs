@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_has_room_for_one_service() {
+    fn a_directory_admits_only_one_service() {
         let folder = tempfile::tempdir().unwrap();
         let lock = |path: &Path| lock(path, |_, _| ()).map_err(|error| error.to_string());
         let first = lock(folder.path()).unwrap();

@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_that_can_not_be_written_leaves_the_old_one() {
+    fn a_failed_write_of_the_identity_leaves_the_old_identity() {
         for operation in DiskOperation::ALL {
             let disk = MemoryDisk::new();
             let mut data_dir = on(&disk, &wanted(2, "demo")).unwrap();

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_what_was_written_until_it_is_removed() {
+    fn a_mark_is_durable_until_it_is_removed() {
         let disk = MemoryDisk::new();
         assert_eq!(Mark::read(&*disk.attach()).unwrap(), None);
         for mark in [mark(), Mark { end_uncertain: true, more: true, ..mark() }] {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn places_past_the_limit_are_not_forgotten() {
+    fn ranges_past_the_limit_are_not_forgotten() {
         let mut mark = mark();
         for offset in 0..2 * MARKED_RANGES_MAX as u64 {
             mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset, bytes: u64::MAX });

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_around_the_page_cache_is_read_through_it() {
+    fn a_direct_write_is_visible_through_the_page_cache() {
         let folder = tempfile::tempdir().unwrap();
         let mut expected = vec![0; 64 * BLOCK];
         let file = file_of_zeros(&folder, expected.len());
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_at_a_block_in_memory_is_written_while_another_thread_has_the_copy() {
+    fn an_aligned_buffer_is_written_while_another_thread_holds_the_copy_buffer() {
         #[repr(align(4096))]
         struct Blocks([u8; 3 * BLOCK]);
         static SEVENS: Blocks = Blocks([7; 3 * BLOCK]);
@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn what_is_refused_around_the_page_cache_goes_through_it_and_is_not_tried_again() {
+    fn a_refused_direct_write_goes_through_the_page_cache_and_ends_direct_io() {
         let folder = tempfile::tempdir().unwrap();
         let file = file_of_zeros(&folder, 2 * BLOCK);
         // This file answers EINVAL to anything that is not a number.
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "whole blocks")]
-    fn what_is_no_whole_block_is_a_mistake_and_never_goes_another_way() {
+    fn a_write_of_blocks_at_an_unaligned_offset_panics() {
         let folder = tempfile::tempdir().unwrap();
         let _ = file_of_zeros(&folder, 2 * BLOCK).write_blocks(512, &[7; BLOCK]);
     }

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_says_what_its_batch_and_the_one_before_hold() {
+    fn a_header_describes_its_batch_and_the_previous_batch() {
         let before =
             BatchSummary { run: Run { first: LogIndex(4), term: Term(1), records: 5, length: 216 }, incarnation: 3 };
         for previous in [None, Some(before)] {

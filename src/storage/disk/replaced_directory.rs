@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_an_earlier_recovery_are_not_mixed_with_those_of_a_later_one() {
+    fn the_files_of_two_recoveries_are_not_mixed() {
         let parent = tempfile::tempdir().unwrap();
         make(parent.path(), 1);
         let directory = ReplacedDirectory::open(parent.path()).unwrap();

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_decodes_to_the_same() {
+    fn encoded_entries_decode_to_the_same_entries() {
         let entries = [entry(1, 0), entry(2, 1), entry(3, 5000)];
         let (run, sectors) = encode(&entries);
         let records = whole(&payload(&run, &sectors).bytes, &run).unwrap();
@@ -280,7 +280,7 @@ mod tests {
 
     /// A client can store a value that looks like a record of this very batch.
     #[test]
-    fn what_looks_like_a_record_inside_a_value_is_never_taken_for_one() {
+    fn a_forged_log_record_inside_a_value_is_never_decoded() {
         let forged = encode(&[entry(1, 30)]);
         let forged = &forged.1[BATCH_HEADER_BYTES..BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + 30];
         let real = Entry { data: [&[0; 900], forged].concat().into(), ..entry(1, 0) };

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sector_at_another_place_or_in_another_segment_is_invalid() {
+    fn a_sector_at_another_offset_or_in_another_segment_is_invalid() {
         let elsewhere = Sector::Invalid { claims: Some(TAG) };
         assert_eq!(inspect(&sealed(), SectorLocation { offset: 8704, ..LOCATION }), elsewhere);
         assert_eq!(inspect(&sealed(), SectorLocation { segment: 4, ..LOCATION }), elsewhere);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_entry_does_not_pass_for_the_committed_one() {
+    fn a_replaced_entry_does_not_pass_for_the_committed_entry() {
         let committed = log(11, &[(11, 3)], Some(11));
         assert_eq!(source(&reports(&[log(10, &[(11, 2)], None), committed.clone(), committed])), None);
     }
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_with_the_older_log_is_named_as_the_outdated_one() {
+    fn the_member_with_the_older_log_is_named_as_outdated() {
         let old = reports(&[clean(), clean(), clean()]);
         let newer = reports(&[log(12, &[(12, 2)], None), clean()]);
         let said = |own: &MemberReport, answer: &MemberReport| {

@@ -131,7 +131,7 @@ fn every_sector_that_is_garbage_or_can_not_be_read_is_put_back() {
 /// Copies each block of a batch to every other location: over another batch, a header, free space or a term slot. Then
 /// does the same with zeros at the block's own location, as after a write to a wrong location.
 #[test]
-fn every_block_at_every_other_place_loses_nothing_in_silence() {
+fn every_block_at_every_other_location_loses_nothing_in_silence() {
     let truth = Truth::of_two_segments();
     let (mut copied, mut astray) = (Tally::default(), Tally::default());
     let blocks = |file: &'static str| (0..truth.bytes(file).len() / BLOCK).map(move |block| (file, block * BLOCK));
@@ -243,7 +243,7 @@ fn slots_that_contradict_each_other_refuse_the_start() {
 
 /// Mutant: recovery accepts a slot with any counter. The next write would overflow the counter.
 #[test]
-fn a_slot_that_says_it_is_a_write_that_nobody_can_have_reached_is_not_intact() {
+fn a_slot_with_an_unreachable_counter_is_not_intact() {
     for offset in [0, BLOCK] {
         let disk = disk_with(1, 10);
         let mut slot = disk.contents("term").unwrap()[..SECTOR - 4].to_vec();
@@ -302,7 +302,7 @@ fn a_last_batch_that_lost_its_first_sector_leaves_the_end_uncertain_and_its_rest
 
 /// The batch that describes a damaged one is torn, and is cut. The description must survive the cut.
 #[test]
-fn a_damaged_batch_before_a_torn_one_is_still_known_after_the_cut() {
+fn a_damaged_batch_before_a_torn_batch_is_still_known_after_the_cut() {
     for damaged in [vec![0], vec![1], vec![0, 1]] {
         let truth = Truth::of(disk_with(2, 600));
         let disk = truth.disk.fork();
@@ -323,7 +323,7 @@ fn a_damaged_batch_before_a_torn_one_is_still_known_after_the_cut() {
 }
 
 #[test]
-fn damage_to_entries_that_were_replaced_is_mended_without_anybodys_help() {
+fn damage_to_replaced_entries_is_repaired_without_a_peer() {
     let disk = disk_with(1, 600);
     let mut wal = open_intact(&disk).wal;
     wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600), entry(4, 1, 20)])]).unwrap();
@@ -366,7 +366,7 @@ fn a_placeholder_whose_replacement_is_lost_is_missing_again() {
 }
 
 #[test]
-fn what_the_wal_replaces_is_no_longer_missing() {
+fn an_entry_that_the_wal_replaces_is_no_longer_missing() {
     let truth = Truth::of(disk_with(3, 600));
     let disk = truth.disk.fork();
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
@@ -492,7 +492,7 @@ fn a_log_of_another_cluster_refuses_the_start() {
 }
 
 #[test]
-fn two_batches_in_a_row_without_first_sectors_are_refused_with_place_batches_index_and_the_way_out() {
+fn two_batches_in_a_row_without_first_sectors_are_refused_with_location_batches_index_and_the_way_out() {
     let disk = disk_with(4, 600);
     disk.alter(FIRST, 2 * BLOCK + 100, &[0xff, 0, 0xff]);
     disk.alter(FIRST, 3 * BLOCK + 100, &[0xff, 0, 0xff]);
@@ -503,7 +503,7 @@ fn two_batches_in_a_row_without_first_sectors_are_refused_with_place_batches_ind
 }
 
 #[test]
-fn a_suspect_node_tells_where_it_is_damaged_and_what_is_missing() {
+fn a_suspect_node_names_the_damaged_location_and_the_missing_entries() {
     let disk = disk_with(3, 600);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
     let report = open_intact(&disk).report;

@@ -23,7 +23,7 @@ fn refusal(disk: &MemoryDisk) -> String {
 /// The newest snapshot is damaged in every byte of its first chunk, and in every block. The node says so, and loads the
 /// older one.
 #[test]
-fn a_damaged_snapshot_is_named_and_the_older_one_is_used() {
+fn a_damaged_snapshot_is_named_and_the_older_snapshot_is_used() {
     let disk = disk_with_snapshots();
     let newest = snapshots_of(&disk).pop().unwrap();
     let content = disk.contents(&newest).unwrap();
@@ -73,7 +73,7 @@ fn a_lost_head_is_written_again() {
 
 /// Nothing is left of one snapshot but its name. The power fails at every single operation of the next start.
 #[test]
-fn a_ruined_snapshot_is_replaced_by_the_other_one_and_the_log() {
+fn a_ruined_snapshot_is_replaced_by_the_other_snapshot_and_the_log() {
     let intact = disk_with_snapshots();
     let names = snapshots_of(&intact);
     let last = Machine::start(&intact.fork()).unwrap().last;
@@ -120,7 +120,7 @@ fn the_last_intact_snapshot_stays_when_a_state_is_wrong() {
 
 /// Its head or its state is that of another snapshot.
 #[test]
-fn a_snapshot_that_is_not_the_one_in_its_name_is_not_loaded() {
+fn a_snapshot_that_contradicts_its_name_is_not_loaded() {
     let disk = disk_with_snapshots();
     let [older, newer] = &snapshots_of(&disk)[..] else { panic!("not two snapshots") };
     let (old, new) = (disk.contents(older).unwrap(), disk.contents(newer).unwrap());
@@ -197,7 +197,7 @@ fn a_node_with_ruined_snapshots_keeps_its_log() {
 
 /// Nothing says where the log begins. The error names the snapshots as the cause, and the way out.
 #[test]
-fn a_start_without_any_snapshot_says_that_the_log_needs_one() {
+fn a_start_without_any_snapshot_says_that_the_log_needs_a_snapshot() {
     let disk = disk_with_snapshots();
     snapshots_of(&disk).iter().for_each(|name| disk.lose(name));
     let way_out = ["0000000000000001.seg", "if the cluster has other nodes", "if this node is alone"];
@@ -335,7 +335,7 @@ fn a_snapshot_of_another_cluster_refuses_the_start() {
 
 /// The first programs with format 3 wrote only the index of the last entry.
 #[test]
-fn a_snapshot_with_an_early_name_gets_its_new_one() {
+fn a_snapshot_with_only_the_index_in_its_name_is_renamed() {
     let disk = disk_with_snapshots();
     let names = snapshots_of(&disk);
     let early = names.iter().map(|name| format!("{}.snap", &name[..name.find('-').unwrap()])).collect::<Vec<_>>();

@@ -161,7 +161,7 @@ fn with_nothing_to_write_there_is_no_system_call() {
 }
 
 #[test]
-fn what_is_queued_costs_one_write_and_one_sync() {
+fn all_queued_entries_cost_one_write_and_one_sync() {
     let disk = disk_with(0, 0);
     let mut opened = open_intact(&disk);
     let batch: Vec<_> = (1..=20).map(|index| persist(None, vec![entry(index, 1, 100)])).collect();

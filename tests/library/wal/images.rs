@@ -145,7 +145,7 @@ fn a_restored_directory_is_that_of_a_new_cluster_with_the_same_records() {
 
 /// The old cluster went on after the image, and its clients remember revisions that the new cluster has never had.
 #[test]
-fn no_revision_of_the_old_cluster_means_anything_in_the_new_one() {
+fn no_revision_of_the_old_cluster_means_anything_in_the_new_cluster() {
     let (restored, _, opened) = restored();
     let old = state_after(LAST);
     let first = Revision(old.view().revision().0 + RESTORE_REVISION_GAP);
@@ -166,7 +166,7 @@ fn no_revision_of_the_old_cluster_means_anything_in_the_new_one() {
 
 /// It was the wrong backup, or the new cluster is lost, too. Its clients remember revisions, like those of the old one.
 #[test]
-fn a_second_restore_uses_no_revision_that_the_first_one_can_have_reached() {
+fn a_second_restore_uses_no_revision_that_the_first_restore_can_have_reached() {
     const MINUTE_MS: u64 = 60_000;
     let image = image();
     let revision = |now_ms| restore_at(now_ms, &MemoryDisk::new(), &image).unwrap().revision;

@@ -69,7 +69,7 @@ fn an_intact_directory_is_described() {
 
 /// The inspection names each damage, and predicts whether the node starts.
 #[test]
-fn whatever_is_damaged_is_named_and_a_start_agrees() {
+fn each_damaged_file_is_named_and_a_start_agrees() {
     let intact = intact_disk();
     let mut refused = 0;
     for name in intact.files() {
@@ -171,7 +171,7 @@ fn a_marked_node_is_not_intact() {
 }
 
 #[test]
-fn replaced_entries_are_told_from_those_that_count() {
+fn replaced_entries_are_told_from_current_entries() {
     let disk = MemoryDisk::new();
     let mut machine = Machine::start(&disk).unwrap();
     assert!(machine.write(6));

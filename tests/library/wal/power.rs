@@ -68,7 +68,7 @@ fn settle(disk: &MemoryDisk, possible: &[Model], what: &str) -> Model {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_whenever_the_power_goes() {
+fn acknowledged_data_survive_a_loss_of_power_at_any_operation() {
     for how in [End::Crash, End::Chance, End::Kept, End::GarbledTerm] {
         for off_at in 1..90 {
             let mut random = Random::new(off_at);
@@ -81,7 +81,7 @@ fn what_was_acknowledged_is_there_whenever_the_power_goes() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_many_lives() {
+fn acknowledged_data_survive_many_restarts() {
     for seed in 0..40 {
         let mut random = Random::new(seed);
         let (disk, mut model) = (MemoryDisk::new(), Model::default());
@@ -114,7 +114,7 @@ fn either_slot_alone_holds_an_acknowledged_term() {
 
 /// Mutant: recovery trusts the page cache.
 #[test]
-fn what_a_failed_fsync_left_in_the_cache_is_made_durable_before_it_is_believed() {
+fn cached_data_of_a_failed_fsync_are_made_durable_before_they_are_trusted() {
     use raftkv::disk::DiskOperation::Sync;
     let disk = disk_with(1, 10);
     let mut opened = open_intact(&disk);

@@ -42,7 +42,7 @@ fn a_segment_that_is_ready_makes_rolling_over_free() {
 }
 
 #[test]
-fn a_job_hurries_once_none_is_ready_and_the_segment_in_use_is_half_full() {
+fn a_job_hurries_once_no_segment_is_ready_and_the_active_segment_is_half_full() {
     let disk = MemoryDisk::new();
     let mut opened = open_intact(&disk);
     let mut job = opened.wal.wants_segment().expect("no segment is ready");
@@ -126,7 +126,7 @@ fn a_segment_size_that_can_not_hold_an_entry_is_refused() {
 }
 
 #[test]
-fn every_range_reads_what_the_log_holds_also_where_entries_were_replaced() {
+fn every_range_reads_the_current_entries_also_where_entries_were_replaced() {
     for seed in 0..10 {
         let (disk, mut model) = (MemoryDisk::new(), Model::default());
         let mut opened = open_intact(&disk);
@@ -161,7 +161,7 @@ fn a_read_finds_damage() {
 }
 
 #[test]
-fn a_reader_on_another_thread_sees_only_what_is_durable_and_all_of_that() {
+fn a_reader_on_another_thread_sees_exactly_the_durable_entries() {
     let disk = MemoryDisk::new();
     let opened = open_intact(&disk);
     let (mut wal, reader) = (opened.wal, opened.reader);

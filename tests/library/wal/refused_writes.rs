@@ -70,7 +70,7 @@ fn open_with_retries(disk: &MemoryDisk, what: &str) -> (OpenedLog, u64) {
 }
 
 #[test]
-fn every_write_that_has_no_room_is_made_again_and_nothing_is_lost_whatever_ends_the_process_meanwhile() {
+fn every_refused_write_is_repeated_and_no_end_of_the_process_meanwhile_loses_data() {
     let base = disk_with(2, 700);
     let base_model = model_of(&open_intact(&base.fork()));
     for (times, written) in WRITTEN.into_iter().flat_map(|written| [(1, written), (3, written)]) {
@@ -116,7 +116,7 @@ fn segments(disk: &MemoryDisk) -> usize {
 
 /// The zeros of a prepared segment take up space that can be freed at once.
 #[test]
-fn what_has_no_room_gets_that_of_the_segments_made_ahead_while_it_runs_and_at_its_start() {
+fn a_refused_write_gets_the_space_of_prepared_segments_at_run_time_and_at_a_start() {
     let disk = disk_with(0, 0);
     let mut opened = open_intact(&disk);
     let mut model = model_of(&opened);
@@ -174,7 +174,7 @@ fn a_segment_that_arrives_after_a_refused_write_is_still_there_when_the_log_reac
 
 /// The node can start only if at least one of the two slots is intact.
 #[test]
-fn a_vote_that_had_no_room_is_written_to_the_same_slot_again_also_if_another_vote_follows() {
+fn a_refused_write_of_a_vote_goes_to_the_same_slot_again_also_if_another_vote_follows() {
     for (nth, written) in [1, 2].into_iter().flat_map(|nth| [0, 20, 300].map(|written| (nth, written))) {
         let disk = disk_with(1, 10);
         let mut opened = open_intact(&disk);
@@ -197,7 +197,7 @@ fn a_vote_that_had_no_room_is_written_to_the_same_slot_again_also_if_another_vot
 
 /// After a failed fsync, nobody knows what is on the disk. That is also true if the disk was full.
 #[test]
-fn an_fsync_that_has_no_room_ends_the_wal_and_the_start() {
+fn an_fsync_that_reports_a_full_disk_ends_the_wal_and_the_start() {
     let disk = disk_with(1, 10);
     disk.fail_nth_with(DiskOperation::Sync, 1, ErrorKind::StorageFull);
     let Err(OpenError::Io(error)) = open(&disk) else { panic!("it opened") };
@@ -215,7 +215,7 @@ fn an_fsync_that_has_no_room_ends_the_wal_and_the_start() {
 
 /// Refuses each write in turn, from the damage to the end of the repair.
 #[test]
-fn a_repair_that_has_no_room_goes_on_later_with_what_it_was_given() {
+fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
     let damaged = disk_with(3, 700);
     let lost = entry(2, 1, 700);
     damaged.alter("wal/0000000000000001.seg", 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
@@ -280,7 +280,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
 }
 
 #[test]
-fn a_start_without_room_says_so_also_if_it_has_removed_the_segments_that_wait() {
+fn a_start_reports_a_full_disk_also_if_it_has_removed_the_prepared_segments() {
     let disk = disk_with(1, 10);
     let mut opened = open_intact(&disk);
     assert_eq!(prepare(&mut opened, &disk), 0);

@@ -101,7 +101,7 @@ fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
 }
 
 #[test]
-fn an_entry_that_is_not_the_one_that_is_missing_is_refused() {
+fn an_offered_entry_that_differs_from_the_missing_entry_is_refused() {
     let truth = Truth::of_two_segments();
     let disk = truth.disk.fork();
     // This damages the data of entry 2. Its header is intact, and has the checksum of the data.
@@ -120,7 +120,7 @@ fn an_entry_that_is_not_the_one_that_is_missing_is_refused() {
 /// only some of them, and restarts, must not take these for the whole log. A leader that has other entries there
 /// settles the case.
 #[test]
-fn a_log_that_was_cut_before_what_is_missing_ends_uncertain_unless_another_term_replaced_it() {
+fn a_log_that_was_cut_before_a_missing_entry_ends_uncertain_unless_another_term_replaced_it() {
     for (term, uncertain) in [(1, true), (2, false)] {
         let disk = disk_with(1, 600);
         let batch = (2..=4).map(|index| entry(index, 1, 600)).collect();
@@ -153,7 +153,7 @@ fn disk_with_two_lost() -> MemoryDisk {
 /// The repairer keeps an offered entry until it has the rest of the batch. If the rest is cut off or replaced, no peer
 /// sends it any more.
 #[test]
-fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
+fn a_kept_entry_is_put_back_once_the_rest_of_its_batch_is_no_longer_needed() {
     for is_cut in [true, false] {
         let disk = disk_with_two_lost();
         let mut opened = open_intact(&disk);
@@ -175,7 +175,7 @@ fn what_is_kept_of_a_batch_is_put_back_once_nothing_else_of_it_is_needed() {
 
 /// The wal writes a lost entry again after the repairer has received it. The repairer must then report it as durable.
 #[test]
-fn what_was_written_anew_since_it_was_lost_is_said_to_be_there() {
+fn a_refilled_entry_is_reported_as_present() {
     let disk = disk_with_two_lost();
     let mut opened = open_intact(&disk);
     assert_eq!(opened.repairer.offer(&entry(3, 1, 9)).unwrap(), Offered::Kept);

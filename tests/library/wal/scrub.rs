@@ -88,7 +88,7 @@ fn every_damaged_sector_under_a_running_node_is_found_and_put_back() {
 
 /// Mutant: the scrub reads the whole segment, even the part that the wal is writing.
 #[test]
-fn a_pass_looks_at_what_was_durable_when_it_began_and_the_node_writes_on() {
+fn a_pass_reads_only_the_batches_that_were_durable_at_its_start_while_the_node_writes() {
     let disk = disk_with(3, 600);
     let mut opened = open_intact(&disk);
     let mut pass = opened.reader.scrub();
@@ -132,7 +132,7 @@ fn a_damaged_header_and_stray_bytes_behind_the_last_batch_are_repaired_at_once()
 }
 
 #[test]
-fn damage_to_what_was_replaced_needs_nobody_while_the_node_runs() {
+fn damage_to_replaced_entries_needs_no_peer_while_the_node_runs() {
     let disk = disk_with(1, 600);
     let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
@@ -168,7 +168,7 @@ fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
 
 /// Without space for the mark, the scrub leaves the damage as it is. So it can find the damage again.
 #[test]
-fn what_is_found_on_a_full_disk_is_found_again_once_there_is_room_for_the_mark() {
+fn damage_on_a_full_disk_is_found_again_once_there_is_space_for_the_mark() {
     let disk = disk_with(2, 600);
     let mut opened = open_intact(&disk);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
@@ -186,7 +186,7 @@ fn what_is_found_on_a_full_disk_is_found_again_once_there_is_room_for_the_mark()
 
 /// Entry 2 lies in sectors 0 and 1 of batch 2, and entry 3 in sectors 1 and 2.
 #[test]
-fn what_a_damaged_batch_loses_later_is_found_too() {
+fn further_damage_to_a_damaged_batch_is_found_too() {
     let disk = disk_with(1, 600);
     let mut opened = open_intact(&disk);
     opened.wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600)])]).unwrap();
@@ -207,7 +207,7 @@ fn what_a_damaged_batch_loses_later_is_found_too() {
 
 /// The power fails while the first of the slots is written, and that slot is damaged.
 #[test]
-fn the_only_intact_slot_is_not_the_one_that_is_written_first() {
+fn the_only_intact_slot_is_not_written_first() {
     for at in [9, 4096 + 9] {
         let disk = disk_with(1, 10);
         let mut opened = open_intact(&disk);
@@ -257,7 +257,7 @@ impl Disk for Meanwhile {
 
 /// The wal runs on another thread than the scrub.
 #[test]
-fn what_is_replaced_while_the_mark_is_written_is_not_missing() {
+fn an_entry_that_is_replaced_while_the_mark_is_written_is_not_missing() {
     let disk = disk_with(3, 600);
     let meanwhile = Arc::new(Meanwhile { disk: disk.attach(), then: Mutex::default() });
     let mut opened = Wal::open(meanwhile.clone(), settings(), None).unwrap();
@@ -273,7 +273,7 @@ fn what_is_replaced_while_the_mark_is_written_is_not_missing() {
 }
 
 #[test]
-fn what_nobody_can_name_any_more_is_said_with_what_was_found_before_it_and_ends_nothing() {
+fn damage_beyond_repair_is_reported_with_the_earlier_findings_and_does_not_stop_the_node() {
     let disk = disk_with(6, 600);
     let mut opened = open_intact(&disk);
     // This damages a record of batch 2, and the first sectors of batches 4 and 5.

@@ -12,7 +12,7 @@ use crate::wal::support::{entry, persist};
 const FIRST_SEGMENT: &str = "wal/0000000000000001.seg";
 
 #[test]
-fn the_log_ends_where_the_snapshot_before_the_last_one_begins() {
+fn the_log_begins_at_the_second_newest_snapshot() {
     let disk = MemoryDisk::new();
     let mut machine = Machine::start(&disk).unwrap();
     assert!(machine.work());
@@ -35,7 +35,7 @@ fn the_log_ends_where_the_snapshot_before_the_last_one_begins() {
 /// The power fails at every single operation of the disk. Every acknowledged entry and the state after it are there
 /// again, and the node goes on.
 #[test]
-fn a_loss_of_power_at_any_moment_leaves_the_state_or_a_later_one() {
+fn a_loss_of_power_at_any_moment_leaves_the_acknowledged_or_a_later_state() {
     for nth in 1.. {
         let disk = MemoryDisk::new();
         disk.power_off_at(nth);
@@ -107,7 +107,7 @@ fn a_start_with_one_snapshot_keeps_the_whole_log() {
 /// The power fails at every single operation while a node gets another node's snapshot. Its log is shorter than the
 /// snapshot, or longer.
 #[test]
-fn a_loss_of_power_at_any_moment_of_an_install_leaves_the_old_state_or_the_new_one() {
+fn a_loss_of_power_at_any_moment_of_an_install_leaves_the_old_or_the_new_state() {
     let disk = MemoryDisk::new();
     let mut source = Machine::start(&disk).unwrap();
     assert!(source.work());
@@ -260,7 +260,7 @@ fn a_log_can_begin_with_entries_that_replace_others() {
 
 /// No majority confirms the state, so the log is never dropped. Another node is getting one of the snapshots.
 #[test]
-fn snapshots_that_nobody_confirms_do_not_pile_up() {
+fn unconfirmed_snapshots_do_not_pile_up() {
     let disk = MemoryDisk::new();
     let mut machine = Machine::start(&disk).unwrap();
     machine.opened.snapshots.part_bytes = 4096;

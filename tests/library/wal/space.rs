@@ -56,7 +56,7 @@ fn write(
 
 /// The disk is full from the nth entry on, whatever is prepared by then. Later there is space again.
 #[test]
-fn from_whichever_entry_on_the_disk_is_full_no_append_fails_and_all_goes_on_when_there_is_room() {
+fn a_disk_that_fills_at_any_entry_fails_no_append_and_the_wal_continues_once_there_is_space() {
     let (mut low, mut exhausted) = (0, 0);
     for full_from in 0..40 {
         let disk = MemoryDisk::new();
@@ -98,7 +98,7 @@ fn from_whichever_entry_on_the_disk_is_full_no_append_fails_and_all_goes_on_when
 
 /// Tries every number of free blocks, up to the size of a few segments.
 #[test]
-fn however_much_room_there_is_nothing_fails_before_it_is_said_to_be_exhausted() {
+fn no_append_fails_before_the_space_is_reported_as_exhausted_on_a_disk_of_any_size() {
     for blocks in 0..4 * SEGMENT / 4096 {
         let disk = MemoryDisk::new();
         let mut opened = open(&disk);
@@ -115,7 +115,7 @@ fn however_much_room_there_is_nothing_fails_before_it_is_said_to_be_exhausted() 
 }
 
 #[test]
-fn a_segment_that_has_no_room_leaves_nothing_behind() {
+fn a_segment_that_does_not_fit_the_disk_leaves_no_file() {
     let disk = MemoryDisk::new();
     let mut opened = open(&disk);
     let files = disk.files();
@@ -128,7 +128,7 @@ fn a_segment_that_has_no_room_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_log_that_was_never_used_is_kept_if_there_is_no_room_for_one_of_another_size() {
+fn an_unused_log_is_kept_if_there_is_no_space_for_a_segment_of_another_size() {
     let disk = MemoryDisk::new();
     drop(open(&disk));
     disk.set_capacity(0);
@@ -141,7 +141,7 @@ fn a_log_that_was_never_used_is_kept_if_there_is_no_room_for_one_of_another_size
 
 /// The entries under way need more space than the prepared segments have.
 #[test]
-fn of_what_does_not_fit_a_full_disk_nothing_is_begun_and_it_fits_once_there_is_room() {
+fn entries_that_do_not_fit_a_full_disk_are_not_begun_and_fit_once_there_is_space() {
     for full_from in 0..12 {
         let disk = MemoryDisk::new();
         let mut opened = open(&disk);
@@ -182,7 +182,7 @@ fn of_what_does_not_fit_a_full_disk_nothing_is_begun_and_it_fits_once_there_is_r
 /// A leader or a follower can put all entries of a turn into one persist. This one is larger than the prepared
 /// segments.
 #[test]
-fn while_one_large_persist_waits_for_room_there_is_said_to_be_none() {
+fn the_space_is_reported_as_exhausted_while_a_large_persist_waits() {
     let disk = MemoryDisk::new();
     let mut opened = open(&disk);
     let mut background = Background::default();
@@ -202,7 +202,7 @@ fn while_one_large_persist_waits_for_room_there_is_said_to_be_none() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_knows_at_once_how_much_room_there_is() {
+fn a_start_on_a_full_disk_knows_its_free_space_at_once() {
     let disk = MemoryDisk::new();
     let mut opened = open(&disk);
     let mut background = Background::default();

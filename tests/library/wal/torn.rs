@@ -117,7 +117,7 @@ fn every_subset_of_a_batch_at_the_start_of_a_prepared_segment_is_cut_or_is_the_w
 }
 
 #[test]
-fn a_half_written_sector_may_lose_any_of_those_before_it() {
+fn a_half_written_sector_may_follow_any_lost_sectors() {
     let written = written(disk_with(1, 100), &batch_of(2, 5));
     for subset in 0..16_u32 {
         let disk = written.before.fork();
@@ -131,7 +131,7 @@ fn a_half_written_sector_may_lose_any_of_those_before_it() {
 }
 
 #[test]
-fn a_cut_is_reported_with_its_place_batch_and_size() {
+fn a_cut_is_reported_with_its_location_batch_and_size() {
     let written = written(disk_with(2, 100), &batch_of(3, 3));
     written.before.alter(&written.file, written.offset, &written.bytes[..SECTOR]);
     let report = open_intact(&written.before).report;
@@ -143,7 +143,7 @@ fn a_cut_is_reported_with_its_place_batch_and_size() {
 
 /// Mutant: the zeros after a cut are not synced, or written only where recovery read something.
 #[test]
-fn the_rest_of_a_cut_batch_never_comes_back_behind_a_newer_one() {
+fn the_rest_of_a_cut_batch_never_comes_back_after_a_newer_batch() {
     let written = written(disk_with(1, 100), &batch_of(2, 8));
     let torn = written.before.fork();
     torn.alter(&written.file, written.offset + SECTOR, &written.bytes[SECTOR..]);

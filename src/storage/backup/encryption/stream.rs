@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_can_not_be_removed_or_change_places() {
+    fn pieces_can_not_be_removed_or_reordered() {
         let sealed = sealed(&[1; 3 * PIECE_BYTES]);
         let (head, pieces) = sealed.split_at(HEAD_BYTES);
         let pieces: Vec<&[u8]> = pieces.chunks(PIECE_BYTES + ABYTES).collect();

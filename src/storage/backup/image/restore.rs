@@ -259,7 +259,7 @@ mod tests {
     use crate::ImageSource;
 
     #[test]
-    fn a_watch_can_begin_at_the_first_revision_of_a_restore_and_not_at_the_last_one_of_its_image() {
+    fn a_watch_can_begin_at_the_first_revision_of_a_restore_and_not_at_the_revision_of_its_image() {
         for level in [ETCD_LEVEL - 1, PEER_PROTOCOL_LEVEL] {
             let mut store = Store::new();
             let operations = vec![Operation::Put { key: "a".into(), value: "1".into() }].into();

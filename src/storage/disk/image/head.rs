@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_is_what_was_written_or_any_flipped_bit_is_found() {
+    fn a_head_survives_a_round_trip_and_any_flipped_bit_is_found() {
         for name in ["", "x", &"n".repeat(CLUSTER_NAME_BYTES_MAX), "prödüction"] {
             let head = ImageHead { cluster_name: name.to_string(), ..head() };
             assert_eq!(ImageHead::decode(&head.encode(), ImageKind::Backup).unwrap(), head);

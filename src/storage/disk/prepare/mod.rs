@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_job_leaves_undone_is_taken_over() {
+    fn the_wal_takes_over_the_preparation_of_a_failed_job() {
         let preparation = SegmentPreparation::default();
         preparation.begin();
         preparation.end(true);

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_opens_a_log_is_told_how_far_it_was_read() {
+    fn opening_a_log_reports_the_progress_for_each_batch() {
         let disk = MemoryDisk::new();
         let mut opened = Wal::open(disk.attach(), settings(), None).unwrap();
         (1..=12).for_each(|index| persist(&mut opened.wal, index, 1));

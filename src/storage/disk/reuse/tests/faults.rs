@@ -131,7 +131,7 @@ fn a_misplaced_sector_with_the_earlier_mark_is_damage() {
 }
 
 #[test]
-fn a_durable_sector_that_falls_back_to_its_earlier_life_is_missing_and_is_repaired() {
+fn a_durable_sector_that_falls_back_to_its_previous_use_is_missing_and_is_repaired() {
     let Overwrite { before, after, file, block, index } = overwrite(SectorMark::Second, 3);
     TestLog::open(after.attach()).append(1).unwrap();
     for sector in 0..3 {
@@ -179,7 +179,7 @@ fn a_crash_at_any_step_of_the_drop_and_the_reuse_loses_nothing() {
 }
 
 #[test]
-fn older_lives_in_the_unused_end_of_a_segment_are_no_damage() {
+fn remains_of_older_uses_in_the_unused_end_of_a_segment_are_no_damage() {
     let disk = MemoryDisk::new();
     let mut log = TestLog::after_rounds(disk.attach(), 4);
     for round in 0..12 {
@@ -207,7 +207,7 @@ fn damage_in_a_spare_is_zeroed_and_an_unreadable_spare_is_replaced() {
 }
 
 #[test]
-fn a_repair_that_waited_for_room_does_not_write_into_the_next_life() {
+fn a_repair_that_waited_for_space_does_not_write_into_a_reused_file() {
     let disk = MemoryDisk::new();
     let mut log = TestLog::after_rounds(disk.attach(), 2);
     let first = log.segments().remove(0);

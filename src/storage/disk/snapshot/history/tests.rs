@@ -325,7 +325,7 @@ fn a_loss_of_power_at_any_operation_loses_no_untrimmed_version() {
 }
 
 #[test]
-fn the_snapshot_after_a_failed_one_has_the_whole_history() {
+fn the_snapshot_after_a_failed_snapshot_has_the_whole_history() {
     use DiskOperation::{Create, Read, Rename, Sync, Write};
     for operation in [Create, Write, Sync, Read, Rename] {
         for nth in 1.. {
@@ -342,7 +342,7 @@ fn the_snapshot_after_a_failed_one_has_the_whole_history() {
 }
 
 #[test]
-fn a_full_disk_gets_a_snapshot_without_history_and_the_history_once_there_is_room() {
+fn a_full_disk_gets_a_snapshot_without_history_and_the_history_once_there_is_space() {
     for (free_bytes, files_left) in [(100_000, 4), (0, 0)] {
         let mut node = Node::with_files(4);
         node.put(10, 16);
@@ -357,7 +357,7 @@ fn a_full_disk_gets_a_snapshot_without_history_and_the_history_once_there_is_roo
 }
 
 #[test]
-fn the_history_stays_if_its_room_would_not_hold_the_snapshot() {
+fn the_history_stays_if_its_space_would_not_hold_the_snapshot() {
     let mut node = Node::with_files(1);
     node.put(10, 16);
     node.disk.set_capacity(node.disk.used_bytes());
