@@ -31,8 +31,8 @@ const PARTIAL: &str = ".partial";
 const RANDOM_CHARS: usize = 6;
 /// Of a long name, only this much becomes a part of the temporary name. Most file systems allow 255 bytes.
 const NAME_BYTES_MAX: usize = 200;
-/// The data becomes durable in parts of this size, because a large fsync delays the fsyncs of nodes on the same disk. Parts
-/// of 8 MiB doubled the 99th percentile of writes during a backup, and parts of 1 MiB take no longer.
+/// The data becomes durable in parts of this size, because a large fsync delays the fsyncs of nodes on the same disk. Larger
+/// parts would raise the tail latency of writes during a backup, and would not make the backup faster.
 const SYNC_BYTES: usize = 1024 * 1024;
 
 /// The first bytes of backups, exports and the plans of reverts.

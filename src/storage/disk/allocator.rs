@@ -251,7 +251,7 @@ impl SegmentAllocator {
     }
 
     /// The active segment is more than half full, and no other is ready: entries arrive faster than a job that rests
-    /// prepares segments. With this rule, writes of 64 KiB never wait for the wal to prepare a segment itself.
+    /// prepares segments. The job must then hurry, or writes would wait while the wal prepares a segment itself.
     fn needs_segment_soon(&self) -> bool {
         self.ready.is_empty() && self.is_half_full()
     }

@@ -2,8 +2,8 @@
 //! the pace.
 //!
 //! A file system with the option `discard` tells the device about all blocks of a removed file at once. Meanwhile, the
-//! wal's fsync waits: on one virtual disk, 160 ms for 400 MiB. All nodes drop their logs at about the same time, so the
-//! majority does not hide this stall. With steps, pipelined writes have 0.76 times the p99 and 0.47 times the p99.9.
+//! wal's fsync waits, which can take over 100 ms for a large file. All nodes drop their logs at about the same time, so the
+//! majority does not hide this stall. With small steps, an fsync waits for one step at most.
 //!
 //! An obsolete file first gets a name that every start removes. It shrinks only after that name is durable. Otherwise a
 //! loss of power could bring back half a file under its old name. From then on, a segment can also be reused (see `reuse`).

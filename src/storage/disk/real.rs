@@ -5,9 +5,8 @@
 //!
 //! On Linux, `write_blocks` writes around the page cache (`O_DIRECT`). The data is on its way to the device when the
 //! write returns. The next fsync then only has to flush the device, and finds no dirty pages. Reads through the page
-//! cache see the new data, because the kernel drops the pages that the write replaces. Compared with writes through the
-//! page cache, one client's writes have 0.93 times the p50 and 0.70 times the p99. Syncing within the write (`O_DSYNC`)
-//! gains nothing.
+//! cache see the new data, because the kernel drops the pages that the write replaces. The shorter fsync mainly lowers the
+//! tail latency of writes. The files are not opened with `O_DSYNC`, because the device needs the same flush either way.
 //!
 //! On btrfs, each new file gets the flag that turns off copy-on-write. Otherwise an overwrite would need new space, and
 //! a full disk would refuse it. btrfs keeps no checksums for such files; the log has its own.

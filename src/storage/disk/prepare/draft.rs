@@ -64,8 +64,8 @@ impl SegmentDraft {
     /// Writes or checks the next piece.
     ///
     /// The zeros go around the page cache. In the cache, they would displace data that is read, and each later batch would have
-    /// to drop some of their pages. With rests, each piece of zeros is synced, even in a hurry. The syncs don't change the
-    /// rates, but they bound how long one fsync of the wal can wait for zeros.
+    /// to drop some of their pages. With rests, each piece of zeros is synced, even in a hurry. The syncs
+    /// bound how long one fsync of the wal can wait for zeros.
     pub fn step(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<()> {
         match &mut self.stage {
             DraftStage::Absent => {
