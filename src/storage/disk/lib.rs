@@ -32,7 +32,7 @@
 //! | `slots` | term and vote |
 //! | `mark` | the durable mark of a node that is suspect |
 //! | `recovery` | reads and checks everything at start, and makes it durable again before the node uses it |
-//! | `wal` | group commit: term and vote first, then all queued entries as one batch |
+//! | `wal/` | group commit: term and vote first, then all queued entries as one batch; the settings of the log |
 //! | `snapshot/` | snapshots of the state, which replace the beginning of the log; the history files that they share |
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | the format of a backup |

@@ -5,13 +5,11 @@
 //! fdatasync. The wal writes batch *k + 1* only after the fsync of batch *k* has returned. Recovery relies on that
 //! order.
 //!
-//! A batch holds consecutive entries of one term, so that the next batch can describe it. The wal splits the queued
-//! entries at the size limit, where the term changes, and where entries replace earlier ones. The last two are rare.
-//!
 //! The data directory has the format of a feature level before an entry of kind `Level` is written, and before a snapshot of
 //! another node is installed (see [`super::identity`]). On a full disk, this change waits like a refused write to the log.
 //!
-//! [`super::allocator`] finds the space for each batch, and says what happens when the disk is nearly full.
+//! `batching` splits the entries into batches. [`super::allocator`] finds the space for each batch, and says what
+//! happens when the disk is nearly full.
 //!
 //! ZFS never overwrites in place. btrfs and XFS do not if a snapshot or a copy shares the file's blocks. There, a full
 //! disk can refuse any write, even after it has written a part. [`Wal::persist`] then returns [`WalError::NoRoom`], and
@@ -19,17 +17,22 @@
 //! finds a torn write like any other. The first refusal frees all spare segments. If the disk refuses the write again, the
 //! wal removes a prepared segment to free its space.
 
+mod batching;
+mod settings;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, asserting, holds};
-use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, PROFILES_LEVEL, SEGMENT_BYTES};
+use raftkv_base::limits::PROFILES_LEVEL;
 use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Members, Moment, Space, decode_level};
 use raftkv_raft::{Install, Persist, Recovered};
 use smallvec::SmallVec;
 
+use self::batching::{count_fitting, extent_max_of};
+pub use self::settings::WalSettings;
 use super::allocator::SegmentAllocator;
 use super::disk::{Disk, may_write_again};
 use super::error::{OpenError, WalError};
@@ -37,67 +40,14 @@ use super::identity::IdentityFile;
 use super::map::{BatchLocation, LogMap};
 use super::prepare::{PreparedSegment, SegmentJob};
 use super::reader::LogReader;
-use super::record::{
-    BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, BatchSummary, RECORD_HEADER_BYTES, RecordRef, Run, extent_of,
-    payload_fitting, record_bytes,
-};
+use super::record::{BatchEncoder, BatchHeader, BatchSummary, RecordRef, Run, payload_fitting};
 use super::recovery::{self, ReadSoFar, RecoveryReport};
 use super::repair::Repairer;
 use super::reuse::SpareSegments;
-use super::sector::{BLOCK_BYTES, Stamp};
+use super::sector::Stamp;
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
 use super::snapshot::{self, Head, LoadedState, Snapshot, Snapshots};
-use crate::limits::SEGMENT_BYTES_MAX;
-
-/// The settings of the log. They may differ between nodes and between starts.
-#[derive(Clone, Debug)]
-pub struct WalSettings {
-    /// The size of new segments: a multiple of 4096 that holds the largest entry.
-    pub segment_bytes: u64,
-    /// How much of the log's end recovery keeps in memory, measured by [`Entry::cost_bytes`].
-    pub log_memory_bytes_max: usize,
-    /// The largest entry that will be appended. A small embedded node can lower it, and then use small segments.
-    pub entry_bytes_max: usize,
-}
-
-impl Default for WalSettings {
-    fn default() -> WalSettings {
-        WalSettings {
-            segment_bytes: SEGMENT_BYTES,
-            log_memory_bytes_max: LOG_MEMORY_BYTES_MAX,
-            entry_bytes_max: ENTRY_DATA_BYTES_MAX,
-        }
-    }
-}
-
-impl WalSettings {
-    pub fn check(&self) -> Result<(), OpenError> {
-        let refuse = |message: String| Err(OpenError::Configuration(message));
-        if self.entry_bytes_max > ENTRY_DATA_BYTES_MAX {
-            let limit = ENTRY_DATA_BYTES_MAX;
-            return refuse(format!(
-                "entries of {} bytes are allowed by the settings, but {limit} is the limit",
-                self.entry_bytes_max
-            ));
-        }
-        let least = self.segment_bytes_min();
-        if !(least..=SEGMENT_BYTES_MAX).contains(&self.segment_bytes) || !self.segment_bytes.is_multiple_of(BLOCK_BYTES)
-        {
-            return refuse(format!(
-                "the segment size is set to {} bytes; it must be a multiple of {BLOCK_BYTES} from {least} to \
-                 {SEGMENT_BYTES_MAX}",
-                self.segment_bytes
-            ));
-        }
-        Ok(())
-    }
-
-    /// The smallest segment that holds the largest entry.
-    pub fn segment_bytes_min(&self) -> u64 {
-        SEGMENT_HEADER_BYTES + extent_of(BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + self.entry_bytes_max)
-    }
-}
 
 /// An opened log.
 pub struct OpenedLog {
@@ -484,22 +434,4 @@ impl Wal {
     pub fn last_index(&self) -> LogIndex {
         self.map.lock().last()
     }
-}
-
-/// The space that `batch` takes if each entry needs a write of its own.
-fn extent_max_of(batch: &[Persist]) -> u64 {
-    let entries = batch.iter().flat_map(|persist| &persist.entries);
-    entries.map(|entry| extent_of(BATCH_HEADER_BYTES + record_bytes(entry))).sum()
-}
-
-/// Returns how many of `entries` form the next batch, at least one. A batch holds consecutive entries of one term, and
-/// its payload is at most `payload_max`.
-fn count_fitting(entries: &[&Entry], payload_max: usize) -> usize {
-    let mut payload = BATCH_HEADER_BYTES;
-    let first = entries[0];
-    let fits = |(entry, index): &(&&Entry, u64)| {
-        payload += record_bytes(entry);
-        payload <= payload_max && entry.index.0 == *index && entry.term == first.term
-    };
-    entries.iter().zip(first.index.0..).take_while(fits).count().max(1)
 }
