@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use raftkv_api::{Operation, Outcome, Request, Written};
 
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 impl Client {
     /// Does all `operations` in this order, each at its own revision. Returns one answer for each.
@@ -42,18 +42,18 @@ impl Client {
     pub fn read_each(&mut self, reads: &[Request], mut take: impl FnMut(Outcome) -> ControlFlow<()>) -> usize {
         let Some(first) = reads.first() else { return 0 };
         let (settings, mut taken) = (self.settings().clone(), 0);
-        let within = |time| Patience { until: Instant::now() + time, interrupt: settings.interrupt.as_deref() };
+        let within = |time| Deadline { until: Instant::now() + time, interrupt: settings.interrupt.as_deref() };
         // The same limit as for a single read: if the node hangs, there must be time to ask another one.
         let share = self.share(first, within(settings.timeout)).until.saturating_duration_since(Instant::now());
-        let patience = || within(share);
-        self.over_one_connection(patience(), |channel| {
+        let deadline = || within(share);
+        self.over_one_connection(deadline(), |channel| {
             for read in reads {
                 channel.queue(read, settings.read_by.if_not_leading(read));
             }
-            channel.flush(patience())?;
+            channel.flush(deadline())?;
             let (mut leader, mut next) = (None, ControlFlow::Continue(()));
             for _ in reads {
-                let (_, reply) = channel.receive(patience())?;
+                let (_, reply) = channel.receive(deadline())?;
                 leader = reply.leader.or(leader);
                 next = match reply.result {
                     Ok(outcome) if next.is_continue() => {

@@ -19,7 +19,7 @@ use super::login::OwnLogin;
 use super::retry::{Failure, RetryPacing, retry};
 use super::session::OwnSession;
 use super::tracing::Trace;
-use super::{Dialer, Error, Page, Pages, Patience, Tried};
+use super::{Deadline, Dialer, Error, Page, Pages, Tried};
 
 /// Callers write `Duration::MAX` for "no timeout". Such a time can't be added to the system's clock.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -54,9 +54,9 @@ impl Default for ClientSettings {
 }
 
 impl ClientSettings {
-    /// The patience for a call that begins now.
-    pub(super) fn patience(&self) -> Patience<'_> {
-        Patience { until: Instant::now() + self.timeout, interrupt: self.interrupt.as_deref() }
+    /// The deadline for a call that begins now.
+    pub(super) fn deadline(&self) -> Deadline<'_> {
+        Deadline { until: Instant::now() + self.timeout, interrupt: self.interrupt.as_deref() }
     }
 }
 
@@ -226,20 +226,20 @@ impl Client {
         if let (Request::Changes(poll), Some(wait)) = (request, request.describe().wait()) {
             return self.call_waiting(|wait| Request::Changes(Box::new(poll.clone().waiting(wait))), wait);
         }
-        self.with_retries(|client, patience| client.attempt(request, patience))
+        self.with_retries(|client, deadline| client.attempt(request, deadline))
     }
 
     /// Repeats `attempt` with backoff, within the client's timeout.
     pub(super) fn with_retries<T>(
         &mut self,
-        mut attempt: impl FnMut(&mut Client, Patience<'_>) -> Result<T, Failure>,
+        mut attempt: impl FnMut(&mut Client, Deadline<'_>) -> Result<T, Failure>,
     ) -> Result<T, Error> {
         let settings = self.settings.clone();
-        let patience = settings.patience();
+        let deadline = settings.deadline();
         // Each attempt borrows the whole client, so the pauses draw from a copy of the generator.
         let mut random = self.random.clone();
         let mut nodes_that_refuse = 0;
-        let result = retry(patience, RetryPacing::Backoff(&mut random), || match attempt(self, patience) {
+        let result = retry(deadline, RetryPacing::Backoff(&mut random), || match attempt(self, deadline) {
             Err(Failure::Elsewhere(error)) => {
                 nodes_that_refuse += 1;
                 let has_asked_all = nodes_that_refuse >= self.addresses.known().len();
@@ -251,45 +251,45 @@ impl Client {
         result
     }
 
-    pub(super) fn attempt(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
-        self.connected(patience)?;
-        let answer = self.exchange_traced(request, patience);
+    pub(super) fn attempt(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
+        self.connected(deadline)?;
+        let answer = self.exchange_traced(request, deadline);
         if self.login.is_none() || !needs_login(&answer) {
             return answer;
         }
         // The user was changed or added after the login of this connection. The request has had no effect.
         self.link = None;
-        self.connected(patience)?;
-        self.exchange_traced(request, patience)
+        self.connected(deadline)?;
+        self.exchange_traced(request, deadline)
     }
 
-    pub(super) fn exchange(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
+    pub(super) fn exchange(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
         let mut link = self.link.take().expect("connected() leaves a link or an error");
-        let share = self.share(request, patience);
+        let share = self.share(request, deadline);
         let if_not_leading = self.settings.read_by.if_not_leading(request);
         link.channel.queue(request, if_not_leading);
-        let sent = link.channel.flush(if request.is_write() { patience } else { share });
+        let sent = link.channel.flush(if request.is_write() { deadline } else { share });
         // On a slow connection, sending a large write may use up its share.
-        let patience = if request.is_write() { self.share(request, patience) } else { share };
+        let deadline = if request.is_write() { self.share(request, deadline) } else { share };
         // A request that was sent only in part never takes effect.
         let may_be_applied = sent.is_ok() && has_effect(request);
-        match sent.and_then(|()| link.channel.receive(patience)) {
+        match sent.and_then(|()| link.channel.receive(deadline)) {
             Ok((_, reply)) => {
                 self.link = Some(link);
                 self.on_reply(request, reply)
             }
-            Err(error) => Err(self.on_broken(&link.address, may_be_applied, &error, patience)),
+            Err(error) => Err(self.on_broken(&link.address, may_be_applied, &error, deadline)),
         }
     }
 
     /// How long one node may take to answer. If there are other nodes, a read waits for half of the remaining time,
     /// because this node may hang. So does a write in a session. Any other write waits for all of the time, because the
     /// client does not send it to another node.
-    pub(super) fn share<'a>(&self, request: &Request, patience: Patience<'a>) -> Patience<'a> {
-        let left = patience.until.saturating_duration_since(Instant::now());
+    pub(super) fn share<'a>(&self, request: &Request, deadline: Deadline<'a>) -> Deadline<'a> {
+        let left = deadline.until.saturating_duration_since(Instant::now());
         let alone = self.addresses.known().len() < 2 || left < self.settings.dial_timeout;
         let is_sent_once = has_effect(request) && !request.is_numbered();
-        if is_sent_once || alone || request.describe().wait().is_some() { patience } else { patience.half() }
+        if is_sent_once || alone || request.describe().wait().is_some() { deadline } else { deadline.half() }
     }
 
     fn on_reply(&mut self, request: &Request, reply: Reply) -> Result<Outcome, Failure> {
@@ -337,7 +337,7 @@ impl Client {
         address: &str,
         may_be_applied: bool,
         error: &io::Error,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Failure {
         self.addresses.on_failure(address);
         let address = address.to_string();
@@ -352,7 +352,7 @@ impl Client {
             return Failure::Final(Error::OutcomeUnknown { address, why });
         }
         match error.kind() {
-            _ if patience.is_interrupted() => Failure::Final(Error::Interrupted),
+            _ if deadline.is_interrupted() => Failure::Final(Error::Interrupted),
             ErrorKind::InvalidData => Failure::Final(Error::BadAnswer { address, why: error.to_string() }),
             ErrorKind::TimedOut => Failure::Again(Error::Timeout { address, after: self.settings.timeout }),
             _ => Failure::Again(unreachable_at(&address, error)),

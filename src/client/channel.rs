@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use raftkv_api::{IfNotLeading, Reply, Request};
 
-use super::Patience;
+use super::Deadline;
 
-/// Opens connections to nodes. The client calls it from several threads at once while it takes a census.
+/// Opens connections to nodes. The client calls it from several threads at once during `Client::cluster_status`.
 pub trait Dialer: Debug + Send + Sync {
     /// Opens a new connection to the node at `address`: one that the caller gave, or one that a node named in its
-    /// status. Returns when the connection is open, or with an error when `patience` ends. Nothing is retried here.
-    fn dial(&self, address: &str, patience: Patience<'_>) -> io::Result<Box<dyn Channel>>;
+    /// status. Returns when the connection is open, or with an error when `deadline` ends. Nothing is retried here.
+    fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>>;
 
     /// Opens a connection, and sends `greeting` on it. Returns the connection and the answer, even if the answer is a
     /// refusal. Connecting may take `step_timeout`, and the answer may take as long again.
@@ -29,13 +29,13 @@ pub trait Dialer: Debug + Send + Sync {
         address: &str,
         greeting: &Request,
         step_timeout: Duration,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
-        let mut channel = self.dial(address, patience.at_most(step_timeout))?;
+        let mut channel = self.dial(address, deadline.at_most(step_timeout))?;
         channel.queue(greeting, IfNotLeading::Forward);
-        let patience = patience.at_most(step_timeout);
-        channel.flush(patience)?;
-        let (_, answer) = channel.receive(patience)?;
+        let deadline = deadline.at_most(step_timeout);
+        channel.flush(deadline)?;
+        let (_, answer) = channel.receive(deadline)?;
         Ok((channel, answer))
     }
 }
@@ -49,7 +49,7 @@ pub trait Dialer: Debug + Send + Sync {
 /// 3. If [`Channel::flush`] fails, the request that was queued last never takes effect, and the client may send it to
 ///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats it only
 ///    in a session.
-/// 4. A wait ends with its [`Patience`]: with [`io::ErrorKind::TimedOut`] at the deadline, and with
+/// 4. A wait ends with its [`Deadline`]: with [`io::ErrorKind::TimedOut`] at the deadline, and with
 ///    [`io::ErrorKind::Interrupted`] soon after the flag is set.
 /// 5. After any error the client drops the channel.
 /// 6. [`Request::OpenSession`] comes before the first write, and writes then come inside [`Request::Once`]. A channel that
@@ -60,11 +60,11 @@ pub trait Channel: Debug + Send + Sync {
     fn queue(&mut self, request: &Request, if_not_leading: IfNotLeading) -> u64;
 
     /// Sends all queued requests.
-    fn flush(&mut self, patience: Patience<'_>) -> io::Result<()>;
+    fn flush(&mut self, deadline: Deadline<'_>) -> io::Result<()>;
 
     /// Waits for the answer to the oldest unanswered request. Returns the request's id and the answer. The error
     /// [`io::ErrorKind::InvalidData`] means that the other side does not speak raftkv's protocol.
-    fn receive(&mut self, patience: Patience<'_>) -> io::Result<(u64, Reply)>;
+    fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)>;
 
     /// Whether the next request can be sent: the node has not closed the connection, and has sent nothing without a
     /// request. The client calls this only while no request waits for an answer. It must not block.

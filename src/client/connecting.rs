@@ -9,7 +9,7 @@ use raftkv_base::NodeId;
 use super::call::{another_answer, unreachable_at};
 use super::login::OwnLogin;
 use super::retry::Failure;
-use super::{Channel, Client, Error, Patience};
+use super::{Channel, Client, Deadline, Error};
 
 /// A client asks its node for the members again after this time.
 const LEARN_AGAIN: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ impl Client {
     /// Asks the node again if it knew no id, which can take the client's timeout.
     pub(super) fn cluster(&mut self) -> Option<&str> {
         if let Some(link) = self.link.take_if(|link| link.cluster.is_none()) {
-            self.learn_again(link, self.settings.clone().patience());
+            self.learn_again(link, self.settings.clone().deadline());
         }
         self.link.as_ref()?.cluster.as_deref()
     }
@@ -52,10 +52,10 @@ impl Client {
     /// named. If it fails, the client drops the connection.
     pub(super) fn over_one_connection(
         &mut self,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
         converse: impl FnOnce(&mut dyn Channel) -> io::Result<Option<Leader>>,
     ) {
-        if self.connected(patience).is_err() {
+        if self.connected(deadline).is_err() {
             return;
         }
         let Some(mut link) = self.link.take() else { return };
@@ -76,10 +76,10 @@ impl Client {
     }
 
     /// Makes sure that there is a working connection. Prefers the leader, unless any node may answer reads.
-    pub(super) fn connected(&mut self, patience: Patience<'_>) -> Result<(), Failure> {
+    pub(super) fn connected(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
         self.link.take_if(|link| !link.channel.is_quiet());
-        self.maybe_learn_again(patience.half());
-        self.maybe_move_to_leader(patience.half());
+        self.maybe_learn_again(deadline.half());
+        self.maybe_move_to_leader(deadline.half());
         if self.link.is_some() {
             return Ok(());
         }
@@ -90,7 +90,7 @@ impl Client {
         let mut failures: Vec<(String, Error)> = Vec::new();
         for (at, address) in candidates.iter().enumerate() {
             let is_last = at + 1 == candidates.len();
-            match self.dial(address, &candidates[..at], if is_last { patience } else { patience.half() }) {
+            match self.dial(address, &candidates[..at], if is_last { deadline } else { deadline.half() }) {
                 Ok(()) => return Ok(()),
                 Err(Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
                 Err(failure) => {
@@ -100,7 +100,7 @@ impl Client {
                     return Err(failure);
                 }
             }
-            if Instant::now() >= patience.until {
+            if Instant::now() >= deadline.until {
                 break;
             }
         }
@@ -115,34 +115,34 @@ impl Client {
 
     /// The members may change while the client stays with one node. It asks this node for them now and then, so that it still
     /// knows living nodes when this one fails.
-    fn maybe_learn_again(&mut self, patience: Patience<'_>) {
+    fn maybe_learn_again(&mut self, deadline: Deadline<'_>) {
         if let Some(link) = self.link.take_if(|link| link.learned_at.elapsed() >= LEARN_AGAIN) {
-            self.learn_again(link, patience);
+            self.learn_again(link, deadline);
         }
     }
 
     /// Keeps `link` only if its node answers.
-    fn learn_again(&mut self, mut link: CurrentNode, patience: Patience<'_>) {
+    fn learn_again(&mut self, mut link: CurrentNode, deadline: Deadline<'_>) {
         link.channel.queue(&Request::Status, IfNotLeading::Refuse);
-        let answer = link.channel.flush(patience).and_then(|()| link.channel.receive(patience));
+        let answer = link.channel.flush(deadline).and_then(|()| link.channel.receive(deadline));
         if let Ok((_, Reply { result: Ok(Outcome::Status(status)), .. })) = answer {
             self.addresses.on_status(&status);
             self.link = Some(CurrentNode { learned_at: Instant::now(), cluster: formed_cluster(&status), ..link });
         }
     }
 
-    fn maybe_move_to_leader(&mut self, patience: Patience<'_>) {
+    fn maybe_move_to_leader(&mut self, deadline: Deadline<'_>) {
         let Some(link) = self.link.as_ref().filter(|_| self.settings.read_by == ReadBy::Leader) else { return };
         let Some(address) = self.addresses.better_than(&link.address, link.node, Instant::now()) else { return };
         // If this fails, the client keeps its current connection.
-        let _ = self.dial(&address, &[], patience);
+        let _ = self.dial(&address, &[], deadline);
     }
 
     /// Connects to `address`, and replaces the current connection if this succeeds. The greeting shows that the node is
     /// alive and has room for this client, before the client sends it a write. The addresses in `failed` have just
     /// been tried.
-    fn dial(&mut self, address: &str, failed: &[String], patience: Patience<'_>) -> Result<(), Failure> {
-        let greeted = self.greet(address, &Request::Status, patience).and_then(|(channel, answer)| {
+    fn dial(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
+        let greeted = self.greet(address, &Request::Status, deadline).and_then(|(channel, answer)| {
             match answer.result.map_err(Error::Refused)? {
                 Outcome::Status(status) if channel.is_quiet() => Ok((channel, status)),
                 Outcome::Status(_) => Err(unreachable_at(address, &ErrorKind::ConnectionAborted.into())),
@@ -155,7 +155,7 @@ impl Client {
             error => Failure::Elsewhere(error),
         });
         let checked = greeted.and_then(|(channel, status)| {
-            self.check_cluster(address, &status, failed, patience)?;
+            self.check_cluster(address, &status, failed, deadline)?;
             Ok((channel, status))
         });
         let (channel, status) = checked.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;

@@ -9,7 +9,7 @@ use raftkv_api::{IfNotLeading, Reply, Request};
 use rustix::net::RecvFlags;
 
 use super::race::Race;
-use super::{Channel, Dialer, Patience, Pipeline};
+use super::{Channel, Deadline, Dialer, Pipeline};
 
 /// Most bytes that one read takes from the socket.
 const READ_BYTES: usize = 16 * 1024;
@@ -38,10 +38,10 @@ pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
 
 impl Connection {
     /// Connects to `HOST:PORT`. If the host has several addresses, the first one that accepts the connection wins. The
-    /// system resolves the host name, and may take longer than `patience` allows.
-    pub fn dial(address: &str, patience: Patience<'_>) -> io::Result<Connection> {
-        let left = patience.until.saturating_duration_since(Instant::now());
-        Ok(Race::new(address.to_socket_addrs()?, None, left, patience).run()?.connection)
+    /// system resolves the host name, and may take longer than `deadline` allows.
+    pub fn dial(address: &str, deadline: Deadline<'_>) -> io::Result<Connection> {
+        let left = deadline.until.saturating_duration_since(Instant::now());
+        Ok(Race::new(address.to_socket_addrs()?, None, left, deadline).run()?.connection)
     }
 
     pub(super) fn new(stream: TcpStream, encryption: Option<Box<dyn Encryption>>) -> Connection {
@@ -58,10 +58,10 @@ impl Connection {
     }
 
     /// Sends all queued requests. Afterwards, [`Connection::sent_any`] tells whether any byte was sent.
-    pub fn flush(&mut self, patience: Patience<'_>) -> io::Result<()> {
+    pub fn flush(&mut self, deadline: Deadline<'_>) -> io::Result<()> {
         self.sent_any = false;
         while !self.pipeline.outgoing().is_empty() {
-            self.stream.set_write_timeout(Some(patience.slice()?))?;
+            self.stream.set_write_timeout(Some(deadline.slice()?))?;
             self.write_some()?;
         }
         Ok(())
@@ -93,12 +93,12 @@ impl Connection {
 
     /// Waits for the answer to the oldest unanswered request. The error [`ErrorKind::InvalidData`] means that the
     /// server does not speak raftkv's protocol.
-    pub fn receive(&mut self, patience: Patience<'_>) -> io::Result<(u64, Reply)> {
+    pub fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)> {
         loop {
             if let Some(answer) = self.take_reply()? {
                 return Ok(answer);
             }
-            self.stream.set_read_timeout(Some(patience.slice()?))?;
+            self.stream.set_read_timeout(Some(deadline.slice()?))?;
             self.read_some()?;
         }
     }
@@ -154,12 +154,12 @@ impl Channel for Connection {
         Connection::queue(self, request, if_not_leading)
     }
 
-    fn flush(&mut self, patience: Patience<'_>) -> io::Result<()> {
-        Connection::flush(self, patience)
+    fn flush(&mut self, deadline: Deadline<'_>) -> io::Result<()> {
+        Connection::flush(self, deadline)
     }
 
-    fn receive(&mut self, patience: Patience<'_>) -> io::Result<(u64, Reply)> {
-        Connection::receive(self, patience)
+    fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)> {
+        Connection::receive(self, deadline)
     }
 
     fn is_quiet(&self) -> bool {
@@ -172,8 +172,8 @@ impl Channel for Connection {
 pub(super) struct Tcp;
 
 impl Dialer for Tcp {
-    fn dial(&self, address: &str, patience: Patience<'_>) -> io::Result<Box<dyn Channel>> {
-        Ok(Box::new(Connection::dial(address, patience)?))
+    fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
+        Ok(Box::new(Connection::dial(address, deadline)?))
     }
 
     fn greet(
@@ -181,13 +181,13 @@ impl Dialer for Tcp {
         address: &str,
         greeting: &Request,
         step_timeout: Duration,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
-        Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience).greet()
+        Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, deadline).greet()
     }
 }
 
-/// Whether a wait ended only because its slice of the time is over. [`Patience`] knows whether the whole time is over.
+/// Whether a wait ended only because its slice of the time is over. [`Deadline`] knows whether the whole time is over.
 fn is_a_slice_over(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }

@@ -11,7 +11,7 @@ use raftkv_tls::{Certificates, TlsSession, Trust};
 use super::call::TIMEOUT_MAX;
 use super::connection::Encryption;
 use super::race::Race;
-use super::{Channel, Client, ClientSettings, Dialer, Patience};
+use super::{Channel, Client, ClientSettings, Deadline, Dialer};
 
 impl Client {
     /// Like [`Client::new`]. With `certificates`, the client uses only TLS, and checks the host name of each node.
@@ -32,8 +32,8 @@ struct TlsDialer(Certificates);
 
 impl Dialer for TlsDialer {
     /// In TLS 1.3, only the first answer shows that the node has accepted the client's certificate.
-    fn dial(&self, address: &str, patience: Patience<'_>) -> io::Result<Box<dyn Channel>> {
-        Ok(self.greet(address, &Request::Status, TIMEOUT_MAX, patience)?.0)
+    fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
+        Ok(self.greet(address, &Request::Status, TIMEOUT_MAX, deadline)?.0)
     }
 
     fn greet(
@@ -41,9 +41,9 @@ impl Dialer for TlsDialer {
         address: &str,
         greeting: &Request,
         step_timeout: Duration,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
-        let race = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience);
+        let race = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, deadline);
         let dial = || -> io::Result<Box<dyn Encryption>> {
             let trust = self.0.reloaded_trust();
             Ok(Box::new(DialedSession { session: trust.dial_address(address)?, certificates: self.0.clone(), trust }))

@@ -11,7 +11,7 @@ use raftkv_base::{ClusterId, NodeId};
 use super::call::another_answer;
 use super::image::may_pass;
 use super::retry::Failure;
-use super::{Channel, Client, Error, Patience};
+use super::{Channel, Client, Deadline, Error};
 
 /// The wait for the present node. After this time, the other nodes get their turn before they drop the entries.
 const NODE_WAIT: Duration = Duration::from_secs(2);
@@ -71,8 +71,8 @@ impl LogFollower {
         if let Some(mut source) = self.source.take() {
             let settings = self.client.settings().clone();
             let wanted_here = !source.should_leave(&self.client);
-            let patience = settings.patience().at_most(NODE_WAIT);
-            let page = wanted_here.then(|| source.ask(&mut self.client, &request, patience));
+            let deadline = settings.deadline().at_most(NODE_WAIT);
+            let page = wanted_here.then(|| source.ask(&mut self.client, &request, deadline));
             if let Some(page) = page.and_then(Result::ok).filter(is_wanted) {
                 self.source = Some(source);
                 return Ok(page);
@@ -82,7 +82,7 @@ impl LogFollower {
         let mut search = SourceSearch { poor: self.left.as_slice(), greeting_wait: NODE_WAIT, gone_since: None };
         let (source, page) = self
             .client
-            .with_retries(|client, patience| client.find_log_source(&request, &is_wanted, &mut search, patience))?;
+            .with_retries(|client, deadline| client.find_log_source(&request, &is_wanted, &mut search, deadline))?;
         self.source = Some(source);
         Ok(page)
     }
@@ -94,12 +94,12 @@ impl LogSource {
         leads && self.has_peers && self.since.elapsed() >= LEADER_STAY
     }
 
-    fn ask(&mut self, client: &mut Client, request: &Request, patience: Patience<'_>) -> Result<LogPage, Error> {
-        let answer = client.ask_within_rate(self.channel.as_mut(), request, IfNotLeading::Read, patience);
+    fn ask(&mut self, client: &mut Client, request: &Request, deadline: Deadline<'_>) -> Result<LogPage, Error> {
+        let answer = client.ask_within_rate(self.channel.as_mut(), request, IfNotLeading::Read, deadline);
         if let Ok(reply) = &answer {
             client.addresses.on_leader(reply.leader.as_ref());
         }
-        match client.outcome_in(&self.address, answer, patience)? {
+        match client.outcome_in(&self.address, answer, deadline)? {
             Outcome::Log(page) => Ok(*page),
             other => Err(another_answer(&self.address, &other)),
         }
@@ -113,16 +113,16 @@ impl Client {
         request: &Request,
         is_wanted: &dyn Fn(&LogPage) -> bool,
         SourceSearch { poor, greeting_wait, gone_since }: &mut SourceSearch<'_>,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(LogSource, LogPage), Failure> {
         let wait = *greeting_wait;
         *greeting_wait = self.settings().timeout.min(2 * wait);
         // The status of any node names the others and the leader.
-        self.connected(patience.at_most(wait))?;
+        self.connected(deadline.at_most(wait))?;
         let gone_wait = GONE_WAIT.min(self.settings().timeout / 4);
         let (mut failures, mut unwanted, mut lacking) = (Vec::new(), None, 0);
         while let Some(address) = self.next_giver(poor, &failures) {
-            match self.first_page_at(&address, request, wait, patience.half()) {
+            match self.first_page_at(&address, request, wait, deadline.half()) {
                 Ok((source, page)) if is_wanted(&page) => return Ok((source, page)),
                 Ok(answer) => {
                     unwanted.get_or_insert(answer);
@@ -152,12 +152,12 @@ impl Client {
         address: &str,
         request: &Request,
         greeting_wait: Duration,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(LogSource, LogPage), Error> {
-        let (channel, status) = self.only(address).greeted_with_status(address, patience.at_most(greeting_wait))?;
+        let (channel, status) = self.only(address).greeted_with_status(address, deadline.at_most(greeting_wait))?;
         let (address, has_peers) = (address.to_string(), !status.peers.is_empty());
         let mut source = LogSource { address, node: status.id, channel, since: Instant::now(), has_peers };
-        let page = source.ask(self, request, patience)?;
+        let page = source.ask(self, request, deadline)?;
         Ok((source, page))
     }
 }

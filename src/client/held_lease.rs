@@ -222,7 +222,7 @@ impl HeldLease {
 fn end_without_session(client: &mut Client, id: LeaseId) -> Result<(), Error> {
     let request = Request::Lease(LeaseCommand::End(id));
     // This node may hang, so half of the time remains for the others.
-    let ended = client.with_retries(|client, patience| match client.attempt(&request, patience.half()) {
+    let ended = client.with_retries(|client, deadline| match client.attempt(&request, deadline.half()) {
         Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
             client.leave();
             Err(Failure::Again(error))

@@ -15,7 +15,7 @@ use raftkv_base::{LogIndex, Revision};
 
 use super::call::{another_answer, unreachable_at};
 use super::retry::{Failure, RetryPacing, retry};
-use super::{Channel, Client, Error, Patience};
+use super::{Channel, Client, Deadline, Error};
 
 /// Longest wait for the node to hear that an image is released.
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
@@ -58,21 +58,21 @@ impl Client {
     pub fn image_avoiding(&mut self, poor: &[String], prefix: impl IntoBytes) -> Result<Image, Error> {
         let request = Request::Image { prefix: prefix.into_bytes() };
         request.check().map_err(Error::Refused)?;
-        self.with_retries(|client, patience| client.begin_image(&request, poor, patience))
+        self.with_retries(|client, deadline| client.begin_image(&request, poor, deadline))
     }
 
     /// Like [`Client::image_avoiding`], but the image has the whole state, with the sessions and the history.
     #[doc(hidden)]
     pub fn whole_image(&mut self, poor: &[String]) -> Result<Image, Error> {
-        self.with_retries(|client, patience| client.begin_image(&Request::WholeImage, poor, patience))
+        self.with_retries(|client, deadline| client.begin_image(&Request::WholeImage, poor, deadline))
     }
 
-    fn begin_image(&mut self, request: &Request, poor: &[String], patience: Patience<'_>) -> Result<Image, Failure> {
+    fn begin_image(&mut self, request: &Request, poor: &[String], deadline: Deadline<'_>) -> Result<Image, Failure> {
         // The status of any node names the others and the leader.
-        self.connected(patience)?;
+        self.connected(deadline)?;
         let mut failures: Vec<(String, Error)> = Vec::new();
         while let Some(address) = self.next_giver(poor, &failures) {
-            match self.begin_image_at(&address, request, patience.half()) {
+            match self.begin_image_at(&address, request, deadline.half()) {
                 Ok(image) => return Ok(image),
                 Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
                 Err(error) if error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) => {
@@ -80,7 +80,7 @@ impl Client {
                 }
                 Err(error) => failures.push((address, error)),
             }
-            if Instant::now() >= patience.until {
+            if Instant::now() >= deadline.until {
                 break;
             }
         }
@@ -98,11 +98,11 @@ impl Client {
         left.min_by_key(|address| (poor.contains(address), leads(address))).cloned()
     }
 
-    fn begin_image_at(&self, address: &str, request: &Request, patience: Patience<'_>) -> Result<Image, Error> {
+    fn begin_image_at(&self, address: &str, request: &Request, deadline: Deadline<'_>) -> Result<Image, Error> {
         let client = self.only(address);
-        let mut channel = client.greeted(address, patience)?;
-        let answer = client.ask_within_rate(channel.as_mut(), request, IfNotLeading::Read, patience);
-        let mut about = client.chunk_in(address, answer, patience)?;
+        let mut channel = client.greeted(address, deadline)?;
+        let answer = client.ask_within_rate(channel.as_mut(), request, IfNotLeading::Read, deadline);
+        let mut about = client.chunk_in(address, answer, deadline)?;
         let first = std::mem::take(&mut about.data);
         let (next, is_complete) = (about.chunk + 1, about.is_last);
         let (address, channel, first) = (address.to_string(), Some(channel), Some(first));
@@ -110,24 +110,24 @@ impl Client {
     }
 
     /// Connects to a node that has room for this client.
-    fn greeted(&self, address: &str, patience: Patience<'_>) -> Result<Box<dyn Channel>, Error> {
-        self.greeted_with_status(address, patience).map(|(channel, _)| channel)
+    fn greeted(&self, address: &str, deadline: Deadline<'_>) -> Result<Box<dyn Channel>, Error> {
+        self.greeted_with_status(address, deadline).map(|(channel, _)| channel)
     }
 
     pub(super) fn greeted_with_status(
         &self,
         address: &str,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Box<Status>), Error> {
-        let (channel, greeted) = self.greet(address, &Request::Status, patience)?;
+        let (channel, greeted) = self.greet(address, &Request::Status, deadline)?;
         match greeted.result.map_err(Error::Refused)? {
             Outcome::Status(status) => Ok((channel, status)),
             other => Err(another_answer(address, &other)),
         }
     }
 
-    fn chunk_in(&self, address: &str, answer: io::Result<Reply>, patience: Patience<'_>) -> Result<ImageChunk, Error> {
-        match self.outcome_in(address, answer, patience)? {
+    fn chunk_in(&self, address: &str, answer: io::Result<Reply>, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
+        match self.outcome_in(address, answer, deadline)? {
             Outcome::ImageChunk(chunk) => Ok(*chunk),
             other => Err(another_answer(address, &other)),
         }
@@ -137,12 +137,12 @@ impl Client {
         &self,
         address: &str,
         answer: io::Result<Reply>,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<Outcome, Error> {
         let address = || address.to_string();
         match answer {
             Ok(reply) => reply.result.map_err(Error::Refused),
-            Err(_) if patience.is_interrupted() => Err(Error::Interrupted),
+            Err(_) if deadline.is_interrupted() => Err(Error::Interrupted),
             Err(error) => Err(match error.kind() {
                 ErrorKind::InvalidData => Error::BadAnswer { address: address(), why: error.to_string() },
                 ErrorKind::TimedOut => Error::Timeout { address: address(), after: self.settings().timeout },
@@ -231,24 +231,24 @@ impl Image {
     /// Also works after an interrupt. Waits for the answer, because closing a socket with unread data resets the
     /// connection, and the node could lose the request.
     fn release(&mut self) -> io::Result<()> {
-        let patience = Patience::until(Instant::now() + RELEASE_WAIT);
+        let deadline = Deadline::until(Instant::now() + RELEASE_WAIT);
         let mut channel = match self.channel.take() {
             Some(channel) => channel,
-            None => self.client.greeted(&self.address, patience).map_err(io::Error::other)?,
+            None => self.client.greeted(&self.address, deadline).map_err(io::Error::other)?,
         };
         let request = Request::ImageChunk { image: self.about.image, chunk: ImageChunk::RELEASE };
         let id = channel.queue(&request, IfNotLeading::Refuse);
-        channel.flush(patience)?;
-        while channel.receive(patience)?.0 != id {}
+        channel.flush(deadline)?;
+        while channel.receive(deadline)?.0 != id {}
         Ok(())
     }
 
     /// Asks for the next chunk before the caller wants it. If that fails, the next call connects again.
     fn ask_ahead(&mut self) {
         let Some(mut channel) = self.channel.take() else { return };
-        let patience = self.client.settings().patience();
+        let deadline = self.client.settings().deadline();
         channel.queue(&self.request(), IfNotLeading::Refuse);
-        self.is_asked = channel.flush(patience).is_ok();
+        self.is_asked = channel.flush(deadline).is_ok();
         self.channel = self.is_asked.then_some(channel);
     }
 
@@ -259,37 +259,37 @@ impl Image {
     /// Asks for the next chunk until the node gives it, or the time is over.
     fn fetch(&mut self) -> Result<ImageChunk, Error> {
         let settings = self.client.settings().clone();
-        let patience = settings.patience();
-        let fetched = retry(patience, RetryPacing::Steady, || {
-            self.attempt(patience)
+        let deadline = settings.deadline();
+        let fetched = retry(deadline, RetryPacing::Steady, || {
+            self.attempt(deadline)
                 .map_err(|error| if may_pass(&error) { Failure::Again(error) } else { Failure::Final(error) })
         });
         self.needs_release = matches!(fetched, Ok(_) | Err(Error::Interrupted));
         fetched
     }
 
-    fn attempt(&mut self, patience: Patience<'_>) -> Result<ImageChunk, Error> {
+    fn attempt(&mut self, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
         // A connection may be dead without a sign. So the first attempt leaves time for another connection.
-        let patience = if self.channel.is_some() { patience.half() } else { patience };
+        let deadline = if self.channel.is_some() { deadline.half() } else { deadline };
         let mut channel = match self.channel.take() {
             Some(channel) => channel,
             None => {
                 self.is_asked = false;
-                self.client.greeted(&self.address, patience)?
+                self.client.greeted(&self.address, deadline)?
             }
         };
         let asked = match std::mem::take(&mut self.is_asked) {
             true => Ok(()),
             false => {
                 channel.queue(&self.request(), IfNotLeading::Refuse);
-                channel.flush(patience)
+                channel.flush(deadline)
             }
         };
-        let answer = asked.and_then(|()| channel.receive(patience)).map(|(_, reply)| reply);
+        let answer = asked.and_then(|()| channel.receive(deadline)).map(|(_, reply)| reply);
         if answer.is_ok() {
             self.channel = Some(channel);
         }
-        let chunk = self.client.chunk_in(&self.address, answer, patience)?;
+        let chunk = self.client.chunk_in(&self.address, answer, deadline)?;
         if (chunk.image, chunk.chunk) != (self.about.image, self.next) {
             let why = format!("it gave chunk {} of image {}, which nobody has asked for", chunk.chunk, chunk.image);
             return Err(Error::BadAnswer { address: self.address.clone(), why });

@@ -1,4 +1,4 @@
-//! The client library. Each call blocks the caller's thread. [`Client::census`] and [`Client::leading`]
+//! The client library. Each call blocks the caller's thread. [`Client::cluster_status`] and [`Client::leading`]
 //! start threads, to ask several nodes at once. Each [`HeldLease`] and each [`Lock`] has a thread for its keep-alives.
 //!
 //! A [`Client`] needs the address of one node, and learns the others from it. Each new connection begins with a
@@ -38,10 +38,11 @@
 mod addresses;
 mod batch;
 mod call;
-mod census;
 mod channel;
+mod cluster_status;
 mod connecting;
 mod connection;
+mod deadline;
 mod election;
 #[cfg(feature = "tls")]
 mod encrypted;
@@ -59,10 +60,10 @@ pub mod loopback;
 mod one_cluster;
 mod operating;
 mod pages;
-mod patience;
 mod pipeline;
 mod race;
 mod rate;
+mod released_names;
 mod retry;
 mod script_writer;
 mod session;
@@ -73,9 +74,10 @@ mod watch_set;
 mod watcher;
 
 pub use call::{Client, ClientSettings};
-pub use census::{Census, Leading, Seen};
 pub use channel::{Channel, Dialer};
+pub use cluster_status::{ClusterStatus, Leading, Seen};
 pub use connection::Connection;
+pub use deadline::Deadline;
 pub use election::{Leadership, Observer};
 pub use error::{Error, Tried};
 #[doc(hidden)]
@@ -86,9 +88,10 @@ pub use image::Image;
 pub use lock::LockQueue;
 pub use lock::{Candidate, Lock};
 pub use pages::{Page, Pages};
-pub use patience::Patience;
 pub use pipeline::Pipeline;
 pub use raftkv_api::Credentials;
+#[doc(hidden)]
+pub use released_names::*;
 #[doc(hidden)]
 pub use script_writer::ScriptWriter;
 pub use snapshot::TakenSnapshot;

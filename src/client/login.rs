@@ -18,7 +18,7 @@ use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use super::call::{another_answer, unreachable_at};
 use super::rate::ask;
 use super::session::OwnSession;
-use super::{Channel, Client, Error, Patience};
+use super::{Channel, Client, Deadline, Error};
 
 /// A node confirms a login with its leader, and may hash the password. So a login gets this many times the dial timeout.
 const LOGIN_TIME_FACTOR: u32 = 3;
@@ -72,34 +72,34 @@ impl Client {
         &self,
         address: &str,
         request: &Request,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
-        let (mut channel, answer) = self.greet_once(address, request, patience)?;
+        let (mut channel, answer) = self.greet_once(address, request, deadline)?;
         let ask_again =
-            || ask(channel.as_mut(), request, IfNotLeading::Forward, patience.at_most(self.settings.dial_timeout));
-        let answer = self.outwait_rate(answer, patience, ask_again);
-        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, patience))?))
+            || ask(channel.as_mut(), request, IfNotLeading::Forward, deadline.at_most(self.settings.dial_timeout));
+        let answer = self.outwait_rate(answer, deadline, ask_again);
+        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, deadline))?))
     }
 
     fn greet_once(
         &self,
         address: &str,
         request: &Request,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
         let step_timeout = self.settings.dial_timeout;
-        let Some(login) = &self.login else { return self.open(address, request, step_timeout, patience) };
+        let Some(login) = &self.login else { return self.open(address, request, step_timeout, deadline) };
         login.request.check().map_err(Error::Refused)?;
-        let (mut channel, answer) = self.open(address, &login.request, step_timeout * LOGIN_TIME_FACTOR, patience)?;
+        let (mut channel, answer) = self.open(address, &login.request, step_timeout * LOGIN_TIME_FACTOR, deadline)?;
         match answer.result {
             Ok(Outcome::LoggedIn(_)) => {}
             Ok(other) => return Err(another_answer(address, &other)),
             Err(refusal) if refusal.code == ErrorCode::BadFrame => return Err(has_no_users(address)),
             Err(refusal) => return Err(Error::Refused(refusal)),
         }
-        let patience = patience.at_most(step_timeout);
-        let answer = ask(channel.as_mut(), request, IfNotLeading::Forward, patience);
-        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, patience))?))
+        let deadline = deadline.at_most(step_timeout);
+        let answer = ask(channel.as_mut(), request, IfNotLeading::Forward, deadline);
+        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, deadline))?))
     }
 
     /// Sends a request that names no key, and that the node answers by itself and at once.
@@ -109,11 +109,11 @@ impl Client {
         &self,
         address: &str,
         request: &Request,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<Outcome, Error> {
-        let (_, answer) = match self.greet(address, request, patience) {
+        let (_, answer) = match self.greet(address, request, deadline) {
             Err(error) if error.is(ErrorCode::NoLeader) || error.is(ErrorCode::BadFrame) => {
-                let (channel, answer) = self.open(address, request, self.settings.dial_timeout, patience)?;
+                let (channel, answer) = self.open(address, request, self.settings.dial_timeout, deadline)?;
                 // The credentials may be right.
                 if answer.result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::LoginRequired) {
                     return Err(error);
@@ -130,16 +130,16 @@ impl Client {
         address: &str,
         request: &Request,
         step_timeout: Duration,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
-        let opened = self.dialer.greet(address, request, step_timeout, patience);
-        opened.map_err(|error| failed_greeting(address, &error, patience))
+        let opened = self.dialer.greet(address, request, step_timeout, deadline);
+        opened.map_err(|error| failed_greeting(address, &error, deadline))
     }
 }
 
-fn failed_greeting(address: &str, error: &io::Error, patience: Patience<'_>) -> Error {
+fn failed_greeting(address: &str, error: &io::Error, deadline: Deadline<'_>) -> Error {
     match error.kind() {
-        _ if patience.is_interrupted() => Error::Interrupted,
+        _ if deadline.is_interrupted() => Error::Interrupted,
         io::ErrorKind::InvalidData => Error::BadAnswer { address: address.to_string(), why: error.to_string() },
         _ => unreachable_at(address, error),
     }

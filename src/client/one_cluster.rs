@@ -15,7 +15,7 @@ use raftkv_base::{Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
-use super::{Client, Error, Patience, Tried};
+use super::{Client, Deadline, Error, Tried};
 
 /// How long the client waits for an address that its node does not know. The machine may be gone.
 const OTHERS_AWAITED: Duration = Duration::from_millis(300);
@@ -28,12 +28,12 @@ impl Client {
         address: &str,
         status: &Status,
         failed: &[String],
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<(), Failure> {
         if self.checked_cluster.as_ref() == Some(&status.cluster) || !holds(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
-        let answers = self.ask_unexplained(address, status, failed, patience);
+        let answers = self.ask_unexplained(address, status, failed, deadline);
         let competes = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
         let Some((other_address, other)) = answers.into_iter().find(competes) else {
             self.checked_cluster = formed_cluster(status);
@@ -61,10 +61,10 @@ impl Client {
         address: &str,
         status: &Status,
         failed: &[String],
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Vec<(String, Status)> {
-        let patience = Patience { until: patience.half().until.min(Instant::now() + OTHERS_AWAITED), ..patience };
-        let ask = |other: &String| match self.ask_about_node(other, &Request::Status, patience) {
+        let deadline = Deadline { until: deadline.half().until.min(Instant::now() + OTHERS_AWAITED), ..deadline };
+        let ask = |other: &String| match self.ask_about_node(other, &Request::Status, deadline) {
             Ok(Outcome::Status(answer)) => Some((other.clone(), *answer)),
             _ => None,
         };

@@ -101,6 +101,6 @@ impl Client {
     /// Sends `request` on a new connection, without a greeting. It must name no key, and the node must answer it at once.
     #[doc(hidden)]
     pub fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
-        self.ask_about_node(address, request, self.settings().patience())
+        self.ask_about_node(address, request, self.settings().deadline())
     }
 }

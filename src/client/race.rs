@@ -1,15 +1,14 @@
-//! Connects to a host name with several addresses, even if some of them are unreachable. This module calls such an
-//! address a place.
+//! Connects to a host name with several addresses, even if some of them are unreachable.
 //!
 //! A name may have an IPv6 address without a route and an IPv4 address that works. So the attempts overlap, as in RFC
 //! 8305 ("Happy Eyeballs"): the next attempt starts as soon as an earlier one fails, or after a quarter of a second.
-//! Each attempt has its own time limit. The first place that answers the greeting wins, and the client closes the other
-//! connections. A place that refuses the client wins only if no other place serves it.
+//! Each attempt has its own time limit. The first address that answers the greeting wins, and the client closes the other
+//! connections. An address that refuses the client wins only if no other address serves it.
 //!
 //! ```text
 //! connecting --open--> greeting sent --answer--> won
 //!     |                      |
-//!     +----------------------+--error, or its time is over--> failed: the next place is tried at once
+//!     +----------------------+--error, or its time is over--> failed: the next address is tried at once
 //! ```
 
 use std::collections::VecDeque;
@@ -25,24 +24,24 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::connection::Encryption;
 use super::error::why;
 use super::login::is_login_refusal;
-use super::{Channel, Connection, Patience};
+use super::{Channel, Connection, Deadline};
 
 /// The next attempt starts after this time at the latest. RFC 8305 recommends the same time.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
-/// Most places that the client tries, because a name may have any number of addresses.
-const PLACES_MAX: usize = 16;
+/// Most addresses that the client tries, because a name may have any number of addresses.
+const ADDRESSES_MAX: usize = 16;
 
 type NewEncryption<'a> = &'a dyn Fn() -> io::Result<Box<dyn Encryption>>;
 
 pub(super) struct Race<'a> {
     new_encryption: Option<NewEncryption<'a>>,
-    /// `None`: a place wins as soon as it accepts the connection.
+    /// `None`: an address wins as soon as it accepts the connection.
     greeting: Option<&'a Request>,
-    /// Time limit for connecting to one place. The answer to the greeting has the same limit again.
+    /// Time limit for connecting to one address. The answer to the greeting has the same limit again.
     step_timeout: Duration,
-    patience: Patience<'a>,
+    deadline: Deadline<'a>,
     waiting: VecDeque<SocketAddr>,
-    /// When the attempt for the next place in `waiting` starts, even if all earlier attempts still run.
+    /// When the attempt for the next address in `waiting` starts, even if all earlier attempts still run.
     next_start: Instant,
     head_start: Duration,
     attempts: Vec<Racer>,
@@ -59,7 +58,7 @@ pub(super) struct Opened {
 }
 
 struct Racer {
-    place: SocketAddr,
+    address: SocketAddr,
     connection: Connection,
     is_open: bool,
     until: Instant,
@@ -72,20 +71,20 @@ enum RacerState {
 
 impl<'a> Race<'a> {
     pub fn new(
-        places: impl IntoIterator<Item = SocketAddr>,
+        addresses: impl IntoIterator<Item = SocketAddr>,
         greeting: Option<&'a Request>,
         step_timeout: Duration,
-        patience: Patience<'a>,
+        deadline: Deadline<'a>,
     ) -> Race<'a> {
-        let waiting = by_turns(places);
+        let waiting = by_turns(addresses);
         let now = Instant::now();
         // All attempts start before half of the time is over.
-        let share = patience.until.saturating_duration_since(now) / 2 / waiting.len().max(1) as u32;
+        let share = deadline.until.saturating_duration_since(now) / 2 / waiting.len().max(1) as u32;
         Race {
             new_encryption: None,
             greeting,
             step_timeout,
-            patience,
+            deadline,
             waiting,
             next_start: now,
             head_start: share.min(HEAD_START_MAX),
@@ -112,7 +111,7 @@ impl<'a> Race<'a> {
             if self.attempts.is_empty() {
                 return self.lost();
             }
-            match self.patience.slice() {
+            match self.deadline.slice() {
                 Ok(slice) => self.wait(slice)?,
                 Err(error) if error.kind() == ErrorKind::TimedOut => return self.lost(),
                 Err(error) => return Err(error),
@@ -125,15 +124,15 @@ impl<'a> Race<'a> {
 
     fn start_due(&mut self) {
         while self.attempts.is_empty() || Instant::now() >= self.next_start {
-            let Some(place) = self.waiting.pop_front() else { return };
+            let Some(address) = self.waiting.pop_front() else { return };
             let encryption = self.new_encryption.map(|new| new()).transpose();
-            match encryption.and_then(|encryption| Ok(Connection::new(connect(place)?, encryption))) {
+            match encryption.and_then(|encryption| Ok(Connection::new(connect(address)?, encryption))) {
                 Ok(connection) => {
                     let now = Instant::now();
-                    self.attempts.push(Racer { place, connection, is_open: false, until: now + self.step_timeout });
+                    self.attempts.push(Racer { address, connection, is_open: false, until: now + self.step_timeout });
                     self.next_start = now + self.head_start;
                 }
-                Err(error) => self.failures.push((place, error)),
+                Err(error) => self.failures.push((address, error)),
             }
         }
     }
@@ -158,7 +157,7 @@ impl<'a> Race<'a> {
     /// Continues every attempt as far as possible without waiting.
     fn go_on(&mut self) -> Option<Opened> {
         for attempt in std::mem::take(&mut self.attempts) {
-            let place = attempt.place;
+            let address = attempt.address;
             match attempt.step(self.greeting, self.step_timeout) {
                 Ok(RacerState::Waits(attempt)) => self.attempts.push(attempt),
                 Ok(RacerState::Won(opened)) if !opened.is_turned_away() => return Some(opened),
@@ -167,7 +166,7 @@ impl<'a> Race<'a> {
                     self.next_start = Instant::now();
                 }
                 Err(error) => {
-                    self.failures.push((place, error));
+                    self.failures.push((address, error));
                     self.next_start = Instant::now();
                 }
             }
@@ -175,12 +174,12 @@ impl<'a> Race<'a> {
         None
     }
 
-    /// The result if no place serves this client in time.
+    /// The result if no address serves this client in time.
     fn lost(mut self) -> io::Result<Opened> {
         if let Some(turned_away) = self.turned_away {
             return turned_away.ready();
         }
-        self.failures.extend(self.attempts.into_iter().map(|attempt| (attempt.place, no_answer())));
+        self.failures.extend(self.attempts.into_iter().map(|attempt| (attempt.address, no_answer())));
         Err(summary(self.failures))
     }
 }
@@ -213,7 +212,7 @@ impl Racer {
 }
 
 impl Opened {
-    /// Whether the node refused this client. Another place may have room, but would refuse the same credentials.
+    /// Whether the node refused this client. Another address may have room, but would refuse the same credentials.
     fn is_turned_away(&self) -> bool {
         self.answer
             .as_ref()
@@ -227,11 +226,11 @@ impl Opened {
 }
 
 /// Begins to connect. As soon as the socket is writable, [`is_connected`] tells the result.
-fn connect(place: SocketAddr) -> io::Result<TcpStream> {
-    let socket = Socket::new(Domain::for_address(place), Type::STREAM, Some(Protocol::TCP))?;
+fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     socket.set_tcp_nodelay(true)?;
-    match socket.connect(&place.into()) {
+    match socket.connect(&address.into()) {
         Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => Err(error),
         _ => Ok(socket.into()),
     }
@@ -251,19 +250,19 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
 }
 
 /// Alternates between IPv4 and IPv6. If one of them has no route, the second attempt already uses the other one.
-fn by_turns(places: impl IntoIterator<Item = SocketAddr>) -> VecDeque<SocketAddr> {
-    let places: Vec<SocketAddr> = places.into_iter().collect();
-    let is_first = |place: &SocketAddr| place.is_ipv4() == places[0].is_ipv4();
+fn by_turns(addresses: impl IntoIterator<Item = SocketAddr>) -> VecDeque<SocketAddr> {
+    let addresses: Vec<SocketAddr> = addresses.into_iter().collect();
+    let is_first = |address: &SocketAddr| address.is_ipv4() == addresses[0].is_ipv4();
     let (first, second): (VecDeque<SocketAddr>, VecDeque<SocketAddr>) =
-        places.iter().partition(|place| is_first(place));
+        addresses.iter().partition(|address| is_first(address));
     let mut families = [first, second];
-    let turns = (0..places.len()).flat_map(|_| families.each_mut().map(VecDeque::pop_front)).flatten();
-    turns.take(PLACES_MAX).collect()
+    let turns = (0..addresses.len()).flat_map(|_| families.each_mut().map(VecDeque::pop_front)).flatten();
+    turns.take(ADDRESSES_MAX).collect()
 }
 
-/// One error for all places. The message names the places only if their reasons differ.
+/// One error for all addresses. The message names the addresses only if their reasons differ.
 fn summary(mut failures: Vec<(SocketAddr, io::Error)>) -> io::Error {
-    let Some((place, last)) = failures.pop() else {
+    let Some((address, last)) = failures.pop() else {
         return io::Error::new(ErrorKind::NotFound, "the name has no address");
     };
     if failures.iter().all(|(_, error)| why(error) == why(&last)) {
@@ -271,8 +270,8 @@ fn summary(mut failures: Vec<(SocketAddr, io::Error)>) -> io::Error {
     }
     let kind =
         if failures.iter().all(|(_, error)| error.kind() == last.kind()) { last.kind() } else { ErrorKind::Other };
-    failures.push((place, last));
-    let reasons: Vec<String> = failures.iter().map(|(place, error)| format!("{place}: {}", why(error))).collect();
+    failures.push((address, last));
+    let reasons: Vec<String> = failures.iter().map(|(address, error)| format!("{address}: {}", why(error))).collect();
     io::Error::new(kind, reasons.join(", "))
 }
 

@@ -10,7 +10,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Random;
 
 use super::retry::{BACKOFF_MAX, BACKOFF_MIN};
-use super::{Channel, Client, Patience};
+use super::{Channel, Client, Deadline};
 
 impl Client {
     /// Sends `request`, and returns its answer. See [`Client::outwait_rate`].
@@ -19,10 +19,10 @@ impl Client {
         channel: &mut dyn Channel,
         request: &Request,
         if_not_leading: IfNotLeading,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> io::Result<Reply> {
-        let reply = ask(channel, request, if_not_leading, patience)?;
-        self.outwait_rate(reply, patience, || ask(channel, request, if_not_leading, patience))
+        let reply = ask(channel, request, if_not_leading, deadline)?;
+        self.outwait_rate(reply, deadline, || ask(channel, request, if_not_leading, deadline))
     }
 
     /// Calls `ask_again` after a pause while the answer is `rate_limited`. Returns that refusal shortly before the deadline, so
@@ -30,17 +30,17 @@ impl Client {
     pub(super) fn outwait_rate(
         &self,
         mut reply: Reply,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
         mut ask_again: impl FnMut() -> io::Result<Reply>,
     ) -> io::Result<Reply> {
         let mut random = Random::new(self.settings.seed);
         let mut backoff = BACKOFF_MIN;
         while reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::RateLimited) {
             let pause = random.between(backoff / 2, backoff);
-            if Instant::now() + 2 * pause >= patience.until {
+            if Instant::now() + 2 * pause >= deadline.until {
                 break;
             }
-            patience.pause(pause);
+            deadline.pause(pause);
             reply = ask_again()?;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
@@ -53,9 +53,9 @@ pub(super) fn ask(
     channel: &mut dyn Channel,
     request: &Request,
     if_not_leading: IfNotLeading,
-    patience: Patience<'_>,
+    deadline: Deadline<'_>,
 ) -> io::Result<Reply> {
     channel.queue(request, if_not_leading);
-    channel.flush(patience)?;
-    Ok(channel.receive(patience)?.1)
+    channel.flush(deadline)?;
+    Ok(channel.receive(deadline)?.1)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raftkv_base::Random;
 
-use super::{Error, Patience};
+use super::{Deadline, Error};
 
 /// The limit of the pause between two attempts begins at the minimum, and doubles up to the maximum. Each pause is
 /// random, between half of the limit and the limit.
@@ -42,9 +42,9 @@ pub(super) enum RetryPacing<'a> {
     SteadyUntilDeadline,
 }
 
-/// Repeats `attempt` until it succeeds, its failure is final, or `patience` ends.
+/// Repeats `attempt` until it succeeds, its failure is final, or `deadline` ends.
 pub(super) fn retry<T>(
-    patience: Patience<'_>,
+    deadline: Deadline<'_>,
     mut pacing: RetryPacing<'_>,
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Error> {
@@ -60,20 +60,20 @@ pub(super) fn retry<T>(
             RetryPacing::Backoff(random) => random.between(backoff / 2, backoff),
             RetryPacing::Steady | RetryPacing::SteadyUntilDeadline => STEADY_PAUSE,
         };
-        if patience.is_interrupted() {
+        if deadline.is_interrupted() {
             return Err(Error::Interrupted);
         }
         let time_needed = if matches!(pacing, RetryPacing::SteadyUntilDeadline) { Duration::ZERO } else { pause };
         let is_unreachable = matches!(error, Error::Unreachable { .. });
-        if Instant::now() + time_needed >= patience.until {
+        if Instant::now() + time_needed >= deadline.until {
             // An attempt that the deadline has cut short would hide the cause, such as a revoked certificate.
-            let is_cut_short = is_unreachable && Instant::now() >= patience.until;
+            let is_cut_short = is_unreachable && Instant::now() >= deadline.until;
             return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
         }
         let backs_off = matches!(pacing, RetryPacing::Backoff(_));
         earlier = (is_unreachable && backs_off).then_some(error);
-        let left = patience.until.saturating_duration_since(Instant::now());
-        patience.pause(if backs_off { pause.min(longest_pause(left, backoff)) } else { pause });
+        let left = deadline.until.saturating_duration_since(Instant::now());
+        deadline.pause(if backs_off { pause.min(longest_pause(left, backoff)) } else { pause });
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }

@@ -19,7 +19,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
 use super::retry::Failure;
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 /// After a cluster has refused a session, the client writes without one for this long.
 const OPEN_AGAIN: Duration = Duration::from_secs(30);
@@ -86,7 +86,7 @@ impl Client {
     /// Sends a write until it has an answer. `write` either fits a session, or has its number already.
     pub(super) fn write_once(&mut self, write: &Request) -> Result<Outcome, Error> {
         let mut attempts = Attempts::default();
-        let result = self.with_retries(|client, patience| client.attempt_once(write, &mut attempts, patience));
+        let result = self.with_retries(|client, deadline| client.attempt_once(write, &mut attempts, deadline));
         match (result, attempts.unknown) {
             (Err(error), Some(unknown)) if !is_result(&error) && holds(Guard::ResendStaysUnknown) => Err(unknown),
             (result, _) => result,
@@ -97,13 +97,13 @@ impl Client {
         &mut self,
         write: &Request,
         attempts: &mut Attempts,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<Outcome, Failure> {
         if write.describe().fits_session() && attempts.numbered.is_none() {
-            let Some(id) = self.next_id(patience)? else { return self.attempt(write, patience) };
+            let Some(id) = self.next_id(deadline)? else { return self.attempt(write, deadline) };
             attempts.numbered = Some(write.clone().numbered(Some(id)));
         }
-        match self.attempt(attempts.numbered.as_ref().unwrap_or(write), patience) {
+        match self.attempt(attempts.numbered.as_ref().unwrap_or(write), deadline) {
             // The session refuses all writes of a run alike. An earlier attempt may have been applied.
             Ok(Outcome::Run(results)) if results.iter().any(is_session_expired) => {
                 let error = results.into_iter().find(is_session_expired).and_then(Result::err);
@@ -137,10 +137,10 @@ impl Client {
     }
 
     /// The id for the next write. `None`: the write must go without a session.
-    fn next_id(&mut self, patience: Patience<'_>) -> Result<Option<WriteId>, Failure> {
+    fn next_id(&mut self, deadline: Deadline<'_>) -> Result<Option<WriteId>, Failure> {
         match self.session {
-            OwnSession::Closed => self.session = self.open_own(patience)?,
-            OwnSession::Refused { retry_at } if retry_at <= Instant::now() => self.session = self.open_own(patience)?,
+            OwnSession::Closed => self.session = self.open_own(deadline)?,
+            OwnSession::Refused { retry_at } if retry_at <= Instant::now() => self.session = self.open_own(deadline)?,
             _ => {}
         }
         let OwnSession::Open { id, last_number } = &mut self.session else { return Ok(None) };
@@ -148,8 +148,8 @@ impl Client {
         Ok(Some(WriteId { session: *id, number: *last_number, confirmed: *last_number - 1 }))
     }
 
-    fn open_own(&mut self, patience: Patience<'_>) -> Result<OwnSession, Failure> {
-        match self.attempt(&Request::OpenSession, patience) {
+    fn open_own(&mut self, deadline: Deadline<'_>) -> Result<OwnSession, Failure> {
+        match self.attempt(&Request::OpenSession, deadline) {
             Ok(Outcome::Session { id, .. }) => Ok(OwnSession::Open { id, last_number: 0 }),
             Err(failure) if ends_session(failure.error()) => {
                 Ok(OwnSession::Refused { retry_at: Instant::now() + OPEN_AGAIN })

@@ -11,7 +11,7 @@ use raftkv_base::{LogIndex, Revision};
 
 use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};
 use super::retry::{Failure, RetryPacing, retry};
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 /// After this time without an answer, the client asks whether the node is alive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
@@ -38,12 +38,12 @@ impl Client {
     pub fn snapshot(&self, address: &str, at_least: LogIndex, timeout: Duration) -> Result<TakenSnapshot, Error> {
         let interrupt = self.settings().interrupt.clone();
         let until = Instant::now() + timeout.min(TIMEOUT_MAX);
-        let patience = Patience { until, interrupt: interrupt.as_deref() };
+        let deadline = Deadline { until, interrupt: interrupt.as_deref() };
         let late = || Error::Timeout { address: address.to_string(), after: timeout };
         let mut at_least = at_least;
         let mut has_asked = false;
-        retry(patience, RetryPacing::SteadyUntilDeadline, || {
-            match self.ask_for_snapshot(address, &mut at_least, patience) {
+        retry(deadline, RetryPacing::SteadyUntilDeadline, || {
+            match self.ask_for_snapshot(address, &mut at_least, deadline) {
                 Ok(Some(taken)) => Ok(taken),
                 Ok(None) => {
                     has_asked = true;
@@ -62,24 +62,24 @@ impl Client {
         &self,
         address: &str,
         at_least: &mut LogIndex,
-        patience: Patience<'_>,
+        deadline: Deadline<'_>,
     ) -> Result<Option<TakenSnapshot>, Error> {
-        let (mut channel, greeted) = self.greet(address, &Request::Status, patience)?;
+        let (mut channel, greeted) = self.greet(address, &Request::Status, deadline)?;
         match greeted.result.map_err(Error::Refused)? {
             Outcome::Status(status) if *at_least == LogIndex::ZERO => *at_least = status.applied,
             Outcome::Status(_) => {}
             other => return Err(another_answer(address, &other)),
         }
-        let patience = patience.at_most(ANSWER_TIME_MAX);
+        let deadline = deadline.at_most(ANSWER_TIME_MAX);
         let request = Request::Snapshot { at_least: *at_least };
-        match self.ask_within_rate(channel.as_mut(), &request, IfNotLeading::Refuse, patience) {
+        match self.ask_within_rate(channel.as_mut(), &request, IfNotLeading::Refuse, deadline) {
             Ok(Reply { result: Ok(Outcome::Snapshot { revision, index, bytes, keys }), .. }) => {
                 Ok(Some(TakenSnapshot { index, revision, keys, bytes }))
             }
             Ok(Reply { result: Ok(other), .. }) => Err(another_answer(address, &other)),
             Ok(Reply { result: Err(error), .. }) if error.code == ErrorCode::Timeout => Ok(None),
             Ok(Reply { result: Err(error), .. }) => Err(Error::Refused(error)),
-            Err(_) if patience.is_interrupted() => Err(Error::Interrupted),
+            Err(_) if deadline.is_interrupted() => Err(Error::Interrupted),
             Err(error) if error.kind() == ErrorKind::TimedOut => Ok(None),
             Err(error) => Err(unreachable_at(address, &error)),
         }

@@ -3,7 +3,7 @@
 use raftkv_api::{Answer, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 
 use super::retry::Failure;
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 /// The timelines so far, or the reason why a node has given none.
 pub(super) type Trace = Result<Vec<Timeline>, Error>;
@@ -22,17 +22,17 @@ impl Client {
     }
 
     /// Like [`Client::exchange`], within a trace if the caller wants one. The client's own session is no call of the caller.
-    pub(super) fn exchange_traced(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
+    pub(super) fn exchange_traced(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
         let has_room = matches!(&self.trace, Some(Ok(timelines)) if timelines.len() < TRACE_TIMELINES_MAX);
         if !has_room || *request == Request::OpenSession {
-            return self.exchange(request, patience);
+            return self.exchange(request, deadline);
         }
-        let begun = self.ask_for_trace(TraceCommand::Begin, patience)?;
-        let answer = self.exchange(request, patience);
+        let begun = self.ask_for_trace(TraceCommand::Begin, deadline)?;
+        let answer = self.exchange(request, deadline);
         // The answer counts, whatever happens to its timeline.
         let ended = match begun {
             Ok(_) if self.link.is_none() => return answer,
-            Ok(_) => self.ask_for_trace(TraceCommand::End, patience).map_err(|failure| failure.error().clone()),
+            Ok(_) => self.ask_for_trace(TraceCommand::End, deadline).map_err(|failure| failure.error().clone()),
             refused => Ok(refused),
         };
         match (ended.and_then(|answer| answer.map_err(Error::Refused)), &mut self.trace) {
@@ -43,16 +43,16 @@ impl Client {
         answer
     }
 
-    fn ask_for_trace(&mut self, command: TraceCommand, patience: Patience<'_>) -> Result<Answer, Failure> {
+    fn ask_for_trace(&mut self, command: TraceCommand, deadline: Deadline<'_>) -> Result<Answer, Failure> {
         let (request, mut link) = (Request::Trace(command), self.link.take().expect("the caller has a link"));
-        let patience = self.share(&request, patience);
+        let deadline = self.share(&request, deadline);
         link.channel.queue(&request, IfNotLeading::Forward);
-        match link.channel.flush(patience).and_then(|()| link.channel.receive(patience)) {
+        match link.channel.flush(deadline).and_then(|()| link.channel.receive(deadline)) {
             Ok((_, reply)) => {
                 self.link = Some(link);
                 Ok(reply.result)
             }
-            Err(error) => Err(self.on_broken(&link.address, false, &error, patience)),
+            Err(error) => Err(self.on_broken(&link.address, false, &error, deadline)),
         }
     }
 }

@@ -9,7 +9,7 @@ use raftkv_base::Revision;
 
 use super::call::TIMEOUT_MAX;
 use super::retry::Failure;
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 /// The longest wait of one poll. A watcher notices a frozen node only after this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ impl Client {
         self.connect()?;
         let interrupt = self.settings().interrupt.clone();
         let until = Instant::now() + wait + self.settings().dial_timeout;
-        match self.attempt(&request(wait), Patience { until, interrupt: interrupt.as_deref() }) {
+        match self.attempt(&request(wait), Deadline { until, interrupt: interrupt.as_deref() }) {
             Ok(outcome) => Ok(outcome),
             Err(Failure::Final(error)) => Err(error),
             Err(Failure::Again(_) | Failure::Elsewhere(_)) => self.call(&request(Duration::ZERO)),

@@ -18,7 +18,7 @@ use raftkv_base::{LogIndex, NodeId, Revision, Role, Term};
 use super::*;
 
 mod images;
-mod places;
+mod race;
 mod script_writer;
 mod sessions;
 mod turned_away;
@@ -434,7 +434,7 @@ fn a_listing_is_asked_page_by_page_to_its_limit() {
 }
 
 #[test]
-fn a_census_finds_all_nodes_from_one_each_once_and_says_who_is_silent() {
+fn the_cluster_status_lists_each_node_once_and_includes_silent_nodes() {
     let leader = Server::start(2, |_, _| Act::Close);
     let leader = leader.clone().led_by(&leader);
     let follower = Server::start(1, |_, _| Act::Close).led_by(&leader).knows(&leader);
@@ -442,11 +442,11 @@ fn a_census_finds_all_nodes_from_one_each_once_and_says_who_is_silent() {
     let follower = follower.knows(&silent);
     let by_name = follower.address.replace("127.0.0.1", "localhost");
     let mut client = client(&[&follower.address, &by_name], 5000);
-    let census = client.census();
-    let seen: Vec<_> = census.nodes.iter().map(|seen| (seen.id, seen.status.is_ok())).collect();
+    let cluster_status = client.cluster_status();
+    let seen: Vec<_> = cluster_status.nodes.iter().map(|seen| (seen.id, seen.status.is_ok())).collect();
     assert_eq!(seen, [(Some(id(1)), true), (Some(id(2)), true), (Some(id(3)), false)]);
-    assert_eq!(census.leader().unwrap().address, leader.address);
-    let leading = client.leading(&census).unwrap();
+    assert_eq!(cluster_status.leader().unwrap().address, leader.address);
+    let leading = client.leading(&cluster_status).unwrap();
     assert_eq!((leading.id, leading.address, leading.unreachable_because), (id(2), leader.address, None));
 }
 
@@ -457,9 +457,9 @@ fn a_leader_that_only_other_nodes_reach_leads_if_it_confirms_a_read() {
         let follower = Server::start(2, |_, _| absent());
         follower.set_leader(leader.clone());
         let mut client = client(&[&follower.address], 5000);
-        let census = client.census();
-        assert!(census.leader().is_none());
-        let leading = client.leading(&census).unwrap();
+        let cluster_status = client.cluster_status();
+        assert!(cluster_status.leader().is_none());
+        let leading = client.leading(&cluster_status).unwrap();
         assert_eq!((leading.id, &*leading.address), (id(1), &*leader.address));
         assert_eq!(leading.unreachable_because.as_deref(), Some(why));
     }
@@ -472,21 +472,21 @@ fn a_leader_that_others_merely_remember_does_not_lead() {
         let follower = Server::start(2, move |_, _| answer());
         follower.set_leader(at_nobody(1));
         let mut client = client(&[&follower.address], 100);
-        let census = client.census();
-        assert_eq!(client.leading(&census), None);
+        let cluster_status = client.cluster_status();
+        assert_eq!(client.leading(&cluster_status), None);
     }
 }
 
 #[test]
 fn many_requests_may_be_under_way_on_one_connection() {
     let server = Server::start(1, |at, _| Act::Answer(Ok(Outcome::Put { revision: Revision(at as u64) })));
-    let patience = Patience::until(Instant::now() + Duration::from_secs(60));
-    let mut connection = Connection::dial(&server.address, patience).unwrap();
+    let deadline = Deadline::until(Instant::now() + Duration::from_secs(60));
+    let mut connection = Connection::dial(&server.address, deadline).unwrap();
     let put = Request::Write(Operation::Put { key: "k".into(), value: "v".into() });
     let ids: Vec<u64> = (0..100).map(|_| connection.queue(&put, IfNotLeading::Forward)).collect();
-    connection.flush(patience).unwrap();
+    connection.flush(deadline).unwrap();
     for (at, id) in ids.into_iter().enumerate() {
-        let (answered, reply) = connection.receive(patience).unwrap();
+        let (answered, reply) = connection.receive(deadline).unwrap();
         assert_eq!(answered, id);
         assert_eq!(reply.result, Ok(Outcome::Put { revision: Revision(at as u64) }));
     }
@@ -497,11 +497,11 @@ fn many_requests_may_be_under_way_on_one_connection() {
 fn a_wait_for_an_answer_ends_at_its_deadline_although_bytes_trickle_in() {
     let server = Server::start(1, |_, _| Act::Bytes(b"\x00\x00\x00\x7f"));
     let start = Instant::now();
-    let patience = Patience::until(start + Duration::from_millis(100));
-    let mut connection = Connection::dial(&server.address, patience).unwrap();
+    let deadline = Deadline::until(start + Duration::from_millis(100));
+    let mut connection = Connection::dial(&server.address, deadline).unwrap();
     connection.queue(&Request::Get { key: "k".into(), revision: None }, IfNotLeading::Forward);
-    connection.flush(patience).unwrap();
-    assert_eq!(connection.receive(patience).unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+    connection.flush(deadline).unwrap();
+    assert_eq!(connection.receive(deadline).unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     assert!(start.elapsed() >= Duration::from_millis(100));
 }
 

@@ -73,13 +73,13 @@ fn requests_behind_one_that_a_node_can_not_read_are_refused_with_it() {
         1 => Act::AnswerAs(0, Err(unread.clone())),
         _ => Act::Silence,
     });
-    let patience = Patience::until(Instant::now() + Duration::from_secs(60));
-    let mut connection = Connection::dial(&server.address, patience).unwrap();
+    let deadline = Deadline::until(Instant::now() + Duration::from_secs(60));
+    let mut connection = Connection::dial(&server.address, deadline).unwrap();
     let put = Request::Write(Operation::Put { key: "k".into(), value: "v".into() });
     let ids = [(); 3].map(|()| connection.queue(&put, IfNotLeading::Forward));
-    connection.flush(patience).unwrap();
+    connection.flush(deadline).unwrap();
     let answers = ids.map(|id| {
-        let (answered, reply) = connection.receive(patience).unwrap();
+        let (answered, reply) = connection.receive(deadline).unwrap();
         assert_eq!(answered, id);
         reply.result
     });
@@ -98,7 +98,7 @@ struct BreakingChannel {
 }
 
 impl Dialer for Breaking {
-    fn dial(&self, address: &str, _: Patience<'_>) -> io::Result<Box<dyn Channel>> {
+    fn dial(&self, address: &str, _: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         Ok(Box::new(BreakingChannel { breaks: address == "breaks:1", last_id: 0, answers: VecDeque::new() }))
     }
 }
@@ -116,11 +116,11 @@ impl Channel for BreakingChannel {
         self.last_id
     }
 
-    fn flush(&mut self, _: Patience<'_>) -> io::Result<()> {
+    fn flush(&mut self, _: Deadline<'_>) -> io::Result<()> {
         if self.breaks && self.last_id > 1 { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 
-    fn receive(&mut self, _: Patience<'_>) -> io::Result<(u64, Reply)> {
+    fn receive(&mut self, _: Deadline<'_>) -> io::Result<(u64, Reply)> {
         let outcome = self.answers.pop_front().expect("something was asked");
         Ok((self.last_id, Reply { result: Ok(outcome), leader: None }))
     }

@@ -9,20 +9,20 @@ const INTERRUPT_SLICE: Duration = Duration::from_millis(50);
 
 /// The conditions that end a wait without an answer.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience<'a> {
+pub struct Deadline<'a> {
     pub until: Instant,
     /// Another thread or a signal handler can set this flag. The wait then ends within 50 ms.
     pub interrupt: Option<&'a AtomicBool>,
 }
 
-impl Patience<'_> {
-    pub fn until(until: Instant) -> Patience<'static> {
-        Patience { until, interrupt: None }
+impl Deadline<'_> {
+    pub fn until(until: Instant) -> Deadline<'static> {
+        Deadline { until, interrupt: None }
     }
 
-    /// The same patience, but it ends after `time` at the latest.
+    /// The same deadline, but it ends after `time` at the latest.
     pub(super) fn at_most(self, time: Duration) -> Self {
-        Patience { until: self.until.min(Instant::now() + time), ..self }
+        Deadline { until: self.until.min(Instant::now() + time), ..self }
     }
 
     /// Half of the remaining time. One node gets this much if there are others to try.
@@ -49,7 +49,7 @@ impl Patience<'_> {
     /// Sleeps for `pause` or until the wait ends.
     pub fn pause(&self, pause: Duration) {
         let end = self.until.min(Instant::now() + pause);
-        let within = Patience { until: end, interrupt: self.interrupt };
+        let within = Deadline { until: end, interrupt: self.interrupt };
         while let Ok(slice) = within.slice() {
             std::thread::sleep(slice);
         }

@@ -13,7 +13,7 @@ use raftkv_api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
 use super::retry::{Failure, RetryPacing, retry};
-use super::{Client, Error, Patience};
+use super::{Client, Deadline, Error};
 
 /// The result for one address.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct Seen {
 
 /// All known nodes, ordered by id. A node with several addresses appears once.
 #[derive(Clone, Debug)]
-pub struct Census {
+pub struct ClusterStatus {
     pub nodes: Vec<Seen>,
 }
 
@@ -41,7 +41,7 @@ pub struct Leading {
     pub unreachable_because: Option<String>,
 }
 
-impl Census {
+impl ClusterStatus {
     /// The node that answered that it leads, in the highest term of all answers. In an older term, the node has been
     /// replaced and does not know it yet. A leader that did not answer is missing here, but [`Client::leading`] may
     /// find it.
@@ -68,7 +68,7 @@ impl Census {
 
 impl Client {
     /// Asks all known nodes for their status, in parallel. Then asks the nodes that their answers have named.
-    pub fn census(&mut self) -> Census {
+    pub fn cluster_status(&mut self) -> ClusterStatus {
         let mut answers: Vec<Seen> = Vec::new();
         loop {
             let new: Vec<String> = self
@@ -78,7 +78,7 @@ impl Client {
                 .cloned()
                 .collect();
             if new.is_empty() {
-                return Census { nodes: each_node_once(answers) };
+                return ClusterStatus { nodes: each_node_once(answers) };
             }
             let found = self.ask_all(&new);
             for status in found.iter().filter_map(|seen| seen.status.as_ref().ok()) {
@@ -88,19 +88,19 @@ impl Client {
         }
     }
 
-    /// Returns the leader of the cluster. If no node in `census` says that it leads, the client sends a read through
+    /// Returns the leader of the cluster. If no node in `cluster_status` says that it leads, the client sends a read through
     /// each node that names a leader. An answer shows that this leader works.
-    pub fn leading(&self, census: &Census) -> Option<Leading> {
-        if let Some(Seen { id: Some(id), address, .. }) = census.leader() {
+    pub fn leading(&self, cluster_status: &ClusterStatus) -> Option<Leading> {
+        if let Some(Seen { id: Some(id), address, .. }) = cluster_status.leader() {
             return Some(Leading { id: *id, address: address.clone(), unreachable_because: None });
         }
         let leader = std::thread::scope(|scope| {
-            let naming = census.newest().filter(|(_, status)| status.leader.is_some());
+            let naming = cluster_status.newest().filter(|(_, status)| status.leader.is_some());
             let asked: Vec<_> =
                 naming.map(|(seen, _)| scope.spawn(|| self.leader_that_serves(&seen.address))).collect();
             asked.into_iter().find_map(|thread| thread.join().expect("asking for a leader does not panic"))
         })?;
-        let unreachable_because = census.why_unreachable(&leader);
+        let unreachable_because = cluster_status.why_unreachable(&leader);
         Some(Leading { id: leader.id, address: leader.address.to_string(), unreachable_because })
     }
 
@@ -108,11 +108,11 @@ impl Client {
     fn leader_that_serves(&self, address: &str) -> Option<Leader> {
         let settings = self.settings();
         let until = Instant::now() + settings.timeout.min(settings.dial_timeout);
-        let patience = Patience { until, interrupt: settings.interrupt.as_deref() };
+        let deadline = Deadline { until, interrupt: settings.interrupt.as_deref() };
         // Nodes recognize this key, and keep its refusal out of the audit log: see `is_status_query` in the replica.
         let read = Request::Get { key: Bytes::from_static(b"\0"), revision: None };
-        let confirmed = retry(patience, RetryPacing::SteadyUntilDeadline, || {
-            let (_, reply) = self.greet(address, &read, patience).map_err(Failure::Final)?;
+        let confirmed = retry(deadline, RetryPacing::SteadyUntilDeadline, || {
+            let (_, reply) = self.greet(address, &read, deadline).map_err(Failure::Final)?;
             match reply.result {
                 Ok(_) => Ok(reply.leader),
                 // A node judges a user's read after the leader has confirmed it.

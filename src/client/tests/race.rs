@@ -35,18 +35,18 @@ fn silent() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-fn place(address: &str) -> SocketAddr {
+fn parsed(address: &str) -> SocketAddr {
     address.parse().unwrap()
 }
 
-fn patience(ms: u64) -> Patience<'static> {
-    Patience::until(Instant::now() + Duration::from_millis(ms))
+fn deadline(ms: u64) -> Deadline<'static> {
+    Deadline::until(Instant::now() + Duration::from_millis(ms))
 }
 
-/// The id or the refusal of the place that wins, or the error if none does. Each place may take all of the time.
-fn greet(places: &[SocketAddr], ms: u64) -> Result<Result<NodeId, ErrorCode>, String> {
-    let places = places.iter().copied();
-    let race = Race::new(places, Some(&Request::Status), Duration::from_millis(ms), patience(ms));
+/// The id or the refusal of the address that wins, or the error if none does. Each address may take all of the time.
+fn greet(addresses: &[SocketAddr], ms: u64) -> Result<Result<NodeId, ErrorCode>, String> {
+    let addresses = addresses.iter().copied();
+    let race = Race::new(addresses, Some(&Request::Status), Duration::from_millis(ms), deadline(ms));
     let opened = race.run().map_err(|error| error.to_string())?;
     match opened.answer.unwrap().result {
         Ok(Outcome::Status(status)) => Ok(Ok(status.id)),
@@ -56,28 +56,28 @@ fn greet(places: &[SocketAddr], ms: u64) -> Result<Result<NodeId, ErrorCode>, St
 }
 
 #[test]
-fn places_that_lead_nowhere_do_not_take_the_time_of_the_one_that_works() {
+fn unreachable_addresses_leave_time_for_the_address_that_works() {
     let (deaf, (_listener, silent)) = (Deaf::start(), silent());
     let server = Server::start(1, |_, _| put_done());
-    let places = [deaf.address, silent, place(&nobody()), deaf.address, place(&server.address)];
-    assert_eq!(greet(&places, 10_000), Ok(Ok(id(1))));
-    let connection = Race::new([deaf.address, silent], None, Duration::from_secs(10), patience(10_000)).run();
+    let addresses = [deaf.address, silent, parsed(&nobody()), deaf.address, parsed(&server.address)];
+    assert_eq!(greet(&addresses, 10_000), Ok(Ok(id(1))));
+    let connection = Race::new([deaf.address, silent], None, Duration::from_secs(10), deadline(10_000)).run();
     assert_eq!(connection.unwrap().connection.stream().peer_addr().unwrap(), silent);
 }
 
 #[test]
-fn a_node_that_turns_the_client_away_wins_only_if_no_other_place_serves() {
+fn a_node_that_turns_the_client_away_wins_only_if_no_other_address_serves() {
     let full = Server::start(1, |_, _| Act::Close).refuse_greetings(ErrorCode::Busy);
     let free = Server::start(2, |_, _| put_done());
-    let [full, free, nobody] = [&full.address, &free.address, &nobody()].map(|address| place(address));
+    let [full, free, nobody] = [&full.address, &free.address, &nobody()].map(|address| parsed(address));
     assert_eq!(greet(&[full, free], 10_000), Ok(Ok(id(2))));
     assert_eq!(greet(&[full, nobody], 10_000), Ok(Err(ErrorCode::Busy)));
 }
 
 #[test]
-fn an_error_names_the_places_only_where_their_reasons_differ() {
+fn an_error_names_the_addresses_only_where_their_reasons_differ() {
     let (_listener, silent) = silent();
-    let (one, other) = (place(&nobody()), place(&nobody()));
+    let (one, other) = (parsed(&nobody()), parsed(&nobody()));
     let refused = greet(&[one, other], 10_000).unwrap_err();
     assert!(refused.starts_with("Connection refused"), "{refused}");
     let both = greet(&[one, silent], 100).unwrap_err();
@@ -88,9 +88,9 @@ fn an_error_names_the_places_only_where_their_reasons_differ() {
 #[test]
 fn a_raised_flag_ends_an_attempt_to_connect() {
     let (deaf, flag) = (Deaf::start(), AtomicBool::new(false));
-    let patience = Patience { until: Instant::now() + Duration::from_secs(3600), interrupt: Some(&flag) };
+    let deadline = Deadline { until: Instant::now() + Duration::from_secs(3600), interrupt: Some(&flag) };
     std::thread::scope(|scope| {
-        let connecting = scope.spawn(|| Connection::dial(&deaf.address.to_string(), patience));
+        let connecting = scope.spawn(|| Connection::dial(&deaf.address.to_string(), deadline));
         flag.store(true, Ordering::Relaxed);
         assert_eq!(connecting.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::Interrupted);
     });
