@@ -1,13 +1,14 @@
-//! The addresses of the nodes, and the order in which the client tries them. Pure.
+//! The addresses of the nodes, and the order in which the client tries them. This module does no input or
+//! output, and reads no clock.
 
 use std::time::{Duration, Instant};
 
 use raftkv_api::{Leader, ReadBy, Status};
 use raftkv_base::NodeId;
 
-/// After a leader was unreachable or full, the client does not try it for this time. Meanwhile, other nodes forward the
-/// requests.
-const AVOID: Duration = Duration::from_secs(5);
+/// After the leader was unreachable or busy, the client does not move to it for this time. Meanwhile, the other nodes
+/// forward the requests.
+const AVOIDANCE_TIME: Duration = Duration::from_secs(5);
 /// Most addresses that a client remembers. This includes the addresses from its caller.
 const ADDRESSES_MAX: usize = 64;
 
@@ -15,25 +16,27 @@ const ADDRESSES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub struct Addresses {
     known: Vec<String>,
-    /// How many of the first known addresses come from the caller.
-    given: usize,
+    /// `known` begins with this many addresses from the caller.
+    given_count: usize,
     leader: Option<Leader>,
     /// The address that failed last. The client tries all others before it.
-    poor: Option<String>,
-    /// If the leader has one of these addresses, the client does not try it before the given time.
+    last_failed: Option<String>,
+    /// Addresses that have failed recently, each with the time until which the client does not move to a leader there.
     avoided: Vec<(String, Instant)>,
 }
 
 impl Addresses {
     pub fn new(given: Vec<String>) -> Addresses {
-        let mut addresses = Addresses { known: Vec::new(), given: 0, leader: None, poor: None, avoided: Vec::new() };
+        let mut addresses =
+            Addresses { known: Vec::new(), given_count: 0, leader: None, last_failed: None, avoided: Vec::new() };
         given.into_iter().for_each(|address| addresses.learn(&address));
-        addresses.given = addresses.known.len();
+        addresses.given_count = addresses.known.len();
         addresses
     }
 
+    /// The addresses from the caller.
     pub fn given(&self) -> &[String] {
-        &self.known[..self.given]
+        &self.known[..self.given_count]
     }
 
     pub fn known(&self) -> &[String] {
@@ -45,8 +48,8 @@ impl Addresses {
     }
 
     fn learn(&mut self, address: &str) {
-        let new = !address.is_empty() && !self.known.iter().any(|known| known == address);
-        if new && self.known.len() < ADDRESSES_MAX {
+        let is_new = !address.is_empty() && !self.known.iter().any(|known| known == address);
+        if is_new && self.known.len() < ADDRESSES_MAX {
             self.known.push(address.to_string());
         }
     }
@@ -71,46 +74,54 @@ impl Addresses {
     /// Moves an address that failed to the end of the order. If it is the leader's address, the client forgets the
     /// leader.
     pub fn on_failure(&mut self, address: &str) {
-        self.poor = Some(address.to_string());
+        self.last_failed = Some(address.to_string());
         self.leader.take_if(|leader| &*leader.address == address);
     }
 
-    /// The leader's address, if the client should move there. `at` is the client's current node, and `address` is where
-    /// the client has reached it. `None` if this node leads, or if the leader is unknown or avoided.
-    pub fn better_than(&self, address: &str, at: NodeId, now: Instant) -> Option<String> {
-        let leader = self.leader.as_ref()?;
-        let elsewhere = at != leader.id && !leader.address.is_empty() && &*leader.address != address;
-        (elsewhere && !self.is_avoided(&leader.address, now)).then(|| leader.address.to_string())
+    /// The leader's address, if the client should move there from `current_node`, which it has reached at
+    /// `current_address`. Returns `None` if that node leads, or if the leader is unknown or avoided.
+    pub fn leader_to_move_to(&self, current_address: &str, current_node: NodeId, now: Instant) -> Option<String> {
+        let leader = self.usable_leader(now)?;
+        let is_other_node = leader.id != current_node && &*leader.address != current_address;
+        is_other_node.then(|| leader.address.to_string())
     }
 
-    /// Avoids a node that was unreachable or full.
+    /// The leader, unless its address is unknown or avoided.
+    fn usable_leader(&self, now: Instant) -> Option<&Leader> {
+        self.leader.as_ref().filter(|leader| !leader.address.is_empty() && !self.is_avoided(&leader.address, now))
+    }
+
+    /// Notes that the node at `address` was unreachable or busy. The client does not prefer it for some time, even if
+    /// it leads.
     pub fn avoid(&mut self, address: &str, now: Instant) {
         self.avoided.retain(|(avoided, until)| avoided != address && now < *until);
-        self.avoided.push((address.to_string(), now + AVOID));
+        self.avoided.push((address.to_string(), now + AVOIDANCE_TIME));
     }
 
     fn is_avoided(&self, address: &str, now: Instant) -> bool {
         self.avoided.iter().any(|(avoided, until)| avoided == address && now < *until)
     }
 
-    /// All addresses in the order in which to try them: first the leader, at the end the address that failed last. The
-    /// leader has no priority if it is avoided, or if any node may answer reads.
+    /// All addresses in the order in which to try them. The leader comes first, and the address that failed last comes
+    /// at the end. The leader has no priority if it is avoided, or if any node may answer reads.
     pub fn candidates(&self, read_by: ReadBy, now: Instant) -> Vec<String> {
-        let is_wanted = |leader: &&Leader| !leader.address.is_empty() && !self.is_avoided(&leader.address, now);
-        let leader = self.leader.iter().filter(|_| read_by == ReadBy::Leader).filter(is_wanted);
-        let leader = leader.map(|leader| leader.address.to_string());
         let mut candidates: Vec<String> = Vec::with_capacity(self.known.len() + 1);
-        for address in leader.chain(self.known.iter().cloned()) {
-            if !candidates.contains(&address) {
-                candidates.push(address);
+        if read_by == ReadBy::Leader
+            && let Some(leader) = self.usable_leader(now)
+        {
+            candidates.push(leader.address.to_string());
+        }
+        for address in &self.known {
+            if !candidates.contains(address) {
+                candidates.push(address.clone());
             }
         }
-        if let Some(at) = candidates.iter().position(|address| Some(address) == self.poor.as_ref()) {
+        if let Some(position) = candidates.iter().position(|address| Some(address) == self.last_failed.as_ref()) {
             // The addresses after the failed one come first. So repeated failures go through all addresses, instead of
             // back and forth between two of them.
-            let poor = candidates.remove(at);
-            candidates.rotate_left(at);
-            candidates.push(poor);
+            let last_failed = candidates.remove(position);
+            candidates.rotate_left(position);
+            candidates.push(last_failed);
         }
         candidates
     }
@@ -159,12 +170,12 @@ mod tests {
     fn a_leader_that_cannot_be_dialed_is_left_alone_until_it_changes_or_time_passes() {
         let (mut addresses, now) = (abc(), Instant::now());
         addresses.on_leader(Some(&leader(2, "inside:1")));
-        assert_eq!(addresses.better_than("a:1", id(1), now).as_deref(), Some("inside:1"));
-        assert_eq!(addresses.better_than("tunnel:1", id(2), now), None, "already there, by another name");
+        assert_eq!(addresses.leader_to_move_to("a:1", id(1), now).as_deref(), Some("inside:1"));
+        assert_eq!(addresses.leader_to_move_to("tunnel:1", id(2), now), None, "already there, by another name");
         addresses.avoid("inside:1", now);
-        assert_eq!(addresses.better_than("a:1", id(1), now), None);
-        assert!(addresses.better_than("a:1", id(1), now + AVOID).is_some());
+        assert_eq!(addresses.leader_to_move_to("a:1", id(1), now), None);
+        assert!(addresses.leader_to_move_to("a:1", id(1), now + AVOIDANCE_TIME).is_some());
         addresses.on_leader(Some(&leader(3, "c:1")));
-        assert!(addresses.better_than("a:1", id(1), now).is_some());
+        assert!(addresses.leader_to_move_to("a:1", id(1), now).is_some());
     }
 }

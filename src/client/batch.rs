@@ -1,24 +1,25 @@
-//! Many requests at once, for callers that have several ready, such as scripts.
+//! The client's calls that send many requests at once. They serve callers that have several requests ready, such as
+//! a file of commands.
 //!
 //! | method | sends | after a failure |
 //! |---|---|---|
 //! | [`Client::write_all`] | a list of writes, as one request | the error holds for the whole list |
 //! | [`Client::read_each`] | many reads, without waiting for answers | the caller repeats the reads without an answer |
 //!
-//! `script_writer` sends writes of other kinds as one run, which the leader accepts or refuses as a whole.
+//! A list holds only puts and deletes. `script_writer.rs` sends several writes of any kind together.
 
+use std::io;
 use std::ops::ControlFlow;
-use std::time::Instant;
 
-use raftkv_api::{Operation, Outcome, Request, Written};
+use raftkv_api::{Leader, Operation, Outcome, Request, Written};
 
-use super::{Client, Deadline, Error};
+use super::{Channel, Client, Deadline, Error};
 
 impl Client {
     /// Does all `operations` in this order, each at its own revision. Returns one answer for each.
     ///
-    /// An error holds for all of them: either none took effect, or all may have ([`Error::applied`]). A list has at
-    /// most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes. Nodes of older versions refuse lists with
+    /// An error holds for the whole list: either no operation took effect, or all may have ([`Error::applied`]). A list
+    /// has at most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes. Nodes of older versions refuse lists with
     /// [`ErrorCode::BadFrame`].
     ///
     /// [`WRITES_MAX`]: raftkv_base::limits::WRITES_MAX
@@ -30,33 +31,37 @@ impl Client {
             Outcome::Writes { revision, written } if written.len() == operations.len() => {
                 Ok(Written::each(&written, revision).collect())
             }
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
     /// Sends all `reads` without waiting for answers. Passes the answers to `take` in order, and returns their number.
     ///
-    /// It stops early if `take` returns `Break`, if a node refuses a read, or if the connection fails. It then drops
-    /// all later answers, because the caller repeats the refused read and may see a newer state there. It retries
-    /// nothing; [`Client::call`] does.
+    /// This call retries nothing; [`Client::call`] does. It stops early if `take` returns `Break`, if the node refuses a
+    /// read, or if the connection fails.
+    ///
+    /// After a refused read, the call drops all later answers. The caller repeats the refused read, and may then see a
+    /// newer state. The dropped answers would go back to an older state.
     pub fn read_each(&mut self, reads: &[Request], mut take: impl FnMut(Outcome) -> ControlFlow<()>) -> usize {
         let Some(first) = reads.first() else { return 0 };
-        let (settings, mut taken) = (self.settings().clone(), 0);
-        let within = |time| Deadline { until: Instant::now() + time, interrupt: settings.interrupt.as_deref() };
-        // The same limit as for a single read: if the node hangs, there must be time to ask another one.
-        let share = self.share(first, within(settings.timeout)).until.saturating_duration_since(Instant::now());
-        let deadline = || within(share);
-        self.over_one_connection(deadline(), |channel| {
+        let settings = self.settings.clone();
+        // Each step gets as much time as a single read. If the node hangs, the caller has time left to ask another node.
+        let step_timeout = self.deadline_for_one_node(first, settings.deadline()).time_left();
+        let step_deadline = || settings.deadline_in(step_timeout);
+        let mut taken = 0;
+        self.lend_channel(step_deadline(), |channel| {
             for read in reads {
                 channel.queue(read, settings.read_by.if_not_leading(read));
             }
-            channel.flush(deadline())?;
-            let (mut leader, mut next) = (None, ControlFlow::Continue(()));
+            channel.flush(step_deadline())?;
+            let mut leader = None;
+            let mut flow = ControlFlow::Continue(());
+            // The loop also receives the answers that it drops, so that the connection stays usable.
             for _ in reads {
-                let (_, reply) = channel.receive(deadline())?;
+                let (_, reply) = channel.receive(step_deadline())?;
                 leader = reply.leader.or(leader);
-                next = match reply.result {
-                    Ok(outcome) if next.is_continue() => {
+                flow = match reply.result {
+                    Ok(outcome) if flow.is_continue() => {
                         taken += 1;
                         take(outcome)
                     }
@@ -66,5 +71,25 @@ impl Client {
             Ok(leader)
         });
         taken
+    }
+
+    /// Lends the connection to `exchange`, which returns the last leader that an answer has named. Does nothing if the
+    /// client can't connect. Drops the connection if `exchange` fails.
+    fn lend_channel(
+        &mut self,
+        deadline: Deadline<'_>,
+        exchange: impl FnOnce(&mut dyn Channel) -> io::Result<Option<Leader>>,
+    ) {
+        if self.ensure_connected(deadline).is_err() {
+            return;
+        }
+        let Some(mut node) = self.node.take() else { return };
+        match exchange(node.channel.as_mut()) {
+            Ok(leader) => {
+                self.addresses.on_leader(leader.as_ref());
+                self.node = Some(node);
+            }
+            Err(_) => self.addresses.on_failure(&node.address),
+        }
     }
 }

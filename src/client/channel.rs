@@ -16,14 +16,15 @@ use super::Deadline;
 
 /// Opens connections to nodes. The client calls it from several threads at once during `Client::cluster_status`.
 pub trait Dialer: Debug + Send + Sync {
-    /// Opens a new connection to the node at `address`: one that the caller gave, or one that a node named in its
-    /// status. Returns when the connection is open, or with an error when `deadline` ends. Nothing is retried here.
+    /// Opens a new connection to the node at `address`. The address comes from the caller, or from the status of
+    /// a node. Returns when the connection is open, or with an error at the `deadline`. A dialer must not retry.
     fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>>;
 
     /// Opens a connection, and sends `greeting` on it. Returns the connection and the answer, even if the answer is a
     /// refusal. Connecting may take `step_timeout`, and the answer may take as long again.
     ///
-    /// TCP has its own version, because a host name may have several addresses. It greets them until one serves.
+    /// The dialer for TCP overrides this method, because a host name may have several addresses. It greets those
+    /// addresses until a node accepts the client.
     fn greet(
         &self,
         address: &str,
@@ -32,10 +33,7 @@ pub trait Dialer: Debug + Send + Sync {
         deadline: Deadline<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
         let mut channel = self.dial(address, deadline.at_most(step_timeout))?;
-        channel.queue(greeting, IfNotLeading::Forward);
-        let deadline = deadline.at_most(step_timeout);
-        channel.flush(deadline)?;
-        let (_, answer) = channel.receive(deadline)?;
+        let answer = ask(channel.as_mut(), greeting, IfNotLeading::Forward, deadline.at_most(step_timeout))?;
         Ok((channel, answer))
     }
 }
@@ -49,8 +47,8 @@ pub trait Dialer: Debug + Send + Sync {
 /// 3. If [`Channel::flush`] fails, the request that was queued last never takes effect, and the client may send it to
 ///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats it only
 ///    in a session.
-/// 4. A wait ends with its [`Deadline`]: with [`io::ErrorKind::TimedOut`] at the deadline, and with
-///    [`io::ErrorKind::Interrupted`] soon after the flag is set.
+/// 4. A wait ends with its [`Deadline`]: with [`io::ErrorKind::TimedOut`] when the time is over, and with
+///    [`io::ErrorKind::Interrupted`] soon after the interrupt flag is set.
 /// 5. After any error the client drops the channel.
 /// 6. [`Request::OpenSession`] comes before the first write, and writes then come inside [`Request::Once`]. A channel that
 ///    refuses the session with `bad_frame` gets plain writes.
@@ -69,4 +67,17 @@ pub trait Channel: Debug + Send + Sync {
     /// Whether the next request can be sent: the node has not closed the connection, and has sent nothing without a
     /// request. The client calls this only while no request waits for an answer. It must not block.
     fn is_quiet(&self) -> bool;
+}
+
+/// Sends `request`, and waits for its answer. `channel` must have no other unanswered request.
+pub(super) fn ask(
+    channel: &mut dyn Channel,
+    request: &Request,
+    if_not_leading: IfNotLeading,
+    deadline: Deadline<'_>,
+) -> io::Result<Reply> {
+    channel.queue(request, if_not_leading);
+    channel.flush(deadline)?;
+    let (_, reply) = channel.receive(deadline)?;
+    Ok(reply)
 }

@@ -2,20 +2,20 @@
 //! this.
 //!
 //! A leader may work although this client can't reach it. For example, its port may be mapped to another one, or all
-//! its connections may be taken. The other nodes still name this leader. But they also name a leader that has just
-//! died, until their election timeout. So the client believes them only after the named leader has confirmed a read.
+//! its connections may be taken. The followers still name this leader. But followers also name a leader that has just
+//! died, until their election timeout. So the client believes a follower only after a read through it has succeeded,
+//! because the leader must confirm that read.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use bytes::Bytes;
 use raftkv_api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
 use super::retry::{Failure, RetryPacing, retry};
-use super::{Client, Deadline, Error};
+use super::{Client, Error};
 
-/// The result for one address.
+/// The status of the node at one address, or the reason why the client got none.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub address: String,
@@ -24,7 +24,7 @@ pub struct Seen {
     pub status: Result<Status, Error>,
 }
 
-/// All known nodes, ordered by id. A node with several addresses appears once.
+/// The status of all known nodes, ordered by id. A node with several addresses appears once.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
     pub nodes: Vec<Seen>,
@@ -42,49 +42,44 @@ pub struct Leading {
 }
 
 impl ClusterStatus {
-    /// The node that answered that it leads, in the highest term of all answers. In an older term, the node has been
-    /// replaced and does not know it yet. A leader that did not answer is missing here, but [`Client::leading`] may
-    /// find it.
+    /// The node that says that it leads, in the highest term of all answers. A leader of an older term does not count: it
+    /// has been replaced, and does not know that yet. If the leader did not answer, [`Client::leading`] may still find it.
     pub fn leader(&self) -> Option<&Seen> {
-        self.newest().find(|(_, status)| status.role == Role::Leader).map(|(seen, _)| seen)
+        self.nodes_in_highest_term().find(|(_, status)| status.role == Role::Leader).map(|(seen, _)| seen)
     }
 
-    /// The nodes that answered with the highest term of all answers.
-    fn newest(&self) -> impl Iterator<Item = (&Seen, &Status)> {
+    fn nodes_in_highest_term(&self) -> impl Iterator<Item = (&Seen, &Status)> {
         let statuses = || self.nodes.iter().filter_map(|seen| Some((seen, seen.status.as_ref().ok()?)));
-        let newest = statuses().map(|(_, status)| status.term).max();
-        statuses().filter(move |(_, status)| Some(status.term) == newest)
+        let highest_term = statuses().map(|(_, status)| status.term).max();
+        statuses().filter(move |(_, status)| Some(status.term) == highest_term)
     }
 
+    /// Why the client got no status from `leader`. Returns `None` if it got one.
     fn why_unreachable(&self, leader: &Leader) -> Option<String> {
         let is_leader = |seen: &&Seen| seen.id == Some(leader.id) || seen.address == *leader.address;
-        let seen = self.nodes.iter().find(is_leader);
-        seen.map_or_else(
-            || Some("its address is not known".to_string()),
-            |seen| Some(seen.status.as_ref().err()?.why()),
-        )
+        match self.nodes.iter().find(is_leader) {
+            Some(seen) => seen.status.as_ref().err().map(Error::why),
+            None => Some("its address is not known".to_string()),
+        }
     }
 }
 
 impl Client {
-    /// Asks all known nodes for their status, in parallel. Then asks the nodes that their answers have named.
+    /// Asks all known nodes for their status, in parallel. Then asks the further nodes that the answers have named.
     pub fn cluster_status(&mut self) -> ClusterStatus {
         let mut answers: Vec<Seen> = Vec::new();
         loop {
-            let new: Vec<String> = self
-                .addresses()
-                .iter()
-                .filter(|address| !answers.iter().any(|seen| seen.address == **address))
-                .cloned()
-                .collect();
-            if new.is_empty() {
-                return ClusterStatus { nodes: each_node_once(answers) };
+            let is_unasked = |address: &&String| answers.iter().all(|seen| seen.address != **address);
+            let unasked: Vec<String> = self.addresses().iter().filter(is_unasked).cloned().collect();
+            if unasked.is_empty() {
+                return ClusterStatus { nodes: one_entry_per_node(answers) };
             }
-            let found = self.ask_all(&new);
-            for status in found.iter().filter_map(|seen| seen.status.as_ref().ok()) {
-                self.learn(status);
+            for seen in self.ask_in_parallel(&unasked) {
+                if let Ok(status) = &seen.status {
+                    self.addresses.on_status(status);
+                }
+                answers.push(seen);
             }
-            answers.extend(found);
         }
     }
 
@@ -95,67 +90,67 @@ impl Client {
             return Some(Leading { id: *id, address: address.clone(), unreachable_because: None });
         }
         let leader = std::thread::scope(|scope| {
-            let naming = cluster_status.newest().filter(|(_, status)| status.leader.is_some());
-            let asked: Vec<_> =
-                naming.map(|(seen, _)| scope.spawn(|| self.leader_that_serves(&seen.address))).collect();
-            asked.into_iter().find_map(|thread| thread.join().expect("asking for a leader does not panic"))
+            let followers = cluster_status.nodes_in_highest_term().filter(|(_, status)| status.leader.is_some());
+            let threads: Vec<_> =
+                followers.map(|(seen, _)| scope.spawn(|| self.confirm_leader_through(&seen.address))).collect();
+            threads.into_iter().find_map(|thread| thread.join().expect("asking for a leader does not panic"))
         })?;
         let unreachable_because = cluster_status.why_unreachable(&leader);
         Some(Leading { id: leader.id, address: leader.address.to_string(), unreachable_because })
     }
 
-    /// The leader that confirmed a read through the node at `address`.
-    fn leader_that_serves(&self, address: &str) -> Option<Leader> {
+    /// Sends a read through the node at `address`. Returns the leader that has confirmed the read.
+    fn confirm_leader_through(&self, address: &str) -> Option<Leader> {
         let settings = self.settings();
-        let until = Instant::now() + settings.timeout.min(settings.dial_timeout);
-        let deadline = Deadline { until, interrupt: settings.interrupt.as_deref() };
-        // Nodes recognize this key, and keep its refusal out of the audit log: see `is_status_query` in the replica.
+        let deadline = settings.deadline_in(settings.timeout.min(settings.dial_timeout));
+        // The user may lack the right to read this key. Nodes recognize the key, and keep that refusal out of the audit
+        // log: see `is_status_query` in the replica.
         let read = Request::Get { key: Bytes::from_static(b"\0"), revision: None };
         let confirmed = retry(deadline, RetryPacing::SteadyUntilDeadline, || {
             let (_, reply) = self.greet(address, &read, deadline).map_err(Failure::Final)?;
             match reply.result {
                 Ok(_) => Ok(reply.leader),
-                // A node judges a user's read after the leader has confirmed it.
+                // A node checks the permission only after the leader has confirmed the read, so the leader works.
                 Err(error) if error.code == ErrorCode::PermissionDenied => Ok(reply.leader),
-                // The node may soon have room, and may be the only one that knows the leader.
-                Err(error) if error.code == ErrorCode::Busy => Err(Failure::Again(Error::Refused(error))),
+                // The node may soon have capacity again, and may be the only node that knows the leader.
+                Err(error) if error.code == ErrorCode::Busy => Err(Failure::Retry(Error::Refused(error))),
                 Err(error) => Err(Failure::Final(Error::Refused(error))),
             }
         });
         confirmed.ok().flatten()
     }
 
-    fn ask_all(&self, addresses: &[String]) -> Vec<Seen> {
+    fn ask_in_parallel(&self, addresses: &[String]) -> Vec<Seen> {
+        let ask = |address: &String| {
+            let status = self.status(address);
+            Seen { address: address.clone(), id: status.as_ref().ok().map(|status| status.id), status }
+        };
         std::thread::scope(|scope| {
-            let asked: Vec<_> =
-                addresses.iter().map(|address| scope.spawn(move || (address, self.status(address)))).collect();
-            let answered = asked.into_iter().map(|thread| thread.join().expect("asking for a status does not panic"));
-            answered
-                .map(|(address, status)| {
-                    let id = status.as_ref().ok().map(|status| status.id);
-                    Seen { address: address.clone(), id, status }
-                })
-                .collect()
+            let threads: Vec<_> = addresses.iter().map(|address| scope.spawn(|| ask(address))).collect();
+            threads.into_iter().map(|thread| thread.join().expect("asking for a status does not panic")).collect()
         })
     }
 }
 
-/// Gives each node that did not answer the id that its peers have named. Removes all addresses of a node except one.
-fn each_node_once(answers: Vec<Seen>) -> Vec<Seen> {
-    let mut named: BTreeMap<String, NodeId> = BTreeMap::new();
+/// Keeps one answer for each node, and sorts the answers by id. If a node has several addresses, an address at which it has
+/// answered wins. A node that did not answer gets the id that its peers have named for its address.
+fn one_entry_per_node(answers: Vec<Seen>) -> Vec<Seen> {
+    let mut peer_ids: BTreeMap<String, NodeId> = BTreeMap::new();
     for status in answers.iter().filter_map(|seen| seen.status.as_ref().ok()) {
-        named.extend(status.peers.iter().map(|peer| (peer.address.to_string(), peer.id)));
+        peer_ids.extend(status.peers.iter().map(|peer| (peer.address.to_string(), peer.id)));
     }
+    // The peers may use 127.0.0.1 where the user has written localhost, so a lookup by the exact text would not do.
+    let id_at = |wanted: &str| peer_ids.iter().find(|(address, _)| is_same_address(address, wanted)).map(|(_, id)| *id);
     let (reached, silent): (Vec<Seen>, Vec<Seen>) = answers.into_iter().partition(|seen| seen.status.is_ok());
     let mut nodes: Vec<Seen> = Vec::new();
     for mut seen in reached.into_iter().chain(silent) {
-        // The peers may use 127.0.0.1 where the user has written localhost.
-        let name = || named.iter().find(|(address, _)| is_same_address(address, &seen.address)).map(|(_, id)| *id);
-        seen.id = seen.id.or_else(name);
-        if seen.id.is_none() || !nodes.iter().any(|node| node.id == seen.id) {
+        seen.id = seen.id.or_else(|| id_at(&seen.address));
+        let is_duplicate = seen.id.is_some() && nodes.iter().any(|node| node.id == seen.id);
+        if !is_duplicate {
             nodes.push(seen);
         }
     }
+    // Nodes without an id come last.
     nodes.sort_by_key(|seen| (seen.id.is_none(), seen.id));
     nodes
 }

@@ -1,177 +1,181 @@
-//! The client's one connection: chooses a node, greets it, moves to the leader, and leaves a node that fails.
+//! Manages the client's only connection: chooses a node, greets it, moves to the leader, and leaves a node that fails.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use raftkv_api::{ErrorCode, IfNotLeading, Leader, Outcome, ReadBy, Reply, Request, Status};
+use raftkv_api::{ErrorCode, IfNotLeading, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::NodeId;
 
-use super::call::{another_answer, unreachable_at};
-use super::login::OwnLogin;
+use super::channel::ask;
+use super::login::Login;
 use super::retry::Failure;
 use super::{Channel, Client, Deadline, Error};
 
-/// A client asks its node for the members again after this time.
-const LEARN_AGAIN: Duration = Duration::from_secs(30);
+/// The members may change while the client stays with one node. So the client asks that node for its status at this
+/// interval. Otherwise it might know only removed nodes when its own node fails.
+const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The connection to the node that the client currently uses.
+/// The node that the client currently uses, and the connection to it.
 #[derive(Debug)]
-pub(super) struct CurrentNode {
+pub(super) struct ConnectedNode {
     pub(super) address: String,
     /// The node's id, from its answer to the greeting.
-    node: NodeId,
-    /// [`Status::cluster`] of the node. `None`: the node knows no id of its cluster yet.
+    id: NodeId,
+    /// The node's [`Status::cluster`]. It is `None` while the node does not know the id of its cluster.
     cluster: Option<String>,
     pub(super) channel: Box<dyn Channel>,
-    /// When the node last named the members.
-    learned_at: Instant,
+    /// When the node last sent its status.
+    status_at: Instant,
 }
 
 impl Client {
     /// Connects to a node, unless the client is connected already. Afterwards, [`Client::server`] returns this node,
     /// and [`Client::leader`] returns the leader if the node knows it.
     pub fn connect(&mut self) -> Result<(), Error> {
-        self.with_retries(Client::connected)
+        self.with_retries(Client::ensure_connected)
     }
 
     /// The address and the id of the connected node.
     pub fn server(&self) -> Option<(&str, Option<NodeId>)> {
-        self.link.as_ref().map(|link| (link.address.as_str(), Some(link.node)))
+        self.node.as_ref().map(|node| (node.address.as_str(), Some(node.id)))
     }
 
-    /// The name and the id of the connected node's cluster. `None`: the node knows no id, or the connection has broken.
-    /// Asks the node again if it knew no id, which can take the client's timeout.
+    /// The name and the id of the connected node's cluster. If the node knew no id at its last status, the client asks it
+    /// again, which can take the client's timeout. Returns `None` if it still knows none, or if the connection has broken.
     pub(super) fn cluster(&mut self) -> Option<&str> {
-        if let Some(link) = self.link.take_if(|link| link.cluster.is_none()) {
-            self.learn_again(link, self.settings.clone().deadline());
+        if let Some(node) = self.node.take_if(|node| node.cluster.is_none()) {
+            let settings = self.settings.clone();
+            self.refresh_status(node, settings.deadline());
         }
-        self.link.as_ref()?.cluster.as_deref()
+        self.node.as_ref()?.cluster.as_deref()
     }
 
-    /// Lends the connection to `converse`, for several requests. `converse` returns the leader that the last answer
-    /// named. If it fails, the client drops the connection.
-    pub(super) fn over_one_connection(
-        &mut self,
-        deadline: Deadline<'_>,
-        converse: impl FnOnce(&mut dyn Channel) -> io::Result<Option<Leader>>,
-    ) {
-        if self.connected(deadline).is_err() {
-            return;
-        }
-        let Some(mut link) = self.link.take() else { return };
-        match converse(link.channel.as_mut()) {
-            Ok(leader) => {
-                self.addresses.on_leader(leader.as_ref());
-                self.link = Some(link);
-            }
-            Err(_) => self.addresses.on_failure(&link.address),
+    /// Closes the connection, and makes the next attempt prefer the other nodes.
+    pub(super) fn leave_node(&mut self) {
+        if let Some(node) = self.node.take() {
+            self.addresses.avoid(&node.address, Instant::now());
+            self.addresses.on_failure(&node.address);
         }
     }
 
-    pub(super) fn leave(&mut self) {
-        if let Some(link) = self.link.take() {
-            self.addresses.avoid(&link.address, Instant::now());
-            self.addresses.on_failure(&link.address);
+    /// Makes sure that the client has a working connection. Prefers the leader, unless any node may answer reads.
+    pub(super) fn ensure_connected(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
+        // Drop a connection that the node has closed. A write on it would end with an unknown outcome.
+        self.node.take_if(|node| !node.channel.is_quiet());
+        if let Some(node) = self.node.take_if(|node| node.status_at.elapsed() >= STATUS_REFRESH_INTERVAL) {
+            self.refresh_status(node, deadline.half());
         }
-    }
-
-    /// Makes sure that there is a working connection. Prefers the leader, unless any node may answer reads.
-    pub(super) fn connected(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
-        self.link.take_if(|link| !link.channel.is_quiet());
-        self.maybe_learn_again(deadline.half());
-        self.maybe_move_to_leader(deadline.half());
-        if self.link.is_some() {
+        self.try_move_to_leader(deadline.half());
+        if self.node.is_some() {
             return Ok(());
         }
-        if let Some(error) = self.login.as_ref().and_then(OwnLogin::recent_failure) {
+        if let Some(error) = self.login.as_ref().and_then(Login::recent_failure) {
             return Err(Failure::Final(error));
         }
+        self.connect_to_any_node(deadline)
+    }
+
+    /// Tries each known address once, until a node accepts the client.
+    fn connect_to_any_node(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
         let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
         let mut failures: Vec<(String, Error)> = Vec::new();
-        for (at, address) in candidates.iter().enumerate() {
-            let is_last = at + 1 == candidates.len();
-            match self.dial(address, &candidates[..at], if is_last { deadline } else { deadline.half() }) {
+        for (position, address) in candidates.iter().enumerate() {
+            let is_last = position + 1 == candidates.len();
+            let address_deadline = if is_last { deadline } else { deadline.half() };
+            match self.connect_to(address, &candidates[..position], address_deadline) {
                 Ok(()) => return Ok(()),
-                Err(Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
+                Err(Failure::TryOtherNode(error)) => failures.push((address.clone(), error)),
                 Err(failure) => {
-                    if let Some(login) = self.login.as_mut().filter(|_| failure.error().is(ErrorCode::LoginFailed)) {
+                    if let Some(login) = &mut self.login
+                        && failure.error().is(ErrorCode::LoginFailed)
+                    {
                         login.on_failure(failure.error());
                     }
                     return Err(failure);
                 }
             }
-            if Instant::now() >= deadline.until {
+            if deadline.has_passed() {
                 break;
             }
         }
-        let is_shut_out = failures.iter().all(|(_, error)| error.is(ErrorCode::TlsRequired));
-        let has_no_users = self.login.is_some() && failures.iter().all(|(_, error)| error.is(ErrorCode::BadFrame));
-        if has_no_users && let Some((_, error)) = failures.pop() {
-            return Err(Failure::Final(error));
-        }
-        let error = Error::nobody_serves(failures);
-        Err(if candidates.is_empty() || is_shut_out { Failure::Final(error) } else { Failure::Again(error) })
+        Err(self.failure_of_all_addresses(failures))
     }
 
-    /// The members may change while the client stays with one node. It asks this node for them now and then, so that it still
-    /// knows living nodes when this one fails.
-    fn maybe_learn_again(&mut self, deadline: Deadline<'_>) {
-        if let Some(link) = self.link.take_if(|link| link.learned_at.elapsed() >= LEARN_AGAIN) {
-            self.learn_again(link, deadline);
+    /// Decides whether a second round through the addresses may help, after each of them has failed.
+    fn failure_of_all_addresses(&self, mut failures: Vec<(String, Error)>) -> Failure {
+        let all_refused_with = |code| failures.iter().all(|(_, error)| error.is(code));
+        let all_demand_tls = all_refused_with(ErrorCode::TlsRequired);
+        let all_are_too_old_for_logins = self.login.is_some() && all_refused_with(ErrorCode::BadFrame);
+        if all_are_too_old_for_logins && let Some((_, error)) = failures.pop() {
+            return Failure::Final(error);
         }
+        if failures.is_empty() || all_demand_tls {
+            return Failure::Final(Error::from_failures(failures));
+        }
+        Failure::Retry(Error::from_failures(failures))
     }
 
-    /// Keeps `link` only if its node answers.
-    fn learn_again(&mut self, mut link: CurrentNode, deadline: Deadline<'_>) {
-        link.channel.queue(&Request::Status, IfNotLeading::Refuse);
-        let answer = link.channel.flush(deadline).and_then(|()| link.channel.receive(deadline));
-        if let Ok((_, Reply { result: Ok(Outcome::Status(status)), .. })) = answer {
+    /// Asks `node` for its status, to learn the current members. If the node answers, it becomes the connected node
+    /// again. Otherwise the connection is dropped.
+    fn refresh_status(&mut self, mut node: ConnectedNode, deadline: Deadline<'_>) {
+        let answer = ask(node.channel.as_mut(), &Request::Status, IfNotLeading::Refuse, deadline);
+        if let Ok(Reply { result: Ok(Outcome::Status(status)), .. }) = answer {
             self.addresses.on_status(&status);
-            self.link = Some(CurrentNode { learned_at: Instant::now(), cluster: formed_cluster(&status), ..link });
+            node.status_at = Instant::now();
+            node.cluster = formed_cluster(&status);
+            self.node = Some(node);
         }
     }
 
-    fn maybe_move_to_leader(&mut self, deadline: Deadline<'_>) {
-        let Some(link) = self.link.as_ref().filter(|_| self.settings.read_by == ReadBy::Leader) else { return };
-        let Some(address) = self.addresses.better_than(&link.address, link.node, Instant::now()) else { return };
-        // If this fails, the client keeps its current connection.
-        let _ = self.dial(&address, &[], deadline);
+    fn try_move_to_leader(&mut self, deadline: Deadline<'_>) {
+        if self.settings.read_by == ReadBy::Leader
+            && let Some(node) = &self.node
+            && let Some(leader) = self.addresses.leader_to_move_to(&node.address, node.id, Instant::now())
+        {
+            // If the leader is unreachable, the client keeps its connection, and its node forwards the requests.
+            let _ = self.connect_to(&leader, &[], deadline);
+        }
     }
 
-    /// Connects to `address`, and replaces the current connection if this succeeds. The greeting shows that the node is
-    /// alive and has room for this client, before the client sends it a write. The addresses in `failed` have just
-    /// been tried.
-    fn dial(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
-        let greeted = self.greet(address, &Request::Status, deadline).and_then(|(channel, answer)| {
-            match answer.result.map_err(Error::Refused)? {
-                Outcome::Status(status) if channel.is_quiet() => Ok((channel, status)),
-                Outcome::Status(_) => Err(unreachable_at(address, &ErrorKind::ConnectionAborted.into())),
-                other => Err(another_answer(address, &other)),
-            }
-        });
-        let greeted = greeted.map_err(|error| match error {
-            Error::Interrupted => Failure::Final(error),
-            error if error.is_login_refusal() => Failure::Final(error),
-            error => Failure::Elsewhere(error),
-        });
-        let checked = greeted.and_then(|(channel, status)| {
-            self.check_cluster(address, &status, failed, deadline)?;
-            Ok((channel, status))
-        });
-        let (channel, status) = checked.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
+    /// Connects to `address`, and replaces the current connection if this succeeds. `failed` lists the addresses that have
+    /// just failed, which the check for a second cluster skips.
+    fn connect_to(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
+        let opened = self.open_checked(address, failed, deadline);
+        let (channel, status) = opened.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
         self.addresses.on_status(&status);
-        let learned_at = Instant::now();
-        self.link = Some(CurrentNode {
+        self.node = Some(ConnectedNode {
             address: address.to_string(),
-            node: status.id,
+            id: status.id,
             cluster: formed_cluster(&status),
             channel,
-            learned_at,
+            status_at: Instant::now(),
         });
         Ok(())
     }
+
+    /// Opens a connection that is safe for a write. The greeting shows that the node is alive and accepts this client.
+    /// The node's status shows that it belongs to the caller's cluster.
+    fn open_checked(
+        &mut self,
+        address: &str,
+        failed: &[String],
+        deadline: Deadline<'_>,
+    ) -> Result<(Box<dyn Channel>, Box<Status>), Failure> {
+        let (channel, status) = match self.greet_for_status(address, deadline) {
+            Ok(greeted) => greeted,
+            Err(error) if error == Error::Interrupted || error.is_login_refusal() => return Err(Failure::Final(error)),
+            Err(error) => return Err(Failure::TryOtherNode(error)),
+        };
+        if !channel.is_quiet() {
+            return Err(Failure::TryOtherNode(Error::unreachable_at(address, &ErrorKind::ConnectionAborted.into())));
+        }
+        self.check_cluster(address, &status, failed, deadline)?;
+        Ok((channel, status))
+    }
 }
 
+/// The name and the id of the node's cluster. Returns `None` if the node does not know the id yet, because the name
+/// alone does not identify a cluster.
 pub(super) fn formed_cluster(status: &Status) -> Option<String> {
     let (_, id) = status.cluster_name_and_id();
     id.is_some().then(|| status.cluster.clone())

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use raftkv_api::{IfNotLeading, Reply, Request};
@@ -31,17 +31,18 @@ impl std::panic::RefUnwindSafe for Connection {}
 pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;
-    fn holds_input(&self) -> bool;
-    /// Whether the certificate files are unchanged. A stolen node would not close its connections after its revocation.
-    fn is_current(&self) -> bool;
+    /// Whether the session holds input that it has read from the socket, and has not returned yet.
+    fn has_buffered_input(&self) -> bool;
+    /// Whether the certificate files are unchanged since the handshake. After a change, the client must connect again,
+    /// because the node's certificate may have been revoked. A compromised node would not close the connection itself.
+    fn has_current_certificates(&self) -> bool;
 }
 
 impl Connection {
     /// Connects to `HOST:PORT`. If the host has several addresses, the first one that accepts the connection wins. The
     /// system resolves the host name, and may take longer than `deadline` allows.
     pub fn dial(address: &str, deadline: Deadline<'_>) -> io::Result<Connection> {
-        let left = deadline.until.saturating_duration_since(Instant::now());
-        Ok(Race::new(address.to_socket_addrs()?, None, left, deadline).run()?.connection)
+        Ok(Race::new(address.to_socket_addrs()?, None, deadline.time_left(), deadline).run()?.connection)
     }
 
     pub(super) fn new(stream: TcpStream, encryption: Option<Box<dyn Encryption>>) -> Connection {
@@ -69,8 +70,10 @@ impl Connection {
 
     /// Writes as many bytes as the socket accepts, at once or within its timeout.
     pub(super) fn write_some(&mut self) -> io::Result<()> {
+        if self.pipeline.outgoing().is_empty() {
+            return Ok(());
+        }
         let written = match &mut self.encryption {
-            _ if self.pipeline.outgoing().is_empty() => return Ok(()),
             Some(encryption) => encryption.write(&mut self.stream, self.pipeline.outgoing()),
             None => self.stream.write(self.pipeline.outgoing()),
         };
@@ -81,7 +84,7 @@ impl Connection {
                 self.pipeline.outgoing().advance(written);
                 Ok(())
             }
-            Err(error) if is_a_slice_over(&error) => Ok(()),
+            Err(error) if is_early_wakeup(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -121,14 +124,14 @@ impl Connection {
                 self.pipeline.incoming().put_slice(&buffer[..read]);
                 Ok(())
             }
-            Err(error) if is_a_slice_over(&error) => Ok(()),
+            Err(error) if is_early_wakeup(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether input waits that the socket no longer shows.
-    pub(super) fn holds_input(&self) -> bool {
-        self.encryption.as_ref().is_some_and(|encryption| encryption.holds_input())
+    /// Whether the TLS session holds unread input. A poll of the socket would not report that input.
+    pub(super) fn has_buffered_input(&self) -> bool {
+        self.encryption.as_ref().is_some_and(|encryption| encryption.has_buffered_input())
     }
 
     /// The number of requests without an answer.
@@ -142,10 +145,12 @@ impl Connection {
     pub fn is_quiet(&self) -> bool {
         let mut byte = [0_u8; 1];
         let peeked = rustix::net::recv(&self.stream, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT);
-        self.pipeline.is_read_up()
-            && !self.holds_input()
-            && self.encryption.as_ref().is_none_or(|encryption| encryption.is_current())
-            && matches!(peeked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR))
+        // A peek would block only if the socket is open and has no input.
+        let is_socket_idle = matches!(peeked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR));
+        self.pipeline.has_consumed_input()
+            && !self.has_buffered_input()
+            && self.encryption.as_ref().is_none_or(|encryption| encryption.has_current_certificates())
+            && is_socket_idle
     }
 }
 
@@ -169,9 +174,9 @@ impl Channel for Connection {
 
 /// Connects to nodes by TCP.
 #[derive(Debug)]
-pub(super) struct Tcp;
+pub(super) struct TcpDialer;
 
-impl Dialer for Tcp {
+impl Dialer for TcpDialer {
     fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         Ok(Box::new(Connection::dial(address, deadline)?))
     }
@@ -187,7 +192,8 @@ impl Dialer for Tcp {
     }
 }
 
-/// Whether a wait ended only because its slice of the time is over. [`Deadline`] knows whether the whole time is over.
-fn is_a_slice_over(error: &io::Error) -> bool {
+/// Whether a read or write has returned without progress, because of the socket's timeout or a signal. The connection
+/// still works. The caller asks its [`Deadline`] whether to wait again.
+fn is_early_wakeup(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }

@@ -1,13 +1,13 @@
-//! How long a call may wait: a deadline, and a flag that ends the call earlier.
+//! The limit of a wait: a point in time, and a flag that ends the wait earlier.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often a waiting call checks the flag.
-const INTERRUPT_SLICE: Duration = Duration::from_millis(50);
+/// Setting the interrupt flag wakes no blocked thread. So a waiting call wakes up this often to check the flag.
+const INTERRUPT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The conditions that end a wait without an answer.
+/// Ends a wait at the time `until`, or earlier if the `interrupt` flag is set.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline<'a> {
     pub until: Instant,
@@ -16,18 +16,27 @@ pub struct Deadline<'a> {
 }
 
 impl Deadline<'_> {
+    /// A deadline without an interrupt flag.
     pub fn until(until: Instant) -> Deadline<'static> {
         Deadline { until, interrupt: None }
     }
 
-    /// The same deadline, but it ends after `time` at the latest.
+    /// Shortens the deadline, so that it lies at most `time` from now.
     pub(super) fn at_most(self, time: Duration) -> Self {
         Deadline { until: self.until.min(Instant::now() + time), ..self }
     }
 
-    /// Half of the remaining time. One node gets this much if there are others to try.
+    /// Shortens the deadline to half of the remaining time. The other half is left for an attempt at another node.
     pub(super) fn half(self) -> Self {
-        self.at_most(self.until.saturating_duration_since(Instant::now()) / 2)
+        self.at_most(self.time_left() / 2)
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        Instant::now() >= self.until
     }
 
     pub fn is_interrupted(&self) -> bool {
@@ -39,18 +48,17 @@ impl Deadline<'_> {
         if self.is_interrupted() {
             return Err(io::Error::new(ErrorKind::Interrupted, "interrupted"));
         }
-        let left = self.until.saturating_duration_since(Instant::now());
+        let left = self.time_left();
         if left.is_zero() {
             return Err(io::Error::new(ErrorKind::TimedOut, "no answer in time"));
         }
-        Ok(if self.interrupt.is_some() { left.min(INTERRUPT_SLICE) } else { left })
+        Ok(if self.interrupt.is_some() { left.min(INTERRUPT_CHECK_INTERVAL) } else { left })
     }
 
-    /// Sleeps for `pause` or until the wait ends.
+    /// Sleeps for the time `pause`. Returns earlier at the deadline, or after an interrupt.
     pub fn pause(&self, pause: Duration) {
-        let end = self.until.min(Instant::now() + pause);
-        let within = Deadline { until: end, interrupt: self.interrupt };
-        while let Ok(slice) = within.slice() {
+        let end_of_pause = self.at_most(pause);
+        while let Ok(slice) = end_of_pause.slice() {
             std::thread::sleep(slice);
         }
     }

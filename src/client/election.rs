@@ -1,4 +1,7 @@
-//! Elections among programs. An election is a lock under `election/NAME/` whose holder others can follow.
+//! Leader elections among the programs that use a cluster. They have nothing to do with Raft's own elections.
+//!
+//! An election is a lock (`lock.rs`) with the prefix `election/NAME/`. The holder of the lock leads, and an [`Observer`]
+//! watches the lock's queue to follow the leader.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,13 +10,13 @@ use bytes::Bytes;
 use raftkv_api::{Change, Condition, ErrorCode, IntoBytes, Watch};
 use raftkv_base::{LeaseId, Revision};
 
-use super::call::TIMEOUT_MAX;
 use super::lock::{LockQueue, QueueKey};
+use super::settings::TIMEOUT_MAX;
 use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
 
 const KIND: &str = "election";
 
-/// This program leads an election. A drop resigns.
+/// The lead of an election that this program has won. Dropping the value resigns.
 #[derive(Debug)]
 #[must_use = "a drop resigns"]
 pub struct Leadership(Lock);
@@ -25,10 +28,12 @@ pub struct Observer {
     queue: LockQueue,
     watcher: Watcher,
     candidates: Candidates,
-    /// The changes of one revision. They stay here if the check of their keys fails.
-    unchecked: Vec<Change>,
+    /// The changes of one revision that the observer has received, but not yet applied to `candidates`. Applying them needs
+    /// further reads. If a read fails, the changes stay here for the next call.
+    pending_changes: Vec<Change>,
 }
 
+/// The candidates by [`Candidate::queue_order`]. The first candidate leads.
 type Candidates = BTreeMap<(Revision, LeaseId), Candidate>;
 
 impl Client {
@@ -47,28 +52,34 @@ impl Client {
             queue,
             watcher,
             candidates,
-            unchecked: Vec::new(),
+            pending_changes: Vec::new(),
         })
     }
 }
 
+/// Reads the current candidates, and begins a watch for all later changes of the queue.
 fn read_and_watch(client: &mut Client, queue: &LockQueue) -> Result<(Candidates, Watcher), Error> {
     let (revision, keys) = queue.read(client)?;
     let mut candidates = Candidates::new();
     for queued in keys {
-        if !queue.is_plain(client, &queued)? {
-            candidates.insert(queued.candidate.place(), queued.candidate);
+        if !queue.is_plain_key(client, &queued)? {
+            candidates.insert(queued.candidate.queue_order(), queued.candidate);
         }
     }
     let watcher = client.watch(Watch::prefix(&queue.prefix).from_revision(revision.next()).with_previous())?;
     Ok((candidates, watcher))
 }
 
-/// A plain key may have got another value since the change that showed it as `queued`.
-fn was_plain(client: &mut Client, queue: &LockQueue, key: &Bytes, queued: &QueueKey) -> Result<bool, Error> {
-    let now = client.get(key.clone())?.and_then(|found| queue.queue_key(key, &found));
-    let same = now.filter(|now| now.candidate.joined == queued.candidate.joined);
-    same.map_or(Ok(false), |now| queue.is_plain(client, &now))
+/// Whether the key that a past change shows as `queued` is a plain key.
+///
+/// [`LockQueue::is_plain_key`] can judge only a key's present version, and a plain key may have been overwritten since the
+/// change. So this function reads the present version first. If the key has been deleted since, it counts as a candidate,
+/// and the later change that deletes it removes that candidate.
+fn was_plain_key(client: &mut Client, queue: &LockQueue, key: &Bytes, queued: &QueueKey) -> Result<bool, Error> {
+    match client.get(key.clone())?.and_then(|found| queue.parse_key(key, &found)) {
+        Some(present) if present.candidate.joined == queued.candidate.joined => queue.is_plain_key(client, &present),
+        _ => Ok(false),
+    }
 }
 
 impl Leadership {
@@ -82,19 +93,19 @@ impl Leadership {
         self.0.condition()
     }
 
-    /// The lease tells how long this program leads at least, and waits for the loss of the lead.
+    /// The lease of the lead. It tells how long this program leads at least, and can wait for the loss of the lead.
     pub fn lease(&self) -> &HeldLease {
         self.0.lease()
     }
 
-    /// Lets the next candidate lead. After an error, it leads when the lease expires.
+    /// Lets the next candidate lead. After an error, that candidate leads as soon as the lease expires.
     pub fn resign(self) -> Result<(), Error> {
         self.0.unlock()
     }
 }
 
 impl Observer {
-    /// The leader as of the last change that this observer has reported. `None`: the election has no candidate.
+    /// The leader as of the last change that this observer has reported. Returns `None` if the election has no candidate.
     pub fn leader(&self) -> Option<&Candidate> {
         self.candidates.values().next()
     }
@@ -102,14 +113,15 @@ impl Observer {
     /// Waits until [`Observer::leader`] changes, for `wait` at most. Returns whether it has changed. An observer that lags
     /// by more than the history skips to the current leader.
     pub fn wait_changed(&mut self, wait: Duration) -> Result<bool, Error> {
-        let (until, before) = (Instant::now() + wait.min(TIMEOUT_MAX), self.leader().cloned());
+        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let before = self.leader().cloned();
         while self.leader() == before.as_ref() {
-            if !self.unchecked.is_empty() {
+            if !self.pending_changes.is_empty() {
                 self.apply_changes()?;
                 continue;
             }
             match self.watcher.next_within(until.saturating_duration_since(Instant::now())) {
-                Ok(Some(changes)) => self.unchecked = changes,
+                Ok(Some(changes)) => self.pending_changes = changes,
                 Ok(None) => return Ok(false),
                 Err(error) if error.is(ErrorCode::RevisionCompacted) => {
                     (self.candidates, self.watcher) = read_and_watch(&mut self.client, &self.queue)?;
@@ -120,19 +132,19 @@ impl Observer {
         Ok(true)
     }
 
-    /// Applies all unchecked changes, or none of them.
+    /// Applies all pending changes to `candidates`. The reads come first, so after an error no change has been applied.
     fn apply_changes(&mut self) -> Result<(), Error> {
         let mut joined = Vec::new();
-        for Change { key, current, .. } in &self.unchecked {
-            if let Some(queued) = current.as_ref().and_then(|found| self.queue.queue_key(key, found))
-                && !was_plain(&mut self.client, &self.queue, key, &queued)?
+        for Change { key, current, .. } in &self.pending_changes {
+            if let Some(queued) = current.as_ref().and_then(|found| self.queue.parse_key(key, found))
+                && !was_plain_key(&mut self.client, &self.queue, key, &queued)?
             {
-                joined.push((queued.candidate.place(), queued.candidate));
+                joined.push((queued.candidate.queue_order(), queued.candidate));
             }
         }
-        for Change { key, previous, .. } in self.unchecked.drain(..) {
-            if let Some(queued) = previous.and_then(|found| self.queue.queue_key(&key, &found)) {
-                self.candidates.remove(&queued.candidate.place());
+        for Change { key, previous, .. } in self.pending_changes.drain(..) {
+            if let Some(queued) = previous.and_then(|found| self.queue.parse_key(&key, &found)) {
+                self.candidates.remove(&queued.candidate.queue_order());
             }
         }
         self.candidates.extend(joined);

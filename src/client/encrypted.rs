@@ -8,9 +8,9 @@ use std::time::Duration;
 use raftkv_api::{Reply, Request};
 use raftkv_tls::{Certificates, TlsSession, Trust};
 
-use super::call::TIMEOUT_MAX;
 use super::connection::Encryption;
 use super::race::Race;
+use super::settings::TIMEOUT_MAX;
 use super::{Channel, Client, ClientSettings, Deadline, Dialer};
 
 impl Client {
@@ -21,19 +21,23 @@ impl Client {
         certificates: impl Into<Option<Certificates>>,
     ) -> Client {
         match certificates.into() {
-            Some(certificates) => Client::over(TlsDialer(certificates), addresses, settings),
+            Some(certificates) => Client::over(TlsDialer { certificates }, addresses, settings),
             None => Client::new(addresses, settings),
         }
     }
 }
 
 #[derive(Debug)]
-struct TlsDialer(Certificates);
+struct TlsDialer {
+    certificates: Certificates,
+}
 
 impl Dialer for TlsDialer {
-    /// In TLS 1.3, only the first answer shows that the node has accepted the client's certificate.
+    /// Sends a greeting too. In TLS 1.3, the client's handshake ends before the node checks the client's certificate. Only
+    /// the first answer shows that the node has accepted it.
     fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
-        Ok(self.greet(address, &Request::Status, TIMEOUT_MAX, deadline)?.0)
+        let (channel, _) = self.greet(address, &Request::Status, TIMEOUT_MAX, deadline)?;
+        Ok(channel)
     }
 
     fn greet(
@@ -44,19 +48,24 @@ impl Dialer for TlsDialer {
         deadline: Deadline<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
         let race = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, deadline);
-        let dial = || -> io::Result<Box<dyn Encryption>> {
-            let trust = self.0.reloaded_trust();
-            Ok(Box::new(DialedSession { session: trust.dial_address(address)?, certificates: self.0.clone(), trust }))
+        let new_session = || -> io::Result<Box<dyn Encryption>> {
+            let trust = self.certificates.reloaded_trust();
+            Ok(Box::new(DialedSession {
+                session: trust.dial_address(address)?,
+                certificates: self.certificates.clone(),
+                trust,
+            }))
         };
-        race.encrypted(&dial).greet()
+        race.encrypted(&new_session).greet()
     }
 }
 
+/// The TLS session of one connection.
 #[derive(Debug)]
 struct DialedSession {
     session: TlsSession,
     certificates: Certificates,
-    /// The files before the handshake.
+    /// The content of the certificate files that the handshake has used. A reload of changed files makes a new `Arc`.
     trust: Arc<Trust>,
 }
 
@@ -69,11 +78,11 @@ impl Encryption for DialedSession {
         self.session.write(stream, &[IoSlice::new(bytes)])
     }
 
-    fn holds_input(&self) -> bool {
+    fn has_buffered_input(&self) -> bool {
         self.session.holds_input()
     }
 
-    fn is_current(&self) -> bool {
+    fn has_current_certificates(&self) -> bool {
         Arc::ptr_eq(&self.trust, &self.certificates.reloaded_trust())
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use raftkv_api as api;
-use raftkv_api::Applied;
+use raftkv_api::{Applied, Outcome};
 
 use super::login::is_login_refusal;
 
@@ -19,7 +19,7 @@ pub enum Error {
     #[error("no server can be reached: {}", list(tried))]
     Unreachable { tried: Vec<Tried> },
     /// A write was sent, but its outcome is unknown. It may have been applied, or may still be applied later. The
-    /// client sends it no more.
+    /// client does not send it again.
     #[error(
         "the outcome of the write is unknown, {address}: {why}; it may have been applied: read the key before \
          writing it again"
@@ -37,7 +37,7 @@ pub enum Error {
     BadAnswer { address: String, why: String },
 }
 
-/// An address, and why it could not serve.
+/// An address that the client has tried, and the reason why the attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tried {
     pub address: String,
@@ -52,7 +52,7 @@ fn list(tried: &[Tried]) -> String {
 }
 
 /// The system's message without the error number.
-pub(super) fn why(error: &io::Error) -> String {
+pub(super) fn io_reason(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
         Some((sentence, _)) => sentence.to_lowercase(),
@@ -61,9 +61,24 @@ pub(super) fn why(error: &io::Error) -> String {
 }
 
 impl Error {
-    /// The error after all these addresses have failed. If any node refused, the error has the code of this refusal. It
-    /// tells the caller that a node is alive, and that another attempt may help.
-    pub(super) fn nobody_serves(mut failures: Vec<(String, Error)>) -> Error {
+    pub(super) fn unreachable_at(address: &str, error: &io::Error) -> Error {
+        Error::unusable_node(address, io_reason(error))
+    }
+
+    /// The client can't use the node at `address`, for the reason `why`.
+    pub(super) fn unusable_node(address: &str, why: String) -> Error {
+        Error::Unreachable { tried: vec![Tried { address: address.to_string(), why }] }
+    }
+
+    /// The node at `address` has answered with the outcome of another kind of request.
+    pub(super) fn mismatched_answer(address: &str, outcome: &Outcome) -> Error {
+        let why = format!("its answer belongs to another kind of request: {outcome:?}");
+        Error::BadAnswer { address: address.to_string(), why }
+    }
+
+    /// Joins the errors of all tried addresses into one error. If any node has refused the client, the result has the
+    /// code of the first refusal. The caller then knows that a node is alive, and that another attempt may help.
+    pub(super) fn from_failures(mut failures: Vec<(String, Error)>) -> Error {
         if failures.len() == 1 && matches!(failures[0].1, Error::Refused(_)) {
             return failures.remove(0).1;
         }
@@ -80,6 +95,15 @@ impl Error {
         }
     }
 
+    /// Whether the cause may go away, so that a later attempt at the same node may succeed.
+    pub(super) fn is_temporary(&self) -> bool {
+        match self {
+            Error::Refused(refusal) => refusal.code.worth_a_retry(),
+            Error::Unreachable { .. } | Error::Timeout { .. } => true,
+            Error::OutcomeUnknown { .. } | Error::Interrupted | Error::BadAnswer { .. } => false,
+        }
+    }
+
     /// Whether the request was refused with this code.
     pub fn is(&self, code: api::ErrorCode) -> bool {
         matches!(self, Error::Refused(refusal) if refusal.code == code)
@@ -91,7 +115,7 @@ impl Error {
         matches!(self, Error::Refused(refusal) if is_login_refusal(refusal.code))
     }
 
-    /// Whether the client lacks a login, a right or a certificate. The node itself is reachable and intact.
+    /// Whether the client lacks a login, a right or a certificate. The node itself is reachable and healthy.
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         self.is_login_refusal() || self.is(api::ErrorCode::PermissionDenied) || self.is(api::ErrorCode::TlsRequired)
@@ -143,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_names_the_address_gets_a_reason_that_does_not() {
+    fn the_reason_omits_the_address_and_the_message_names_it() {
         let unreachable =
             Error::Unreachable { tried: vec![Tried { address: "c:1".into(), why: "connection refused".into() }] };
         assert_eq!(unreachable.why(), "connection refused");

@@ -1,163 +1,189 @@
 //! Reads the committed log of a cluster page by page, for a continuous backup.
 //!
-//! The reader stays with one node, and prefers a follower. It moves to another node if its node fails, becomes the leader, lacks
-//! the entries, or belongs to another cluster.
+//! The reader stays with one node, its source, and prefers a follower (`sources.rs`). It moves to another node if its source
+//! fails, becomes the leader, has dropped the wanted entries, or belongs to another cluster.
 
 use std::time::{Duration, Instant};
 
-use raftkv_api::{ErrorCode, IfNotLeading, LogPage, LogPoll, Outcome, Request};
+use raftkv_api::{IfNotLeading, LogPage, LogPoll, Outcome, Request};
 use raftkv_base::{ClusterId, NodeId};
 
-use super::call::another_answer;
-use super::image::may_pass;
 use super::retry::Failure;
+use super::sources::SourceRound;
 use super::{Channel, Client, Deadline, Error};
 
-/// The wait for the present node. After this time, the other nodes get their turn before they drop the entries.
-const NODE_WAIT: Duration = Duration::from_secs(2);
-/// The least time with a leader before the reader looks for a follower again.
-const LEADER_STAY: Duration = Duration::from_secs(10);
-/// How long the reader tries the nodes that fail, if all others lack the entries.
-const GONE_WAIT: Duration = Duration::from_secs(3);
+/// How long the reader waits for its source. The time is short, because the other nodes drop old entries meanwhile, and the
+/// reader must reach one of them before that.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// If the source leads, the reader stays with it for this time before it looks for a follower again.
+const TIME_AT_LEADER_MIN: Duration = Duration::from_secs(10);
+/// If all reachable nodes have dropped the wanted entries, an unreachable node may still have them. The reader tries the
+/// unreachable nodes for this long before it reports the gap.
+const GAP_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 /// A reader of the log, with a connection of its own.
 #[derive(Debug)]
 pub struct LogFollower {
     client: Client,
     source: Option<LogSource>,
-    /// The address that the reader has left last. It comes last in the next search.
-    left: Option<String>,
+    /// The address of the previous source. The next search asks it last.
+    previous_address: Option<String>,
 }
 
-/// The node that gives the pages.
+/// The node that sends the pages.
 #[derive(Debug)]
 struct LogSource {
     address: String,
     node: NodeId,
     channel: Box<dyn Channel>,
-    since: Instant,
+    connected_at: Instant,
     has_peers: bool,
 }
 
-/// The search for a node, which may take several rounds.
+/// The search for a new source. It may take several rounds through all nodes.
 struct SourceSearch<'a> {
-    /// These addresses come last.
-    poor: &'a [String],
-    /// It is short at first, so that a frozen node delays no other. It doubles with each round, so that a slow login succeeds.
-    greeting_wait: Duration,
-    /// The time of the first unwanted page.
-    gone_since: Option<Instant>,
+    request: &'a Request,
+    cluster: Option<ClusterId>,
+    /// Each round asks these addresses last.
+    last_resort: &'a [String],
+    /// The time limit for each greeting of the next round. It is short at first, so that a frozen node hardly delays the
+    /// search. It doubles with each round, so that a slow login succeeds in the end.
+    greeting_timeout: Duration,
+    /// When a round first ended with only unusable pages and failed nodes.
+    gap_seen_at: Option<Instant>,
 }
 
 impl LogFollower {
     pub fn new(client: Client) -> LogFollower {
-        LogFollower { client, source: None, left: None }
+        LogFollower { client, source: None, previous_address: None }
     }
 
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
     }
 
-    /// The address of the node that has given the last page.
+    /// The address of the node that has sent the last page.
     pub fn address(&self) -> Option<&str> {
         self.source.as_ref().map(|source| source.address.as_str())
     }
 
-    /// Returns the next page of the log of `cluster`. Returns a page that is gone, or a page of another cluster, only if no node
-    /// gives a better one. Without `cluster`, any page will do.
+    /// Returns the next page of the log of `cluster`. If `cluster` is `None`, any page will do.
+    ///
+    /// If no node has the wanted entries, the returned page says that they are gone, or belongs to another cluster. The
+    /// caller must check for both.
     pub fn poll(&mut self, cluster: Option<ClusterId>, poll: LogPoll) -> Result<LogPage, Error> {
         let request = Request::Log(Box::new(poll));
-        let is_wanted = |page: &LogPage| cluster.is_none_or(|cluster| page.cluster == cluster && !page.is_gone);
-        if let Some(mut source) = self.source.take() {
-            let settings = self.client.settings().clone();
-            let wanted_here = !source.should_leave(&self.client);
-            let deadline = settings.deadline().at_most(NODE_WAIT);
-            let page = wanted_here.then(|| source.ask(&mut self.client, &request, deadline));
-            if let Some(page) = page.and_then(Result::ok).filter(is_wanted) {
-                self.source = Some(source);
-                return Ok(page);
-            }
-            self.left = Some(source.address);
+        if let Some(page) = self.poll_current_source(cluster, &request) {
+            return Ok(page);
         }
-        let mut search = SourceSearch { poor: self.left.as_slice(), greeting_wait: NODE_WAIT, gone_since: None };
-        let (source, page) = self
-            .client
-            .with_retries(|client, deadline| client.find_log_source(&request, &is_wanted, &mut search, deadline))?;
+        let mut search = SourceSearch {
+            request: &request,
+            cluster,
+            last_resort: self.previous_address.as_slice(),
+            greeting_timeout: SOURCE_TIMEOUT,
+            gap_seen_at: None,
+        };
+        let (source, page) = self.client.with_retries(|client, deadline| search.run_round(client, deadline))?;
         self.source = Some(source);
         Ok(page)
     }
+
+    /// Returns a usable page from the current source. Otherwise leaves the source, and returns `None`.
+    fn poll_current_source(&mut self, cluster: Option<ClusterId>, request: &Request) -> Option<LogPage> {
+        let mut source = self.source.take()?;
+        let settings = self.client.settings().clone();
+        if !source.should_leave_leader(&self.client)
+            && let Ok(page) = source.read_page(&mut self.client, request, settings.deadline().at_most(SOURCE_TIMEOUT))
+            && is_usable(&page, cluster)
+        {
+            self.source = Some(source);
+            return Some(page);
+        }
+        self.previous_address = Some(source.address);
+        None
+    }
+}
+
+/// Whether `page` continues the log of `cluster`.
+fn is_usable(page: &LogPage, cluster: Option<ClusterId>) -> bool {
+    cluster.is_none_or(|cluster| page.cluster == cluster && !page.is_gone)
 }
 
 impl LogSource {
-    fn should_leave(&self, client: &Client) -> bool {
-        let leads = client.leader().is_some_and(|leader| leader.id == self.node);
-        leads && self.has_peers && self.since.elapsed() >= LEADER_STAY
+    fn connect(client: &Client, address: &str, deadline: Deadline<'_>) -> Result<LogSource, Error> {
+        let (channel, status) = client.greet_for_status(address, deadline)?;
+        Ok(LogSource {
+            address: address.to_string(),
+            node: status.id,
+            channel,
+            connected_at: Instant::now(),
+            has_peers: !status.peers.is_empty(),
+        })
     }
 
-    fn ask(&mut self, client: &mut Client, request: &Request, deadline: Deadline<'_>) -> Result<LogPage, Error> {
+    fn should_leave_leader(&self, client: &Client) -> bool {
+        let leads = client.leader().is_some_and(|leader| leader.id == self.node);
+        leads && self.has_peers && self.connected_at.elapsed() >= TIME_AT_LEADER_MIN
+    }
+
+    fn read_page(&mut self, client: &mut Client, request: &Request, deadline: Deadline<'_>) -> Result<LogPage, Error> {
         let answer = client.ask_within_rate(self.channel.as_mut(), request, IfNotLeading::Read, deadline);
         if let Ok(reply) = &answer {
             client.addresses.on_leader(reply.leader.as_ref());
         }
-        match client.outcome_in(&self.address, answer, deadline)? {
+        match client.outcome_from_source(&self.address, answer, deadline)? {
             Outcome::Log(page) => Ok(*page),
-            other => Err(another_answer(&self.address, &other)),
+            other => Err(Error::mismatched_answer(&self.address, &other)),
         }
     }
 }
 
-impl Client {
-    /// Asks each node once, until one gives a wanted page.
-    fn find_log_source(
-        &mut self,
-        request: &Request,
-        is_wanted: &dyn Fn(&LogPage) -> bool,
-        SourceSearch { poor, greeting_wait, gone_since }: &mut SourceSearch<'_>,
-        deadline: Deadline<'_>,
-    ) -> Result<(LogSource, LogPage), Failure> {
-        let wait = *greeting_wait;
-        *greeting_wait = self.settings().timeout.min(2 * wait);
-        // The status of any node names the others and the leader.
-        self.connected(deadline.at_most(wait))?;
-        let gone_wait = GONE_WAIT.min(self.settings().timeout / 4);
-        let (mut failures, mut unwanted, mut lacking) = (Vec::new(), None, 0);
-        while let Some(address) = self.next_giver(poor, &failures) {
-            match self.first_page_at(&address, request, wait, deadline.half()) {
-                Ok((source, page)) if is_wanted(&page) => return Ok((source, page)),
-                Ok(answer) => {
-                    unwanted.get_or_insert(answer);
-                    lacking += 1;
-                    let tried = super::Tried { address: address.clone(), why: "it lacks the entries".to_string() };
-                    failures.push((address, Error::Unreachable { tried: vec![tried] }));
+impl SourceSearch<'_> {
+    /// Asks each node once, until a node sends a usable page. Returns that node with its page.
+    fn run_round(&mut self, client: &mut Client, deadline: Deadline<'_>) -> Result<(LogSource, LogPage), Failure> {
+        let greeting_timeout = self.greeting_timeout;
+        self.greeting_timeout = client.settings().timeout.min(2 * greeting_timeout);
+        // Connect to any node first, because its greeting names the other nodes and the leader.
+        client.ensure_connected(deadline.at_most(greeting_timeout))?;
+        let mut round = SourceRound::new(self.last_resort);
+        let mut first_unusable = None;
+        let mut unusable_count = 0;
+        while let Some(address) = round.next_address(client) {
+            let error = match self.first_page_at(client, &address, greeting_timeout, deadline.half()) {
+                Ok((source, page)) if is_usable(&page, self.cluster) => return Ok((source, page)),
+                Ok(unusable) => {
+                    first_unusable.get_or_insert(unusable);
+                    unusable_count += 1;
+                    Error::unusable_node(&address, "it lacks the entries".to_string())
                 }
-                Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
-                Err(error) if error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) => {
-                    return Err(Failure::Final(error));
-                }
-                Err(error) => failures.push((address, error)),
-            }
+                Err(error) => error,
+            };
+            round.on_failure(address, error)?;
         }
-        if let Some(answer) = unwanted
-            && (lacking == failures.len() || gone_since.get_or_insert_with(Instant::now).elapsed() >= gone_wait)
-        {
-            return Ok(answer);
+        let have_all_answered = unusable_count == round.failure_count();
+        match first_unusable {
+            // The unusable page tells the caller about the gap.
+            Some(unusable) if have_all_answered || self.has_waited_for_failed_nodes(client) => Ok(unusable),
+            _ => Err(round.into_failure()),
         }
-        let may_pass = failures.iter().any(|(_, error)| may_pass(error));
-        let error = Error::nobody_serves(failures);
-        Err(if may_pass { Failure::Again(error) } else { Failure::Final(error) })
     }
 
     fn first_page_at(
-        &mut self,
+        &self,
+        client: &mut Client,
         address: &str,
-        request: &Request,
-        greeting_wait: Duration,
+        greeting_timeout: Duration,
         deadline: Deadline<'_>,
     ) -> Result<(LogSource, LogPage), Error> {
-        let (channel, status) = self.only(address).greeted_with_status(address, deadline.at_most(greeting_wait))?;
-        let (address, has_peers) = (address.to_string(), !status.peers.is_empty());
-        let mut source = LogSource { address, node: status.id, channel, since: Instant::now(), has_peers };
-        let page = source.ask(self, request, deadline)?;
+        let mut source = LogSource::connect(client, address, deadline.at_most(greeting_timeout))?;
+        let page = source.read_page(client, self.request, deadline)?;
         Ok((source, page))
+    }
+
+    /// Whether [`GAP_REPORT_DELAY`] has passed since the first call. A short timeout of the client shortens the delay, so
+    /// that the search reports the gap before its deadline.
+    fn has_waited_for_failed_nodes(&mut self, client: &Client) -> bool {
+        let delay = GAP_REPORT_DELAY.min(client.settings().timeout / 4);
+        self.gap_seen_at.get_or_insert_with(Instant::now).elapsed() >= delay
     }
 }

@@ -1,12 +1,14 @@
 //! A lease with a thread that keeps it alive. The thread has a connection of its own.
 //!
-//! The cluster begins the time to live after the request was sent, and its clock may run faster than the holder's. So the
-//! holder counts from the sending, and subtracts the drift. Its clock counts suspended time.
+//! The holder must never count on the lease for longer than the cluster keeps it. The cluster starts the time to live (TTL)
+//! at some moment after the holder has sent the request, and the cluster's clock may run faster. So the holder counts
+//! from the moment of sending, and subtracts the allowed drift. The holder's clock also counts the time in which its
+//! machine is suspended.
 //!
 //! | lease | event | next state |
 //! |---|---|---|
-//! | held | a keep-alive is acknowledged before the deadline | held, with a later deadline |
-//! | held | the deadline passes, the cluster has ended the lease, or the required key is gone | lost |
+//! | held | a keep-alive is acknowledged before the expiry | held, with a later expiry |
+//! | held | the expiry passes, the cluster has revoked the lease, or the required key is gone | lost |
 //! | lost | any | lost; the thread sends no further keep-alive |
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,52 +25,56 @@ use super::retry::Failure;
 use super::{Client, ClientSettings, Error};
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
-/// A keep-alive waits for this fraction of the time to live. Time then remains for two other nodes.
+/// One keep-alive may take the TTL divided by this number. If its node hangs, time remains to try two other nodes.
 const ATTEMPTS_PER_TTL: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// An election can delay the answer to a grant until the lease is nearly over.
-const GRANTS_MAX: usize = 3;
-/// A condition variable does not count suspended time, so each wait reads the clock this often.
-const WAIT_SLICE: Duration = Duration::from_secs(1);
+/// An election can delay the answer to a grant until the lease has nearly expired. The client then asks for a new lease.
+const GRANT_ATTEMPTS_MAX: usize = 3;
+/// The timeout of a condition variable stands still while the machine is suspended. So each wait reads the clock this often.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A lease that stays alive while this value exists and the cluster answers. A drop ends the lease, like
-/// [`HeldLease::end`]. It blocks for the shorter of the time to live and the client's timeout at most.
+/// A lease that stays alive while this value exists and the cluster answers. A drop revokes the lease, like
+/// [`HeldLease::end`]. The drop blocks for at most the time to live or the client's timeout, whichever is shorter.
 #[derive(Debug)]
 #[must_use = "a drop ends the lease"]
 pub struct HeldLease {
     id: LeaseId,
     ttl: Duration,
-    deadline: Arc<LeaseDeadline>,
-    /// Ends the thread's current call.
+    validity: Arc<LeaseValidity>,
+    /// Interrupts the current call of the keep-alive thread.
     interrupt: Arc<AtomicBool>,
-    /// Ends the lease. `None`: it has done so.
+    /// The client that revokes the lease. It is `None` after the revocation.
     client: Option<Client>,
 }
 
+/// How long the lease is certainly valid. The holder shares this state with the keep-alive thread.
 #[derive(Debug, Default)]
-struct LeaseDeadline {
-    /// The lease certainly lasts until then. Read the clock under this lock, or a lost lease could come back.
+struct LeaseValidity {
+    /// The lease certainly lasts until this moment.
+    ///
+    /// Read the clock only while holding this lock. Otherwise, the keep-alive thread could extend the lease with an old
+    /// reading after the holder has seen it expire. A lost lease would then come back.
     until: Mutex<Moment>,
+    /// Wakes the waiting threads if the lease is lost before `until`.
     lost: Condvar,
-    /// The lease was lost before its deadline.
+    /// Whether the lease was lost before `until`, because it was revoked or its required key was deleted.
     is_broken: AtomicBool,
+    /// The lease counts as lost if this key is deleted. A lock sets it to its own key.
     required_key: OnceLock<Bytes>,
 }
 
 impl Client {
-    /// Begins a lease, and keeps it alive in a thread.
+    /// Grants a lease, and keeps it alive in a thread.
     pub fn hold_lease(&mut self, ttl: Duration) -> Result<HeldLease, Error> {
         let (id, until) = self.grant_in_time(ttl)?;
-        let deadline = Arc::new(LeaseDeadline { until: Mutex::new(until), ..LeaseDeadline::default() });
+        let validity = Arc::new(LeaseValidity { until: Mutex::new(until), ..LeaseValidity::default() });
         let interrupt = Arc::<AtomicBool>::default();
-        let sibling = |time: Duration, interrupt| {
-            let timeout = time.min(self.settings().timeout);
-            self.sibling(ClientSettings { timeout, interrupt, read_by: ReadBy::Leader, ..self.settings().clone() })
-        };
         // A repeated keep-alive does no harm, so it needs no session.
-        let keeper = sibling(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone())).without_session();
-        let lease = HeldLease { id, ttl, deadline: deadline.clone(), interrupt, client: Some(sibling(ttl, None)) };
-        match std::thread::Builder::new().name("raftkv-lease".into()).spawn(move || keep(keeper, id, ttl, &deadline)) {
+        let keeper = self.sibling_for_lease(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone())).without_session();
+        let revoker = self.sibling_for_lease(ttl, None);
+        let lease = HeldLease { id, ttl, validity: validity.clone(), interrupt, client: Some(revoker) };
+        let thread = std::thread::Builder::new().name("raftkv-lease".into());
+        match thread.spawn(move || keep_alive(keeper, id, ttl, &validity)) {
             Ok(_) => Ok(lease),
             Err(error) => Err(Error::Refused(api::Error::new(
                 ErrorCode::Busy,
@@ -77,18 +83,24 @@ impl Client {
         }
     }
 
+    fn sibling_for_lease(&self, timeout: Duration, interrupt: Option<Arc<AtomicBool>>) -> Client {
+        let timeout = timeout.min(self.settings().timeout);
+        self.sibling(ClientSettings { timeout, interrupt, read_by: ReadBy::Leader, ..self.settings().clone() })
+    }
+
+    /// Grants a lease that has at least half of its TTL left when the answer arrives. Returns its id and its expiry.
     fn grant_in_time(&mut self, ttl: Duration) -> Result<(LeaseId, Moment), Error> {
-        for _ in 0..GRANTS_MAX {
-            let (id, until) = with_deadline(ttl, || self.grant_lease(ttl))?;
+        for _ in 0..GRANT_ATTEMPTS_MAX {
+            let (id, until) = with_expiry(ttl, || self.grant_lease(ttl))?;
             if until.since(raftkv_clock::now()) >= ttl / 2 {
                 return Ok((id, until));
             }
         }
-        Err(too_short(ttl))
+        Err(ttl_too_short(ttl))
     }
 }
 
-pub(super) fn too_short(ttl: Duration) -> Error {
+pub(super) fn ttl_too_short(ttl: Duration) -> Error {
     let message =
         format!("the cluster answers too slowly for a lease of {}; use a longer time to live", time_text(ttl));
     Error::Refused(api::Error::new(ErrorCode::LeaseExpired, message))
@@ -98,8 +110,8 @@ fn without_drift(ttl: Duration) -> Duration {
     ttl / 100 * (100 - LEASE_DRIFT_PERCENT)
 }
 
-/// Runs a grant or a keep-alive, and adds the deadline that its answer proves.
-fn with_deadline<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Result<(T, Moment), Error> {
+/// Runs a grant or a keep-alive. Returns the answer, and the moment until which the lease is now certainly valid.
+fn with_expiry<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Result<(T, Moment), Error> {
     let sent = raftkv_clock::now();
     let answer = call()?;
     #[cfg(feature = "mutants")]
@@ -107,23 +119,27 @@ fn with_deadline<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> R
     Ok((answer, sent + without_drift(ttl)))
 }
 
-/// The thread of a lease.
-fn keep(mut client: Client, id: LeaseId, ttl: Duration, deadline: &LeaseDeadline) {
-    let due_with_left = without_drift(ttl) - ttl / KEEP_ALIVES_PER_TTL;
-    while !deadline.wait_lost(deadline.time_left().saturating_sub(due_with_left).max(RETRY_PAUSE)) {
-        match with_deadline(ttl, || client.keep_lease(id)) {
+/// The keep-alive thread. It runs until the lease is lost.
+fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseValidity) {
+    let time_left_at_keep_alive = without_drift(ttl) - ttl / KEEP_ALIVES_PER_TTL;
+    loop {
+        let pause = validity.time_left().saturating_sub(time_left_at_keep_alive).max(RETRY_PAUSE);
+        if validity.wait_lost(pause) {
+            return;
+        }
+        match with_expiry(ttl, || client.keep_lease(id)) {
             Ok((_, until)) => {
-                deadline.extend(until);
-                // The next keep-alive checks again.
-                let _ = deadline.check_key(&mut client);
+                validity.extend(until);
+                // If this read fails, the thread checks the key again after the next keep-alive.
+                let _ = validity.check_key(&mut client);
             }
-            Err(error) if error.is(ErrorCode::LeaseExpired) => deadline.lose(),
-            Err(_) => client.leave(),
+            Err(error) if error.is(ErrorCode::LeaseExpired) => validity.lose(),
+            Err(_) => client.leave_node(),
         }
     }
 }
 
-impl LeaseDeadline {
+impl LeaseValidity {
     fn until(&self) -> MutexGuard<'_, Moment> {
         self.until.lock().expect("no holder of this lock panics")
     }
@@ -132,6 +148,7 @@ impl LeaseDeadline {
         self.until().since(raftkv_clock::now())
     }
 
+    /// Moves the expiry to `later`, unless the lease is lost already.
     fn extend(&self, later: Moment) {
         let mut until = self.until();
         if raftkv_clock::now() < *until {
@@ -139,6 +156,7 @@ impl LeaseDeadline {
         }
     }
 
+    /// Reads the required key, and marks the lease as lost if the key is gone.
     fn check_key(&self, client: &mut Client) -> Result<(), Error> {
         if let Some(key) = self.required_key.get()
             && client.get(key.clone())?.is_none()
@@ -150,19 +168,26 @@ impl LeaseDeadline {
 
     fn lose(&self) {
         let mut until = self.until();
-        self.is_broken.fetch_or(raftkv_clock::now() < *until, Ordering::Relaxed);
+        if raftkv_clock::now() < *until {
+            self.is_broken.store(true, Ordering::Relaxed);
+        }
         *until = Moment::ZERO;
         self.lost.notify_all();
     }
 
+    /// Waits until the lease is lost, for `wait` at most. Returns whether it is lost.
     fn wait_lost(&self, wait: Duration) -> bool {
-        let (end, mut until) = (raftkv_clock::now() + wait, self.until());
+        let end_of_wait = raftkv_clock::now() + wait;
+        let mut until = self.until();
         loop {
             let now = raftkv_clock::now();
-            if now >= end.min(*until) {
-                return now >= *until;
+            if now >= *until {
+                return true;
             }
-            let slice = end.min(*until).since(now).min(WAIT_SLICE);
+            if now >= end_of_wait {
+                return false;
+            }
+            let slice = end_of_wait.min(*until).since(now).min(CLOCK_CHECK_INTERVAL);
             until = self.lost.wait_timeout(until, slice).expect("no holder of this lock panics").0;
         }
     }
@@ -173,72 +198,82 @@ impl HeldLease {
         self.id
     }
 
-    /// The lease does not expire within this time, even if no node answers any more. Zero: the lease is lost for good.
+    /// The lease does not expire within this time, even if no node answers any more. Zero means that the lease is lost for good.
     pub fn time_left(&self) -> Duration {
-        self.deadline.time_left()
+        self.validity.time_left()
     }
 
     /// Waits until the lease is lost, for `wait` at most. Returns whether it is lost.
     pub fn wait_lost(&self, wait: Duration) -> bool {
-        self.deadline.wait_lost(wait)
+        self.validity.wait_lost(wait)
     }
 
-    /// Ends the lease, and deletes its keys. After an error, the lease expires by itself.
+    /// Revokes the lease, and deletes its keys. After an error, the lease expires by itself.
     pub fn end(mut self) -> Result<(), Error> {
-        self.end_once()
+        self.revoke()
     }
 
-    /// Whether somebody has ended the lease or deleted its required key, while it had time left. The last check counts.
+    /// Whether the lease was revoked, or its required key was deleted, while the lease had time left. This method asks no
+    /// node. It reports the result of the last keep-alive or the last check of the key.
     #[doc(hidden)]
     pub fn is_broken(&self) -> bool {
-        self.deadline.is_broken.load(Ordering::Relaxed)
+        self.validity.is_broken.load(Ordering::Relaxed)
     }
 
-    /// Waits for a keep-alive if little time is left. Returns whether the lease is still held.
-    pub(super) fn await_fresh(&self) -> bool {
+    /// Waits until the lease has at least half of its TTL left. Returns whether the lease is still held.
+    pub(super) fn await_renewal(&self) -> bool {
         while self.time_left() < self.ttl / 2 && !self.wait_lost(RETRY_PAUSE) {}
         !self.time_left().is_zero()
     }
 
-    /// The lease counts as lost after somebody has deleted `key`.
+    /// Makes the lease count as lost as soon as `key` is found deleted.
     pub(super) fn require_key(&self, key: Bytes) {
-        self.deadline.required_key.get_or_init(|| key);
+        self.validity.required_key.get_or_init(|| key);
     }
 
     /// Reads the required key now, and not only after the next keep-alive.
     pub(super) fn check_key(&mut self) -> Result<(), Error> {
-        let client = self.client.as_mut().filter(|_| !self.deadline.time_left().is_zero());
-        client.map_or(Ok(()), |client| self.deadline.check_key(client))
+        match &mut self.client {
+            Some(client) if !self.validity.time_left().is_zero() => self.validity.check_key(client),
+            _ => Ok(()),
+        }
     }
 
-    fn end_once(&mut self) -> Result<(), Error> {
-        self.deadline.lose();
+    /// Stops the keep-alive thread, and revokes the lease. A second call does nothing.
+    fn revoke(&mut self) -> Result<(), Error> {
+        self.validity.lose();
         self.interrupt.store(true, Ordering::Relaxed);
-        self.client.take().map_or(Ok(()), |mut client| end_without_session(&mut client, self.id))
+        match self.client.take() {
+            Some(mut client) => revoke_without_session(&mut client, self.id),
+            None => Ok(()),
+        }
     }
 }
 
-/// A repeated end does no harm. A session for each unlock would cost a durable write, and displace the sessions of others.
-fn end_without_session(client: &mut Client, id: LeaseId) -> Result<(), Error> {
+/// Revoking a lease twice does no harm, so this function retries after an unknown outcome without a session. A session for
+/// each unlock would cost a durable write, and would evict the sessions of other clients.
+fn revoke_without_session(client: &mut Client, id: LeaseId) -> Result<(), Error> {
     let request = Request::Lease(LeaseCommand::End(id));
-    // This node may hang, so half of the time remains for the others.
-    let ended = client.with_retries(|client, deadline| match client.attempt(&request, deadline.half()) {
+    // The connected node may hang, so each attempt leaves half of the time for the other nodes.
+    let revoked = client.with_retries(|client, deadline| match client.attempt(&request, deadline.half()) {
         Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
-            client.leave();
-            Err(Failure::Again(error))
+            client.leave_node();
+            Err(Failure::Retry(error))
         }
         other => other,
     });
-    match ended {
-        Err(error) if !error.is(ErrorCode::LeaseExpired) => Err(error),
-        _ => Ok(()),
+    match revoked {
+        Ok(_) => Ok(()),
+        // The lease has expired by itself, or an earlier attempt has revoked it.
+        Err(error) if error.is(ErrorCode::LeaseExpired) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
 impl Drop for HeldLease {
     fn drop(&mut self) {
         // After an error, the lease expires by itself.
-        let _ = self.end_once();
+        let _ = self.revoke();
     }
 }
 
@@ -262,14 +297,14 @@ mod tests {
             Ok(arrived)
         };
         let before = raftkv_clock::now();
-        let (arrived, until) = with_deadline(Duration::from_secs(10), slow_call).unwrap();
+        let (arrived, until) = with_expiry(Duration::from_secs(10), slow_call).unwrap();
         assert!((before..=arrived).contains(&(until - Duration::from_secs(9))));
     }
 
     #[test]
     fn a_late_answer_does_not_bring_a_lost_lease_back() {
-        let deadline = LeaseDeadline { until: Mutex::new(raftkv_clock::now()), ..LeaseDeadline::default() };
-        deadline.extend(raftkv_clock::now() + Duration::from_secs(60));
-        assert!(deadline.wait_lost(Duration::ZERO));
+        let validity = LeaseValidity { until: Mutex::new(raftkv_clock::now()), ..LeaseValidity::default() };
+        validity.extend(raftkv_clock::now() + Duration::from_secs(60));
+        assert!(validity.wait_lost(Duration::ZERO));
     }
 }

@@ -1,170 +1,142 @@
 //! Reads an image of a cluster's data from one node, chunk by chunk.
 //!
-//! Any node can give an image, because the leader tells it how far to apply the log first. The client asks the leader
-//! last, which has the most work. All chunks come from the node that has begun the image. After a broken connection,
-//! the client connects to this node again, and asks for the same chunk.
+//! Any node can send an image, because the leader first tells the node how far to apply the log. `sources.rs` chooses the
+//! node. All chunks come from this node. After a broken connection, the client connects to it again, and asks for the
+//! same chunk.
 //!
-//! While the caller stores a chunk, the node already makes the next one.
+//! The client prefetches one chunk. So the node already encodes the next chunk while the caller stores the current one.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_api::{ErrorCode, IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request, Status};
+#[cfg(doc)]
+use raftkv_api::ErrorCode;
+use raftkv_api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
-use super::call::{another_answer, unreachable_at};
+use super::channel::ask;
 use super::retry::{Failure, RetryPacing, retry};
+use super::sources::SourceRound;
 use super::{Channel, Client, Deadline, Error};
 
-/// Longest wait for the node to hear that an image is released.
-const RELEASE_WAIT: Duration = Duration::from_secs(1);
+/// How long a drop waits for the node to acknowledge the release of the image.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An image of the data at one revision, which a node holds while the cluster goes on.
 ///
 /// Dropping the value releases the image on the node, and waits up to 1 s for that.
 ///
-/// A node forgets an idle image when a new one needs its place, and all images when its memory is scarce. The next
-/// call then fails with [`ErrorCode::NoSnapshot`], and the caller begins another image.
+/// A node holds only a few images. It forgets an idle image when a new image needs its slot, and all images when its
+/// memory is scarce. The next call then fails with [`ErrorCode::NoSnapshot`], and the caller begins another image.
 #[derive(Debug)]
 pub struct Image {
-    /// Knows only the address of the node that gives the image.
+    /// Opens new connections to the node. It knows no other address.
     client: Client,
     address: String,
-    channel: Option<Box<dyn Channel>>,
-    /// The first chunk, without its data.
-    about: ImageChunk,
+    connection: ImageConnection,
+    /// The first chunk without its data. It describes the whole image.
+    header: ImageChunk,
     /// The data of the first chunk, until the caller takes them.
-    first: Option<Bytes>,
-    /// The number of the next chunk.
-    next: u32,
-    /// The channel carries a request for the next chunk.
-    is_asked: bool,
-    /// All chunks have arrived.
-    is_complete: bool,
-    /// The node probably holds the image, and answers.
+    first_data: Option<Bytes>,
+    /// The number of the next chunk to fetch.
+    next_number: u32,
+    has_fetched_all: bool,
+    /// Whether a drop must release the image. It need not after a confirmation, or if the node has failed or has
+    /// forgotten the image.
     needs_release: bool,
+}
+
+/// The connection to the node that holds the image.
+#[derive(Debug, Default)]
+enum ImageConnection {
+    /// The connection has broken. The next fetch opens a new one.
+    #[default]
+    Closed,
+    /// No request is in flight.
+    Idle(Box<dyn Channel>),
+    /// The request for the next chunk is in flight.
+    Prefetching(Box<dyn Channel>),
 }
 
 impl Client {
     /// Begins an image of the keys that start with `prefix`. The image includes every write that was acknowledged
-    /// before this call. The client asks one node after the other until one of them begins.
+    /// before this call. The client asks one node after the other until a node begins the image.
     pub fn image(&mut self, prefix: impl IntoBytes) -> Result<Image, Error> {
         self.image_avoiding(&[], prefix)
     }
 
-    /// Like [`Client::image`], but asks the nodes at the `poor` addresses last, even after the leader.
+    /// Like [`Client::image`], but asks the addresses in `last_resort` last, even after the leader.
     #[doc(hidden)]
-    pub fn image_avoiding(&mut self, poor: &[String], prefix: impl IntoBytes) -> Result<Image, Error> {
+    pub fn image_avoiding(&mut self, last_resort: &[String], prefix: impl IntoBytes) -> Result<Image, Error> {
         let request = Request::Image { prefix: prefix.into_bytes() };
         request.check().map_err(Error::Refused)?;
-        self.with_retries(|client, deadline| client.begin_image(&request, poor, deadline))
+        self.with_retries(|client, deadline| client.begin_image(&request, last_resort, deadline))
     }
 
     /// Like [`Client::image_avoiding`], but the image has the whole state, with the sessions and the history.
     #[doc(hidden)]
-    pub fn whole_image(&mut self, poor: &[String]) -> Result<Image, Error> {
-        self.with_retries(|client, deadline| client.begin_image(&Request::WholeImage, poor, deadline))
+    pub fn whole_image(&mut self, last_resort: &[String]) -> Result<Image, Error> {
+        self.with_retries(|client, deadline| client.begin_image(&Request::WholeImage, last_resort, deadline))
     }
 
-    fn begin_image(&mut self, request: &Request, poor: &[String], deadline: Deadline<'_>) -> Result<Image, Failure> {
-        // The status of any node names the others and the leader.
-        self.connected(deadline)?;
-        let mut failures: Vec<(String, Error)> = Vec::new();
-        while let Some(address) = self.next_giver(poor, &failures) {
+    /// Asks each node once, until a node begins the image.
+    fn begin_image(
+        &mut self,
+        request: &Request,
+        last_resort: &[String],
+        deadline: Deadline<'_>,
+    ) -> Result<Image, Failure> {
+        // Connect to any node first, because its greeting names the other nodes and the leader.
+        self.ensure_connected(deadline)?;
+        let mut round = SourceRound::new(last_resort);
+        while let Some(address) = round.next_address(self) {
             match self.begin_image_at(&address, request, deadline.half()) {
                 Ok(image) => return Ok(image),
-                Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
-                Err(error) if error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) => {
-                    return Err(Failure::Final(error));
-                }
-                Err(error) => failures.push((address, error)),
+                Err(error) => round.on_failure(address, error)?,
             }
-            if Instant::now() >= deadline.until {
+            if deadline.has_passed() {
                 break;
             }
         }
-        let may_pass = failures.iter().any(|(_, error)| may_pass(error));
-        let error = Error::nobody_serves(failures);
-        Err(if may_pass { Failure::Again(error) } else { Failure::Final(error) })
-    }
-
-    /// The next address that has not failed yet. The leader's address comes after the others, and the `poor` ones come
-    /// last.
-    pub(super) fn next_giver(&self, poor: &[String], failures: &[(String, Error)]) -> Option<String> {
-        let has_failed = |address: &String| failures.iter().any(|(failed, _)| failed == address);
-        let leads = |address: &String| self.leader().is_some_and(|leader| *leader.address == **address);
-        let left = self.addresses().iter().filter(|address| !has_failed(address));
-        left.min_by_key(|address| (poor.contains(address), leads(address))).cloned()
+        Err(round.into_failure())
     }
 
     fn begin_image_at(&self, address: &str, request: &Request, deadline: Deadline<'_>) -> Result<Image, Error> {
-        let client = self.only(address);
-        let mut channel = client.greeted(address, deadline)?;
+        let client = self.sibling_at(vec![address.to_string()], self.settings.clone());
+        let (mut channel, _) = client.greet_for_status(address, deadline)?;
         let answer = client.ask_within_rate(channel.as_mut(), request, IfNotLeading::Read, deadline);
-        let mut about = client.chunk_in(address, answer, deadline)?;
-        let first = std::mem::take(&mut about.data);
-        let (next, is_complete) = (about.chunk + 1, about.is_last);
-        let (address, channel, first) = (address.to_string(), Some(channel), Some(first));
-        Ok(Image { client, address, channel, about, first, next, is_asked: false, is_complete, needs_release: true })
+        let mut header = client.chunk_from_source(address, answer, deadline)?;
+        let first_data = std::mem::take(&mut header.data);
+        Ok(Image {
+            client,
+            address: address.to_string(),
+            connection: ImageConnection::Idle(channel),
+            first_data: Some(first_data),
+            next_number: header.chunk + 1,
+            has_fetched_all: header.is_last,
+            needs_release: true,
+            header,
+        })
     }
 
-    /// Connects to a node that has room for this client.
-    fn greeted(&self, address: &str, deadline: Deadline<'_>) -> Result<Box<dyn Channel>, Error> {
-        self.greeted_with_status(address, deadline).map(|(channel, _)| channel)
-    }
-
-    pub(super) fn greeted_with_status(
-        &self,
-        address: &str,
-        deadline: Deadline<'_>,
-    ) -> Result<(Box<dyn Channel>, Box<Status>), Error> {
-        let (channel, greeted) = self.greet(address, &Request::Status, deadline)?;
-        match greeted.result.map_err(Error::Refused)? {
-            Outcome::Status(status) => Ok((channel, status)),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    fn chunk_in(&self, address: &str, answer: io::Result<Reply>, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
-        match self.outcome_in(address, answer, deadline)? {
-            Outcome::ImageChunk(chunk) => Ok(*chunk),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    pub(super) fn outcome_in(
+    fn chunk_from_source(
         &self,
         address: &str,
         answer: io::Result<Reply>,
         deadline: Deadline<'_>,
-    ) -> Result<Outcome, Error> {
-        let address = || address.to_string();
-        match answer {
-            Ok(reply) => reply.result.map_err(Error::Refused),
-            Err(_) if deadline.is_interrupted() => Err(Error::Interrupted),
-            Err(error) => Err(match error.kind() {
-                ErrorKind::InvalidData => Error::BadAnswer { address: address(), why: error.to_string() },
-                ErrorKind::TimedOut => Error::Timeout { address: address(), after: self.settings().timeout },
-                _ => unreachable_at(&address(), &error),
-            }),
+    ) -> Result<ImageChunk, Error> {
+        match self.outcome_from_source(address, answer, deadline)? {
+            Outcome::ImageChunk(chunk) => Ok(*chunk),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
-    }
-}
-
-/// Whether another attempt at the same node may help.
-pub(super) fn may_pass(error: &Error) -> bool {
-    match error {
-        Error::Refused(refusal) => refusal.code.worth_a_retry(),
-        Error::Unreachable { .. } | Error::Timeout { .. } => true,
-        Error::OutcomeUnknown { .. } | Error::Interrupted | Error::BadAnswer { .. } => false,
     }
 }
 
 impl Drop for Image {
     fn drop(&mut self) {
         if self.needs_release {
-            // After a failure, the image stays until the node needs its place.
+            // If the release fails, the node keeps the image until another image needs its slot.
             let _ = self.release();
         }
     }
@@ -173,25 +145,25 @@ impl Drop for Image {
 impl Image {
     /// The last log entry that the image includes.
     pub fn index(&self) -> LogIndex {
-        self.about.index
+        self.header.index
     }
 
     /// The revision of the data in the image.
     pub fn revision(&self) -> Revision {
-        self.about.revision
+        self.header.revision
     }
 
     /// The number of all keys at this revision, whatever the prefix of the image.
     pub fn keys(&self) -> u64 {
-        self.about.keys
+        self.header.keys
     }
 
     /// An estimate of the size of all chunks, to show progress.
     pub fn bytes(&self) -> u64 {
-        self.about.bytes
+        self.header.bytes
     }
 
-    /// The address of the node that gives the image.
+    /// The address of the node that sends the image.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -199,18 +171,18 @@ impl Image {
     /// Returns the next chunk, or `None` after the last one. After a broken connection, the client connects to the same
     /// node again, and goes on there. Each call has the client's [`timeout`](super::ClientSettings::timeout).
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
-        let data = match self.first.take() {
+        let data = match self.first_data.take() {
             Some(first) => first,
-            None if self.is_complete => return Ok(None),
+            None if self.has_fetched_all => return Ok(None),
             None => {
                 let chunk = self.fetch()?;
-                self.next += 1;
-                self.is_complete = chunk.is_last;
+                self.next_number += 1;
+                self.has_fetched_all = chunk.is_last;
                 chunk.data
             }
         };
-        if !self.is_complete {
-            self.ask_ahead();
+        if !self.has_fetched_all {
+            self.prefetch();
         }
         Ok(Some(data))
     }
@@ -222,75 +194,86 @@ impl Image {
     ///
     /// If [`Image::next_chunk`] has not returned all chunks.
     pub fn confirm(mut self) -> Result<(), Error> {
-        assert!(self.is_complete && self.first.is_none(), "an image is confirmed before all its chunks were read");
+        assert!(
+            self.has_fetched_all && self.first_data.is_none(),
+            "an image is confirmed before all its chunks were read"
+        );
+        // The request for the chunk after the last one is the confirmation.
         self.fetch()?;
         self.needs_release = false;
         Ok(())
     }
 
-    /// Also works after an interrupt. Waits for the answer, because closing a socket with unread data resets the
-    /// connection, and the node could lose the request.
+    /// Tells the node to forget the image. It ignores the interrupt flag, because an interrupted caller drops the image too.
     fn release(&mut self) -> io::Result<()> {
-        let deadline = Deadline::until(Instant::now() + RELEASE_WAIT);
-        let mut channel = match self.channel.take() {
-            Some(channel) => channel,
-            None => self.client.greeted(&self.address, deadline).map_err(io::Error::other)?,
+        let deadline = Deadline::until(Instant::now() + RELEASE_TIMEOUT);
+        let mut channel = match std::mem::take(&mut self.connection) {
+            ImageConnection::Idle(channel) | ImageConnection::Prefetching(channel) => channel,
+            ImageConnection::Closed => self.reconnect(deadline).map_err(io::Error::other)?,
         };
-        let request = Request::ImageChunk { image: self.about.image, chunk: ImageChunk::RELEASE };
-        let id = channel.queue(&request, IfNotLeading::Refuse);
+        let request = Request::ImageChunk { image: self.header.image, chunk: ImageChunk::RELEASE };
+        let release_id = channel.queue(&request, IfNotLeading::Refuse);
         channel.flush(deadline)?;
-        while channel.receive(deadline)?.0 != id {}
-        Ok(())
+        // Read all answers, including a prefetched chunk. Closing a socket with unread data resets the connection, and the
+        // node could then lose the release.
+        loop {
+            let (answered_id, _) = channel.receive(deadline)?;
+            if answered_id == release_id {
+                return Ok(());
+            }
+        }
     }
 
-    /// Asks for the next chunk before the caller wants it. If that fails, the next call connects again.
-    fn ask_ahead(&mut self) {
-        let Some(mut channel) = self.channel.take() else { return };
-        let deadline = self.client.settings().deadline();
-        channel.queue(&self.request(), IfNotLeading::Refuse);
-        self.is_asked = channel.flush(deadline).is_ok();
-        self.channel = self.is_asked.then_some(channel);
+    fn reconnect(&self, deadline: Deadline<'_>) -> Result<Box<dyn Channel>, Error> {
+        let (channel, _) = self.client.greet_for_status(&self.address, deadline)?;
+        Ok(channel)
     }
 
-    fn request(&self) -> Request {
-        Request::ImageChunk { image: self.about.image, chunk: self.next }
+    /// Asks for the next chunk before the caller wants it. If the sending fails, the next fetch connects again.
+    fn prefetch(&mut self) {
+        let ImageConnection::Idle(mut channel) = std::mem::take(&mut self.connection) else { return };
+        channel.queue(&self.next_request(), IfNotLeading::Refuse);
+        if channel.flush(self.client.settings().deadline()).is_ok() {
+            self.connection = ImageConnection::Prefetching(channel);
+        }
     }
 
-    /// Asks for the next chunk until the node gives it, or the time is over.
+    fn next_request(&self) -> Request {
+        Request::ImageChunk { image: self.header.image, chunk: self.next_number }
+    }
+
+    /// Asks for the next chunk until the node sends it, or the client's timeout is over.
     fn fetch(&mut self) -> Result<ImageChunk, Error> {
         let settings = self.client.settings().clone();
         let deadline = settings.deadline();
-        let fetched = retry(deadline, RetryPacing::Steady, || {
-            self.attempt(deadline)
-                .map_err(|error| if may_pass(&error) { Failure::Again(error) } else { Failure::Final(error) })
-        });
+        let fetched =
+            retry(deadline, RetryPacing::Steady, || self.fetch_once(deadline).map_err(Failure::retry_if_temporary));
         self.needs_release = matches!(fetched, Ok(_) | Err(Error::Interrupted));
         fetched
     }
 
-    fn attempt(&mut self, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
-        // A connection may be dead without a sign. So the first attempt leaves time for another connection.
-        let deadline = if self.channel.is_some() { deadline.half() } else { deadline };
-        let mut channel = match self.channel.take() {
-            Some(channel) => channel,
-            None => {
-                self.is_asked = false;
-                self.client.greeted(&self.address, deadline)?
+    fn fetch_once(&mut self, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
+        // An old connection may be dead without any sign. So it gets half of the time, and the rest is left for a new one.
+        let deadline = match self.connection {
+            ImageConnection::Closed => deadline,
+            ImageConnection::Idle(_) | ImageConnection::Prefetching(_) => deadline.half(),
+        };
+        let request = self.next_request();
+        let (answer, channel) = match std::mem::take(&mut self.connection) {
+            ImageConnection::Prefetching(mut channel) => (channel.receive(deadline).map(|(_, reply)| reply), channel),
+            ImageConnection::Idle(mut channel) => {
+                (ask(channel.as_mut(), &request, IfNotLeading::Refuse, deadline), channel)
+            }
+            ImageConnection::Closed => {
+                let mut channel = self.reconnect(deadline)?;
+                (ask(channel.as_mut(), &request, IfNotLeading::Refuse, deadline), channel)
             }
         };
-        let asked = match std::mem::take(&mut self.is_asked) {
-            true => Ok(()),
-            false => {
-                channel.queue(&self.request(), IfNotLeading::Refuse);
-                channel.flush(deadline)
-            }
-        };
-        let answer = asked.and_then(|()| channel.receive(deadline)).map(|(_, reply)| reply);
         if answer.is_ok() {
-            self.channel = Some(channel);
+            self.connection = ImageConnection::Idle(channel);
         }
-        let chunk = self.client.chunk_in(&self.address, answer, deadline)?;
-        if (chunk.image, chunk.chunk) != (self.about.image, self.next) {
+        let chunk = self.client.chunk_from_source(&self.address, answer, deadline)?;
+        if chunk.image != self.header.image || chunk.chunk != self.next_number {
             let why = format!("it gave chunk {} of image {}, which nobody has asked for", chunk.chunk, chunk.image);
             return Err(Error::BadAnswer { address: self.address.clone(), why });
         }

@@ -1,4 +1,4 @@
-//! The client's single calls for keys that expire, and for leases.
+//! The client's calls for keys that expire, and for leases. Each call sends one request; `held_lease.rs` keeps a lease alive.
 
 use std::time::Duration;
 
@@ -18,39 +18,40 @@ impl Client {
         Ok(self.transact(Transaction::new().then(Action::put_expiring(key, value, lifetime)))?.revision)
     }
 
-    /// Begins a lease that the caller keeps alive. [`Client::hold_lease`] does that in a thread.
+    /// Grants a lease, which the caller must keep alive with [`Client::keep_lease`]. [`Client::hold_lease`] does that in a
+    /// thread.
     pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId, Error> {
         let request = Request::Lease(LeaseCommand::Grant { ttl });
         match self.call(&request)? {
             Outcome::Lease { result: LeaseResult::Granted(id), .. } => Ok(id),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
-    /// Begins the lease's time to live again, and returns that time.
+    /// Sends a keep-alive, which restarts the lease's time to live (TTL). Returns the TTL.
     pub fn keep_lease(&mut self, id: LeaseId) -> Result<Duration, Error> {
         let request = Request::Lease(LeaseCommand::Keep(id));
         match self.call(&request)? {
             Outcome::Lease { result: LeaseResult::Kept { ttl }, .. } => Ok(ttl),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
-    /// Ends a lease, and waits until its keys are deleted. Returns their number.
+    /// Revokes a lease, and waits until its keys are deleted. Returns the number of these keys.
     pub fn end_lease(&mut self, id: LeaseId) -> Result<u64, Error> {
         let request = Request::Lease(LeaseCommand::End(id));
         match self.call(&request)? {
             Outcome::Lease { result: LeaseResult::Ended { keys }, .. } => Ok(keys),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
-    /// The remaining life of a key. `None`: the key is absent or permanent.
+    /// The time until a key expires. Returns `None` if the key is absent, or never expires.
     pub fn key_time_left(&mut self, key: impl IntoBytes) -> Result<Option<TimeLeft>, Error> {
         self.time_left(&Request::KeyTimeLeft(key.into_bytes()))
     }
 
-    /// The remaining life of a lease. `None`: the lease has ended.
+    /// The time until a lease expires. Returns `None` if the lease has expired or was revoked.
     pub fn lease_time_left(&mut self, id: LeaseId) -> Result<Option<TimeLeft>, Error> {
         self.time_left(&Request::LeaseTimeLeft(id))
     }
@@ -58,7 +59,7 @@ impl Client {
     fn time_left(&mut self, request: &Request) -> Result<Option<TimeLeft>, Error> {
         match self.call(request)? {
             Outcome::TimeLeft { left, .. } => Ok(left),
-            other => Err(self.unexpected(request, &other)),
+            other => Err(self.on_mismatched_answer(request, &other)),
         }
     }
 }

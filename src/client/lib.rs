@@ -2,7 +2,7 @@
 //! start threads, to ask several nodes at once. Each [`HeldLease`] and each [`Lock`] has a thread for its keep-alives.
 //!
 //! A [`Client`] needs the address of one node, and learns the others from it. Each new connection begins with a
-//! greeting, which asks the node for its status. The answer shows that the node is alive and has room for this client.
+//! greeting, which asks the node for its status. The answer shows that the node is alive and accepts this client.
 //! It also names the node's peers and its leader.
 //!
 //! A client with [`Credentials`] logs in before each greeting: see [`Client::with_credentials`].
@@ -27,18 +27,31 @@
 //! | the connection broke later, or no answer came | goes to another node | the same, in a session |
 //!
 //! In the last case, the write may have been applied. The client numbers its writes in a session, so the cluster
-//! recognizes the second attempt. [`Error::OutcomeUnknown`] remains for a write without an answer at the end of its time,
-//! for an expired session, and for clusters with older members.
+//! recognizes the second attempt. The caller still gets [`Error::OutcomeUnknown`] if no attempt is answered before the
+//! deadline, if the session has expired, or if the cluster has members that are too old for sessions.
 //!
 //! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
-//! It tries all IP addresses of one host name at the same time (`race`).
+//! It tries all IP addresses of one host name at the same time.
 //!
 //! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections.
+
+// | files | job |
+// |---|---|
+// | `client`, `settings`, `error`, `deadline` | the client's state, and the types of every call |
+// | `call`, `retry`, `session`, `tracing` | the path of a request, with its retries; begin at `call` |
+// | `connecting`, `addresses`, `login`, `one_cluster`, `rate` | the choice of a node, and the greeting |
+// | `channel`, `connection`, `encrypted`, `race`, `pipeline`, `loopback` | sockets, TLS and frames |
+// | `keys`, `pages`, `transactions`, `leases`, `batch`, `script_writer` | the calls for data |
+// | `watcher`, `watch_set`, `held_lease`, `lock`, `election` | objects with a connection of their own |
+// | `cluster_status`, `operating`, `snapshot` | the calls for operators |
+// | `image`, `following`, `sources` | the readers for backups |
+// | `limits`, `released_names` | the constants and aliases that released versions have exported |
 
 mod addresses;
 mod batch;
 mod call;
 mod channel;
+mod client;
 mod cluster_status;
 mod connecting;
 mod connection;
@@ -50,6 +63,7 @@ mod error;
 mod following;
 mod held_lease;
 mod image;
+mod keys;
 mod leases;
 #[doc(hidden)]
 pub mod limits;
@@ -67,14 +81,16 @@ mod released_names;
 mod retry;
 mod script_writer;
 mod session;
+mod settings;
 mod snapshot;
+mod sources;
 mod tracing;
 mod transactions;
 mod watch_set;
 mod watcher;
 
-pub use call::{Client, ClientSettings};
 pub use channel::{Channel, Dialer};
+pub use client::Client;
 pub use cluster_status::{ClusterStatus, Leading, Seen};
 pub use connection::Connection;
 pub use deadline::Deadline;
@@ -94,6 +110,7 @@ pub use raftkv_api::Credentials;
 pub use released_names::*;
 #[doc(hidden)]
 pub use script_writer::ScriptWriter;
+pub use settings::ClientSettings;
 pub use snapshot::TakenSnapshot;
 pub use transactions::ScanPages;
 pub use watch_set::{WatchEvent, WatchId, WatchSet};

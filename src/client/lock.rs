@@ -1,13 +1,14 @@
-//! Locks. The cluster knows only their keys and leases; this file has the protocol.
+//! Distributed locks. The cluster knows no locks, only keys and leases. This file builds a fair lock from them:
 //!
-//! 1. Each candidate puts the key `lock/NAME/LEASE` under its own lease.
-//! 2. The key with the least create revision holds the lock. So the candidates take their turns in order.
-//! 3. Each other candidate watches the key just before its own, and then reads the queue again.
+//! 1. Each candidate puts the key `lock/NAME/LEASE` under its own lease. These keys form the lock's queue.
+//! 2. The candidate whose key has the lowest create revision holds the lock. So candidates get the lock in arrival order.
+//! 3. Each other candidate watches the key just before its own. When that key changes, it reads the queue again.
 //!
-//! A plain key may have such a name too, for example after an import. It belongs to no lease, and is no candidate.
+//! A *plain key* has the name of a candidate's key, but does not belong to that lease. An import can create such a key. It
+//! would block the lock for ever, so the candidates skip it.
 //!
-//! The fencing number is the revision of the read that found the candidate first. The key's create revision would not do:
-//! a restored backup can bring back a key that is older than the numbers of later holders.
+//! The fencing number is the revision of the read in which the candidate finds itself first in the queue. The key's create
+//! revision would not do: a restore can bring back a key whose create revision is below the numbers of later holders.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +17,13 @@ use raftkv_api as api;
 use raftkv_api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
 use raftkv_base::{LeaseId, Revision};
 
-use super::call::TIMEOUT_MAX;
-use super::held_lease::too_short;
+use super::held_lease::ttl_too_short;
+use super::settings::TIMEOUT_MAX;
 use super::{Client, Error, HeldLease};
 use crate::limits::LOCK_NAME_BYTES_MAX;
 
-/// A candidate that loses its lease joins the queue again. It gives up after this many early losses in a row.
+/// A candidate that loses its lease joins the queue again. A loss within two TTLs is early, and suggests that the TTL is too
+/// short for this cluster. The candidate gives up after this many early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;
 
 /// A lock that this program has acquired. A drop releases it, like [`Lock::unlock`].
@@ -48,13 +50,13 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// The order of the queue.
-    pub(super) fn place(&self) -> (Revision, LeaseId) {
+    /// The sort key of the queue. The candidate with the lowest value comes first.
+    pub(super) fn queue_order(&self) -> (Revision, LeaseId) {
         (self.joined, self.lease)
     }
 }
 
-/// A key whose name is that of a candidate. It may be a plain key.
+/// A key that has the name of a candidate's key. It may still be a plain key: see [`LockQueue::is_plain_key`].
 #[derive(Debug)]
 pub(super) struct QueueKey {
     pub(super) candidate: Candidate,
@@ -69,10 +71,12 @@ pub struct LockQueue {
     pub(super) prefix: Bytes,
 }
 
-enum WaitEnd {
+/// How a candidate's wait in the queue has ended.
+enum WaitOutcome {
     Acquired(Box<Lock>),
-    TimeOver,
-    PlaceLost,
+    TimedOut,
+    /// The candidate has lost its lease or its key, and must join the queue again.
+    LeaseLost,
 }
 
 impl Client {
@@ -106,9 +110,12 @@ impl LockQueue {
         [&self.prefix, lease.to_string().as_bytes()].concat().into()
     }
 
-    /// `None` for other keys, for example those of the lock `a/b` in the queue of the lock `a`.
-    pub(super) fn queue_key(&self, key: &[u8], found: &Found) -> Option<QueueKey> {
-        let lease = LeaseId(str::from_utf8(key.strip_prefix(&self.prefix[..])?).ok()?.parse().ok()?);
+    /// Parses a key of the form `PREFIX/LEASE`. Returns `None` for any other key. For example, the keys of the lock `a/b`
+    /// also begin with the prefix of the lock `a`.
+    pub(super) fn parse_key(&self, key: &[u8], found: &Found) -> Option<QueueKey> {
+        let suffix = str::from_utf8(key.strip_prefix(&self.prefix[..])?).ok()?;
+        let lease = LeaseId(suffix.parse().ok()?);
+        // The comparison excludes other spellings of the number, such as `007`.
         (self.key(lease) == key).then(|| QueueKey {
             candidate: Candidate { lease, joined: found.create_revision, value: found.value.clone().into() },
             mod_revision: found.mod_revision,
@@ -116,41 +123,51 @@ impl LockQueue {
         })
     }
 
-    /// Whether the key is certainly no candidate. The history has no leases, so a key that has changed since counts as one.
-    pub(super) fn is_plain(&self, client: &mut Client, queued: &QueueKey) -> Result<bool, Error> {
-        let (lease, key) = (queued.candidate.lease, self.key(queued.candidate.lease));
-        if client.key_time_left(key.clone())?.is_some_and(|left| left.lease == Some(lease)) {
+    /// Whether `queued` is certainly a plain key, which the candidates may skip.
+    ///
+    /// The history does not record leases, so this function can only inspect the key's present state. If the key has
+    /// changed since it was read, the function can't tell, and treats the key as a candidate's key.
+    pub(super) fn is_plain_key(&self, client: &mut Client, queued: &QueueKey) -> Result<bool, Error> {
+        let lease = queued.candidate.lease;
+        let key = self.key(lease);
+        let belongs_to_lease = client.key_time_left(key.clone())?.is_some_and(|left| left.lease == Some(lease));
+        if belongs_to_lease {
             return Ok(false);
         }
-        // A put may have taken a holder's key from its lease. That holder runs on as long as the lease.
-        if queued.version > 1 && client.lease_time_left(lease)?.is_some() {
+        // A put by another client may have detached a holder's key from its lease. That holder does not notice, and keeps
+        // working as long as its lease exists. Skipping its key would give the lock to a second holder.
+        let was_overwritten = queued.version > 1;
+        if was_overwritten && client.lease_time_left(lease)?.is_some() {
             return Ok(false);
         }
-        Ok(client.get(key)?.is_some_and(|found| found.mod_revision == queued.mod_revision))
+        let is_unchanged = client.get(key)?.is_some_and(|found| found.mod_revision == queued.mod_revision);
+        Ok(is_unchanged)
     }
 
+    /// The candidate of the first key in `keys` that is not a plain key.
     fn first_candidate<'a>(
         &self,
         client: &mut Client,
         keys: impl Iterator<Item = &'a QueueKey>,
     ) -> Result<Option<&'a Candidate>, Error> {
         for queued in keys {
-            if !self.is_plain(client, queued)? {
+            if !self.is_plain_key(client, queued)? {
                 return Ok(Some(&queued.candidate));
             }
         }
         Ok(None)
     }
 
-    /// The current revision and its keys, in the order of the queue.
+    /// Reads the queue. Returns the revision of the read, and the keys in the queue's order.
     pub(super) fn read(&self, client: &mut Client) -> Result<(Revision, Vec<QueueKey>), Error> {
-        let (mut revision, mut keys) = (Revision::ZERO, Vec::new());
+        let mut revision = Revision::ZERO;
+        let mut keys = Vec::new();
         for page in client.scan(Scan::pairs(KeyRange::prefix(&self.prefix)), None) {
-            let (at, page) = page?;
-            revision = at;
-            keys.extend(page.pairs.iter().filter_map(|(key, found)| self.queue_key(key, found)));
+            let (page_revision, page) = page?;
+            revision = page_revision;
+            keys.extend(page.pairs.iter().filter_map(|(key, found)| self.parse_key(key, found)));
         }
-        keys.sort_by_key(|queued| queued.candidate.place());
+        keys.sort_by_key(|queued| queued.candidate.queue_order());
         Ok((revision, keys))
     }
 
@@ -162,7 +179,8 @@ impl LockQueue {
         }
     }
 
-    /// Passes the holder to `on_held` before each wait.
+    /// Joins the queue with `value`, and waits for the lock. Returns `None` if the time `wait` passes first. Each time that it
+    /// finds the lock taken, it passes the current holder to `on_held`.
     #[doc(hidden)]
     pub fn acquire_within(
         &self,
@@ -172,61 +190,80 @@ impl LockQueue {
         wait: Duration,
         on_held: &mut dyn FnMut(&Candidate),
     ) -> Result<Option<Lock>, Error> {
-        let (until, mut early_losses) = (Instant::now() + wait.min(TIMEOUT_MAX), 0);
+        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let mut early_losses = 0;
         while early_losses < EARLY_LOSSES_MAX {
-            let (lease, began) = (client.hold_lease(ttl)?, Instant::now());
-            let end = match client.put_expiring(self.key(lease.id()), value.clone(), Lifetime::Lease(lease.id())) {
-                Ok(_) => self.await_turn(client, lease, until, on_held)?,
-                Err(error) if error.is(ErrorCode::LeaseExpired) => WaitEnd::PlaceLost,
+            let lease = client.hold_lease(ttl)?;
+            let granted_at = Instant::now();
+            let outcome = match client.put_expiring(self.key(lease.id()), value.clone(), Lifetime::Lease(lease.id())) {
+                Ok(_) => self.wait_in_queue(client, lease, until, on_held)?,
+                Err(error) if error.is(ErrorCode::LeaseExpired) => WaitOutcome::LeaseLost,
                 Err(error) => return Err(error),
             };
-            match end {
-                WaitEnd::Acquired(lock) => return Ok(Some(*lock)),
-                WaitEnd::TimeOver => return Ok(None),
-                WaitEnd::PlaceLost => early_losses = if began.elapsed() < 2 * ttl { early_losses + 1 } else { 0 },
+            match outcome {
+                WaitOutcome::Acquired(lock) => return Ok(Some(*lock)),
+                WaitOutcome::TimedOut => return Ok(None),
+                WaitOutcome::LeaseLost if granted_at.elapsed() < 2 * ttl => early_losses += 1,
+                WaitOutcome::LeaseLost => early_losses = 0,
             }
         }
-        Err(too_short(ttl))
+        Err(ttl_too_short(ttl))
     }
 
-    fn await_turn(
+    /// Waits until no candidate is ahead of the key of `lease`, or until the time `until`.
+    fn wait_in_queue(
         &self,
         client: &mut Client,
         lease: HeldLease,
         until: Instant,
         on_held: &mut dyn FnMut(&Candidate),
-    ) -> Result<WaitEnd, Error> {
+    ) -> Result<WaitOutcome, Error> {
         let key = self.key(lease.id());
         lease.require_key(key.clone());
         loop {
             let (revision, keys) = self.read(client)?;
-            let Some(place) = keys.iter().position(|queued| queued.candidate.lease == lease.id()) else {
-                return Ok(WaitEnd::PlaceLost);
+            let Some(position) = keys.iter().position(|queued| queued.candidate.lease == lease.id()) else {
+                return Ok(WaitOutcome::LeaseLost);
             };
-            let holder = self.first_candidate(client, keys[..place].iter())?;
-            if !lease.await_fresh() {
-                return Ok(WaitEnd::PlaceLost);
+            let ahead = &keys[..position];
+            let holder = self.first_candidate(client, ahead.iter())?;
+            // The reads may have taken long. A lock whose lease is about to expire would be of no use to the caller.
+            if !lease.await_renewal() {
+                return Ok(WaitOutcome::LeaseLost);
             }
             let Some(holder) = holder else {
-                let joined = keys[place].candidate.joined;
+                let joined = keys[position].candidate.joined;
                 #[cfg(feature = "mutants")]
                 let revision = mutant_fence_by_joining(revision, joined);
                 let Revision(fencing) = revision;
                 let condition = Condition::new(key, Expected::Created(Comparison::Equal, joined));
-                return Ok(WaitEnd::Acquired(Box::new(Lock { lease, condition, fencing })));
+                return Ok(WaitOutcome::Acquired(Box::new(Lock { lease, condition, fencing })));
             };
             on_held(holder);
             if Instant::now() >= until {
-                return Ok(WaitEnd::TimeOver);
+                return Ok(WaitOutcome::TimedOut);
             }
-            let between = keys[..place].iter().rev().take_while(|queued| queued.candidate.place() > holder.place());
-            let predecessor = self.first_candidate(client, between)?.unwrap_or(holder);
-            let predecessor = Watch::key(self.key(predecessor.lease)).from_revision(revision.next());
-            match await_change(client, predecessor, &lease, until) {
-                Err(error) if !error.is(ErrorCode::RevisionCompacted) => return Err(error),
-                _ => {}
+            let predecessor = self.predecessor(client, ahead, holder)?;
+            let watch = Watch::key(self.key(predecessor.lease)).from_revision(revision.next());
+            // If the history no longer has the watch's revision, the next read of the queue shows the missed changes.
+            if let Err(error) = await_change(client, watch, &lease, until)
+                && !error.is(ErrorCode::RevisionCompacted)
+            {
+                return Err(error);
             }
         }
+    }
+
+    /// The last candidate among the keys `ahead`. `holder` is the first candidate among them.
+    fn predecessor<'a>(
+        &self,
+        client: &mut Client,
+        ahead: &'a [QueueKey],
+        holder: &'a Candidate,
+    ) -> Result<&'a Candidate, Error> {
+        let back_to_holder =
+            ahead.iter().rev().take_while(|queued| queued.candidate.queue_order() > holder.queue_order());
+        Ok(self.first_candidate(client, back_to_holder)?.unwrap_or(holder))
     }
 }
 
@@ -242,8 +279,8 @@ fn await_change(client: &Client, watch: Watch, lease: &HeldLease, until: Instant
 }
 
 impl Lock {
-    /// A number above those of all earlier holders, also after a restore. Send it with each write to another system. That
-    /// system must refuse a number below the highest that it has seen.
+    /// The fencing number, which is higher than the numbers of all earlier holders, also after a restore. Send it with each
+    /// write to another system. That system must refuse a number below the highest that it has seen.
     pub fn fencing(&self) -> u64 {
         self.fencing
     }
@@ -268,10 +305,12 @@ impl Lock {
         self.lease.end()
     }
 
-    /// Asks the cluster whether somebody has broken the lock before its lease could expire.
+    /// Whether another client has broken the lock before its lease could expire, by deleting its key or revoking its lease.
+    /// Reads the key from the cluster.
     #[doc(hidden)]
     pub fn check_broken(&mut self) -> Result<bool, Error> {
-        self.lease.check_key().map(|()| self.lease.is_broken())
+        self.lease.check_key()?;
+        Ok(self.lease.is_broken())
     }
 }
 

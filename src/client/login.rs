@@ -1,39 +1,43 @@
-//! Logs in on each new connection of a client with credentials.
+//! Opens each new connection: logs in if the client has credentials, and then sends the first request, the greeting.
 //!
 //! | answer to the login | the client |
 //! |---|---|
 //! | success | sends its greeting |
 //! | `login_failed` | ends the call, and tries no other node |
-//! | `bad_frame`: the node has no users | goes to each other node once |
+//! | `bad_frame`: the node is too old to have users | goes to each other node once |
 //! | any other refusal | goes to another node, and tries again later |
 //!
-//! No request goes out on a connection whose login has not succeeded, because the request would miss the user's home.
+//! The client sends no request for keys before the login has succeeded. The node puts the user's key prefix (its home)
+//! before each key, so a request without the login would read or write other keys.
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use raftkv_api as api;
-use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request, Status};
 
-use super::call::{another_answer, unreachable_at};
-use super::rate::ask;
-use super::session::OwnSession;
+use super::channel::ask;
+use super::session::SessionState;
 use super::{Channel, Client, Deadline, Error};
 
 /// A node confirms a login with its leader, and may hash the password. So a login gets this many times the dial timeout.
 const LOGIN_TIME_FACTOR: u32 = 3;
-/// Calls fail at once for this long after a failed login. Otherwise a loop of calls would use up the user's guesses.
-const FAILURE_KEPT: Duration = Duration::from_secs(1);
+/// After a failed login, calls fail for this long without asking a node. The nodes limit the failed logins of each user,
+/// and a program that calls in a loop would quickly reach that limit.
+const FAILURE_CACHE_TIME: Duration = Duration::from_secs(1);
 
+/// The client's credentials.
 #[derive(Clone, Debug)]
-pub(super) struct OwnLogin {
+pub(super) struct Login {
+    /// The [`Request::Login`] that each new connection sends.
     request: Request,
+    /// The time and the error of the last failed login.
     failure: Option<(Instant, Error)>,
 }
 
-impl OwnLogin {
+impl Login {
     pub(super) fn recent_failure(&self) -> Option<Error> {
-        self.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_KEPT).map(|(_, error)| error.clone())
+        self.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_CACHE_TIME).map(|(_, error)| error.clone())
     }
 
     pub(super) fn on_failure(&mut self, error: &Error) {
@@ -41,7 +45,7 @@ impl OwnLogin {
     }
 }
 
-/// Whether the cluster does not know who this client is. Every node would say the same.
+/// Whether `code` says that the client's credentials are wrong or missing. Every other node would refuse them too.
 pub(super) fn is_login_refusal(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::LoginFailed | ErrorCode::LoginRequired)
 }
@@ -57,17 +61,30 @@ impl Client {
 
     /// Like [`Client::with_credentials`], for a client in use. Earlier watchers, images, leases and locks keep their user.
     pub fn set_credentials(&mut self, credentials: Credentials) {
-        self.login = Some(OwnLogin { request: Request::Login(Box::new(credentials)), failure: None });
-        self.link = None;
-        // A session belongs to its user.
-        if let OwnSession::Open { .. } = self.session {
-            self.session = OwnSession::Closed;
+        self.login = Some(Login { request: Request::Login(Box::new(credentials)), failure: None });
+        self.node = None;
+        // A session belongs to the user who opened it, so the new user can't continue it.
+        if let SessionState::Open { .. } = self.session {
+            self.session = SessionState::Closed;
+        }
+    }
+
+    /// Connects to `address`, logs in, and asks the node for its status.
+    pub(super) fn greet_for_status(
+        &self,
+        address: &str,
+        deadline: Deadline<'_>,
+    ) -> Result<(Box<dyn Channel>, Box<Status>), Error> {
+        let (channel, answer) = self.greet(address, &Request::Status, deadline)?;
+        match answer.result.map_err(Error::Refused)? {
+            Outcome::Status(status) => Ok((channel, status)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
     /// Connects to `address`, logs in, sends a first request and waits for its answer. A refused login is an error.
     ///
-    /// Repeats the request on this connection while the user has passed its rate.
+    /// Repeats the request on this connection while the answer is `rate_limited`.
     pub(super) fn greet(
         &self,
         address: &str,
@@ -77,8 +94,8 @@ impl Client {
         let (mut channel, answer) = self.greet_once(address, request, deadline)?;
         let ask_again =
             || ask(channel.as_mut(), request, IfNotLeading::Forward, deadline.at_most(self.settings.dial_timeout));
-        let answer = self.outwait_rate(answer, deadline, ask_again);
-        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, deadline))?))
+        let answer = self.retry_while_rate_limited(answer, deadline, ask_again);
+        Ok((channel, answer.map_err(|error| greeting_error(address, &error, deadline))?))
     }
 
     fn greet_once(
@@ -88,44 +105,47 @@ impl Client {
         deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
         let step_timeout = self.settings.dial_timeout;
-        let Some(login) = &self.login else { return self.open(address, request, step_timeout, deadline) };
+        let Some(login) = &self.login else { return self.dial_and_ask(address, request, step_timeout, deadline) };
         login.request.check().map_err(Error::Refused)?;
-        let (mut channel, answer) = self.open(address, &login.request, step_timeout * LOGIN_TIME_FACTOR, deadline)?;
+        let (mut channel, answer) =
+            self.dial_and_ask(address, &login.request, step_timeout * LOGIN_TIME_FACTOR, deadline)?;
         match answer.result {
             Ok(Outcome::LoggedIn(_)) => {}
-            Ok(other) => return Err(another_answer(address, &other)),
-            Err(refusal) if refusal.code == ErrorCode::BadFrame => return Err(has_no_users(address)),
+            Ok(other) => return Err(Error::mismatched_answer(address, &other)),
+            Err(refusal) if refusal.code == ErrorCode::BadFrame => return Err(too_old_for_logins(address)),
             Err(refusal) => return Err(Error::Refused(refusal)),
         }
         let deadline = deadline.at_most(step_timeout);
         let answer = ask(channel.as_mut(), request, IfNotLeading::Forward, deadline);
-        Ok((channel, answer.map_err(|error| failed_greeting(address, &error, deadline))?))
+        Ok((channel, answer.map_err(|error| greeting_error(address, &error, deadline))?))
     }
 
-    /// Sends a request that names no key, and that the node answers by itself and at once.
+    /// Sends a request about the node itself, such as [`Request::Status`], on a new connection. The request must name no
+    /// key, and the node must answer it at once.
     ///
-    /// An older node can't check a login. Neither can a node that has no leader and doesn't know the user. Both answer anonymous clients.
+    /// Two kinds of nodes can't check a login: an older node, and a leaderless node that does not know the user. An
+    /// operator still needs their status, so the client asks them again without a login.
     pub(super) fn ask_about_node(
         &self,
         address: &str,
         request: &Request,
         deadline: Deadline<'_>,
     ) -> Result<Outcome, Error> {
-        let (_, answer) = match self.greet(address, request, deadline) {
-            Err(error) if error.is(ErrorCode::NoLeader) || error.is(ErrorCode::BadFrame) => {
-                let (channel, answer) = self.open(address, request, self.settings.dial_timeout, deadline)?;
-                // The credentials may be right.
-                if answer.result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::LoginRequired) {
-                    return Err(error);
-                }
-                (channel, answer)
-            }
-            greeted => greeted?,
+        let login_error = match self.greet(address, request, deadline) {
+            Ok((_, answer)) => return answer.result.map_err(Error::Refused),
+            Err(error) if error.is(ErrorCode::NoLeader) || error.is(ErrorCode::BadFrame) => error,
+            Err(error) => return Err(error),
         };
-        answer.result.map_err(Error::Refused)
+        let (_, answer) = self.dial_and_ask(address, request, self.settings.dial_timeout, deadline)?;
+        match answer.result {
+            // `login_required` would blame the credentials, which may be right. The first error names the real cause.
+            Err(refusal) if refusal.code == ErrorCode::LoginRequired => Err(login_error),
+            result => result.map_err(Error::Refused),
+        }
     }
 
-    fn open(
+    /// Connects to `address`, sends `request` as the first request, and waits for its answer.
+    fn dial_and_ask(
         &self,
         address: &str,
         request: &Request,
@@ -133,19 +153,19 @@ impl Client {
         deadline: Deadline<'_>,
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
         let opened = self.dialer.greet(address, request, step_timeout, deadline);
-        opened.map_err(|error| failed_greeting(address, &error, deadline))
+        opened.map_err(|error| greeting_error(address, &error, deadline))
     }
 }
 
-fn failed_greeting(address: &str, error: &io::Error, deadline: Deadline<'_>) -> Error {
+fn greeting_error(address: &str, error: &io::Error, deadline: Deadline<'_>) -> Error {
     match error.kind() {
         _ if deadline.is_interrupted() => Error::Interrupted,
         io::ErrorKind::InvalidData => Error::BadAnswer { address: address.to_string(), why: error.to_string() },
-        _ => unreachable_at(address, error),
+        _ => Error::unreachable_at(address, error),
     }
 }
 
-fn has_no_users(address: &str) -> Error {
+fn too_old_for_logins(address: &str) -> Error {
     let message =
         format!("{address} runs an older version of raftkv, which has no users; update it, or connect without a login");
     Error::Refused(api::Error::new(ErrorCode::BadFrame, message))

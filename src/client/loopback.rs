@@ -6,15 +6,14 @@ use std::net::IpAddr;
 /// resolves no names.
 pub fn is_local_host(host: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    host.parse().map_or_else(
-        |_| {
-            let name = host.trim_end_matches('.').to_ascii_lowercase();
-            name == "localhost" || name.ends_with(".localhost")
-        },
-        is_local,
-    )
+    if let Ok(ip) = host.parse() {
+        return is_local(ip);
+    }
+    let name = host.trim_end_matches('.').to_ascii_lowercase();
+    name == "localhost" || name.ends_with(".localhost")
 }
 
+/// Whether `ip` is a loopback address, also in the form of an IPv4 address that is mapped to IPv6.
 pub fn is_local(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }

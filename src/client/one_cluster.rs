@@ -1,12 +1,16 @@
-//! Makes sure that the caller's addresses lead to one cluster. Otherwise, the order of the addresses would decide which data the
-//! caller sees.
+//! Checks that all of the caller's addresses lead to one cluster. With two clusters behind them, the order of the addresses
+//! would decide which data the caller reads and writes.
 //!
-//! A node names its peers in its greeting, which mostly explains all addresses. The client asks only the remaining ones, and only
-//! once for each cluster. So a client outlives a restore, after which a new cluster has the old addresses.
+//! The check usually needs no request, because the status in a node's greeting names its peers. The client asks only
+//! those of the caller's addresses that belong neither to this node nor to its peers.
 //!
-//! Some nodes give way to a node of another cluster, so that they stop no client: see [`gives_way`].
+//! The client repeats the check when it meets another cluster, and does not insist on the first cluster. So a client
+//! keeps working after a restore, which starts a new cluster at the old addresses.
+//!
+//! A stray node, such as a new node without data, must not block all clients. The check ignores such nodes: see
+//! [`is_stray`].
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api as api;
 use raftkv_api::{ErrorCode, Outcome, PeerStatus, Request, Status};
@@ -15,14 +19,18 @@ use raftkv_base::{Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
-use super::{Client, Deadline, Error, Tried};
+use super::{Client, Deadline, Error};
 
-/// How long the client waits for an address that its node does not know. The machine may be gone.
-const OTHERS_AWAITED: Duration = Duration::from_millis(300);
+/// How long the client waits for the status of an address outside the cluster. The time is short, because the address
+/// may belong to a machine that no longer exists.
+const OUTSIDER_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Client {
-    /// Checks the greeting of the node at `address` against the other addresses of the caller, except those that have just
-    /// `failed`. After [`Failure::Elsewhere`], the client may use another address. After any other failure, it must use none.
+    /// Compares the `status` of the node at `address` with the nodes at the caller's other addresses. Skips the addresses
+    /// that have just `failed`.
+    ///
+    /// [`Failure::TryOtherNode`] means that this node is a stray node. Any other failure means that the addresses lead to
+    /// two clusters, and the client must use neither.
     pub(super) fn check_cluster(
         &mut self,
         address: &str,
@@ -33,17 +41,15 @@ impl Client {
         if self.checked_cluster.as_ref() == Some(&status.cluster) || !holds(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
-        let answers = self.ask_unexplained(address, status, failed, deadline);
-        let competes = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
-        let Some((other_address, other)) = answers.into_iter().find(competes) else {
+        let outsiders = self.ask_outsiders(address, status, failed, deadline);
+        let is_second_cluster = |other: &Status| other.cluster != status.cluster && !is_stray(other, status);
+        let Some((other_address, other)) = outsiders.into_iter().find(|(_, other)| is_second_cluster(other)) else {
             self.checked_cluster = formed_cluster(status);
             return Ok(());
         };
-        if gives_way(status, &other) {
+        if is_stray(status, &other) {
             let why = format!("it is no node of cluster {} at {other_address}", other.cluster);
-            return Err(Failure::Elsewhere(Error::Unreachable {
-                tried: vec![Tried { address: address.to_string(), why }],
-            }));
+            return Err(Failure::TryOtherNode(Error::unusable_node(address, why)));
         }
         let message = format!(
             "the addresses lead to two clusters: {address} is a node of {}, and {other_address} of {}; nothing was done; name \
@@ -51,51 +57,60 @@ impl Client {
             status.cluster, other.cluster
         );
         let error = Error::Refused(api::Error::new(ErrorCode::BadArguments, message));
-        // A node that has just started may still find out that it is the wrong cluster.
-        let may_withdraw = |node: &Status| node.peers.is_empty() && node.role == Role::Follower;
-        Err(if may_withdraw(status) || may_withdraw(&other) { Failure::Again(error) } else { Failure::Final(error) })
+        // A single node that has just started may soon find out that it has formed the wrong cluster. It then becomes a
+        // stray node, and a retry succeeds.
+        let may_become_stray = |node: &Status| node.peers.is_empty() && node.role == Role::Follower;
+        if may_become_stray(status) || may_become_stray(&other) {
+            return Err(Failure::Retry(error));
+        }
+        Err(Failure::Final(error))
     }
 
-    fn ask_unexplained(
+    /// Asks those of the caller's addresses that are outside the cluster of the node at `address`, in parallel. Returns each
+    /// address that answers, with its status.
+    fn ask_outsiders(
         &self,
         address: &str,
         status: &Status,
         failed: &[String],
         deadline: Deadline<'_>,
     ) -> Vec<(String, Status)> {
-        let deadline = Deadline { until: deadline.half().until.min(Instant::now() + OTHERS_AWAITED), ..deadline };
+        let deadline = deadline.half().at_most(OUTSIDER_TIMEOUT);
         let ask = |other: &String| match self.ask_about_node(other, &Request::Status, deadline) {
             Ok(Outcome::Status(answer)) => Some((other.clone(), *answer)),
             _ => None,
         };
-        let is_unexplained = |other: &&String| !failed.contains(other) && !is_explained(other, address, status);
-        let others = self.addresses.given().iter().filter(is_unexplained);
+        let is_outsider = |other: &&String| !failed.contains(other) && !is_node_or_peer(other, address, status);
+        let outsiders = self.addresses.given().iter().filter(is_outsider);
         std::thread::scope(|scope| {
-            let asked: Vec<_> = others.map(|other| scope.spawn(|| ask(other))).collect();
-            asked.into_iter().filter_map(|thread| thread.join().expect("asking for a status does not panic")).collect()
+            let threads: Vec<_> = outsiders.map(|other| scope.spawn(|| ask(other))).collect();
+            threads
+                .into_iter()
+                .filter_map(|thread| thread.join().expect("asking for a status does not panic"))
+                .collect()
         })
     }
 }
 
-/// Whether `given` belongs to the node at `address`, or to one of its peers. A peer that refuses the node's link may have become
-/// a node of another cluster.
-fn is_explained(given: &str, address: &str, status: &Status) -> bool {
+/// Whether the address `given` belongs to the node at `address`, or to one of the peers in its `status`. A peer that refuses
+/// the node's link does not count, because it may have joined another cluster.
+fn is_node_or_peer(given: &str, address: &str, status: &Status) -> bool {
     let mut peers = status.peers.iter().filter(|peer| !peer.down_because.starts_with(PeerStatus::REFUSES));
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))
 }
 
-/// Whether `node` certainly has no data that the caller could mean instead of those of `other`.
-fn gives_way(node: &Status, other: &Status) -> bool {
-    let is_wrong_cluster = node.role == Role::Uncounted && node.peers.is_empty();
+/// Whether the caller certainly means the cluster of `other`, and not the cluster of `node`.
+fn is_stray(node: &Status, other: &Status) -> bool {
     if formed_cluster(node).is_none() {
-        true
-    } else if is_wrong_cluster {
-        !node.revision.follows_restore()
-    } else {
-        // An old node has returned after a restore or a recovery.
-        node.leader.is_none()
-            && !node.peers.is_empty()
-            && other.revision.follows_restore()
-            && other.revision > node.revision
+        // The node has not joined a cluster yet, so it has no data.
+        return true;
     }
+    let knows_it_is_wrong_cluster = node.role == Role::Uncounted && node.peers.is_empty();
+    if knows_it_is_wrong_cluster {
+        // The node has formed a cluster of its own by mistake. But if its data come from a restore, the caller may want them.
+        return !node.revision.follows_restore();
+    }
+    // A node of the old cluster has come back after a restore or a recovery has replaced that cluster.
+    let is_leaderless_member = node.leader.is_none() && !node.peers.is_empty();
+    is_leaderless_member && other.revision.follows_restore() && other.revision > node.revision
 }

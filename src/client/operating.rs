@@ -9,7 +9,6 @@ use raftkv_api::{
 };
 use raftkv_base::NodeId;
 
-use super::call::another_answer;
 use super::{Client, Error};
 
 impl Client {
@@ -29,7 +28,7 @@ impl Client {
     pub fn latency(&self, address: &str) -> Result<Latency, Error> {
         match self.ask_one(address, &Request::Latency)? {
             Outcome::Latency(latency) => Ok(*latency),
-            other => Err(another_answer(address, &other)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
@@ -38,7 +37,7 @@ impl Client {
     pub fn slow(&self, address: &str) -> Result<SlowList, Error> {
         match self.ask_one(address, &Request::Slow(SlowCommand::List))? {
             Outcome::Slow(list) => Ok(*list),
-            other => Err(another_answer(address, &other)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
@@ -49,26 +48,29 @@ impl Client {
     }
 
     /// Changes the members of the cluster, and returns them when the change is complete. A new node is a learner by then, and
-    /// becomes a voter later. If the cluster could write nothing afterwards, as far as the leader knows, it refuses with
-    /// [`ErrorCode::BadArguments`], unless `force` is true.
+    /// becomes a voter later.
+    ///
+    /// The leader refuses a change with [`ErrorCode::BadArguments`] if it expects that the cluster could not write
+    /// afterwards. `force` skips this check.
     pub fn change_members(&mut self, change: MemberChange, force: bool) -> Result<MemberList, Error> {
         self.ask_about_members(&Request::ChangeMembers { change, force })
     }
 
-    /// Makes the leader hand over the lead to the voter `to`, or to the one that can lead soonest. Returns the status of the
-    /// node that has led until then, as soon as another node leads. No request of a client fails for it.
+    /// Makes the leader hand over the lead to the voter `to`. With `None`, the leader chooses the voter that can lead
+    /// soonest. Returns the status of the former leader, as soon as another node leads. The transfer makes no request of a
+    /// client fail.
     pub fn transfer(&mut self, to: Option<NodeId>) -> Result<Status, Error> {
         let request = Request::Transfer { to };
         match self.call(&request)? {
             Outcome::Status(status) => Ok(*status),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
     fn ask_about_members(&mut self, request: &Request) -> Result<MemberList, Error> {
         match self.call(request)? {
             Outcome::Members(list) => Ok(*list),
-            other => Err(self.unexpected(request, &other)),
+            other => Err(self.on_mismatched_answer(request, &other)),
         }
     }
 
@@ -77,28 +79,29 @@ impl Client {
     pub fn storage(&self, address: &str) -> Result<StoredData, Error> {
         match self.ask_one(address, &Request::Storage)? {
             Outcome::Storage(storage) => Ok(*storage),
-            other => Err(another_answer(address, &other)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
     /// Returns facts about the node at `address` for a support archive: its settings, its machine, and the last lines
-    /// of its log. They hold no keys, values or secrets. A node of an older version refuses with
+    /// of its log. The report holds no keys, values or secrets. A node of an older version refuses with
     /// [`ErrorCode::BadFrame`].
     pub fn report(&self, address: &str) -> Result<Report, Error> {
         match self.ask_one(address, &Request::Report)? {
             Outcome::Report(report) => Ok(*report),
-            other => Err(another_answer(address, &other)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
     fn ask_for_status(&self, address: &str, request: &Request) -> Result<Status, Error> {
         match self.ask_one(address, request)? {
             Outcome::Status(status) => Ok(*status),
-            other => Err(another_answer(address, &other)),
+            other => Err(Error::mismatched_answer(address, &other)),
         }
     }
 
-    /// Sends `request` on a new connection, without a greeting. It must name no key, and the node must answer it at once.
+    /// Sends `request` to the node at `address`, as the greeting of a new connection. The request must name no key, and the
+    /// node must answer it at once.
     #[doc(hidden)]
     pub fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
         self.ask_about_node(address, request, self.settings().deadline())

@@ -15,21 +15,22 @@ pub struct Page {
     pub more: bool,
 }
 
-/// Requests one page at each `next`. Ends after the last page, or after an error. There is always at least one item,
+/// An iterator that requests one page at each `next`. It ends after the last page, or after an error. There is always at least one item,
 /// even if no key matches.
 #[derive(Debug)]
 pub struct Pages<'a> {
     client: &'a mut Client,
     prefix: Bytes,
+    /// The next page begins after this key.
     after: Option<Bytes>,
-    /// How many keys the following pages may still have in total; `None`: no limit.
-    left: Option<usize>,
-    ended: bool,
+    /// How many keys the following pages may still have in total. It is `None` if there is no limit.
+    keys_left: Option<usize>,
+    is_finished: bool,
 }
 
 impl<'a> Pages<'a> {
     pub(super) fn new(client: &'a mut Client, prefix: Bytes, after: Option<Bytes>, limit: Option<usize>) -> Pages<'a> {
-        Pages { client, prefix, after, left: limit, ended: false }
+        Pages { client, prefix, after, keys_left: limit, is_finished: false }
     }
 }
 
@@ -37,22 +38,24 @@ impl Iterator for Pages<'_> {
     type Item = Result<Page, Error>;
 
     fn next(&mut self) -> Option<Result<Page, Error>> {
-        if self.ended {
+        if self.is_finished {
             return None;
         }
-        let limit = self.left.map_or(PAGE_KEYS_DEFAULT, |left| left.min(PAGE_KEYS_DEFAULT));
+        let limit = self.keys_left.map_or(PAGE_KEYS_DEFAULT, |keys_left| keys_left.min(PAGE_KEYS_DEFAULT));
         let page = match self.client.list(self.prefix.clone(), self.after.clone(), limit) {
             Ok(page) => page,
             Err(error) => {
-                self.ended = true;
+                self.is_finished = true;
                 return Some(Err(error));
             }
         };
-        self.left = self.left.map(|left| left.saturating_sub(page.keys.len()));
-        // Ends at an empty page even if the node says that more keys follow, because the same request would follow for
-        // ever.
-        self.ended = !page.more || page.keys.is_empty() || self.left == Some(0);
-        self.after = page.keys.last().cloned().or(self.after.take());
+        self.keys_left = self.keys_left.map(|keys_left| keys_left.saturating_sub(page.keys.len()));
+        // An empty page ends the listing, even if the node says that more keys follow. The page does not move `after`, so
+        // the iterator would repeat the same request for ever.
+        self.is_finished = !page.more || page.keys.is_empty() || self.keys_left == Some(0);
+        if let Some(last) = page.keys.last() {
+            self.after = Some(last.clone());
+        }
         Some(Ok(page))
     }
 }

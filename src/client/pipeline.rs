@@ -13,10 +13,11 @@ use raftkv_api::{Applied, IfNotLeading, Leader, Reply, Request, protobuf};
 #[derive(Debug, Default)]
 pub struct Pipeline {
     last_id: u64,
+    /// The ids of the unanswered requests, oldest first.
     waiting: VecDeque<u64>,
     outgoing: BytesMut,
     incoming: BytesMut,
-    /// The leader that the last answers have named.
+    /// The last leader that an answer has named. Later answers that name the same leader share its address's memory.
     leader: Option<Leader>,
     /// The node's answer to a request that it could not read. It counts for all later requests too, because the node
     /// reads none of them.
@@ -63,7 +64,7 @@ impl Pipeline {
     }
 
     /// Whether [`Pipeline::take_reply`] has taken all received bytes.
-    pub(super) fn is_read_up(&self) -> bool {
+    pub(super) fn has_consumed_input(&self) -> bool {
         self.incoming.is_empty()
     }
 
@@ -73,6 +74,7 @@ impl Pipeline {
     }
 }
 
+/// Whether `reply` is an error that proves that the request was not applied.
 fn is_certain_refusal(reply: &Reply) -> bool {
     reply.result.as_ref().is_err_and(|error| error.code.applied() == Applied::No)
 }

@@ -1,14 +1,16 @@
-//! Connects to a host name with several addresses, even if some of them are unreachable.
+//! Connects to a host name with several IP addresses, even if some of them are unreachable.
 //!
 //! A name may have an IPv6 address without a route and an IPv4 address that works. So the attempts overlap, as in RFC
-//! 8305 ("Happy Eyeballs"): the next attempt starts as soon as an earlier one fails, or after a quarter of a second.
-//! Each attempt has its own time limit. The first address that answers the greeting wins, and the client closes the other
-//! connections. An address that refuses the client wins only if no other address serves it.
+//! 8305 ("Happy Eyeballs"). The next attempt starts as soon as an earlier attempt fails, or after a quarter of a second.
+//! Each attempt has its own time limit.
+//!
+//! The first address that answers the greeting wins, and the client closes the other connections. If the answer is a
+//! refusal, the race goes on. The refusal is returned only if no other address accepts the client.
 //!
 //! ```text
-//! connecting --open--> greeting sent --answer--> won
-//!     |                      |
-//!     +----------------------+--error, or its time is over--> failed: the next address is tried at once
+//! Connecting --connected--> Greeting --answer--> finished
+//!     |                        |
+//!     +------------------------+--error or timeout--> failed: the next address is tried at once
 //! ```
 
 use std::collections::VecDeque;
@@ -22,7 +24,7 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connection::Encryption;
-use super::error::why;
+use super::error::io_reason;
 use super::login::is_login_refusal;
 use super::{Channel, Connection, Deadline};
 
@@ -33,40 +35,54 @@ const ADDRESSES_MAX: usize = 16;
 
 type NewEncryption<'a> = &'a dyn Fn() -> io::Result<Box<dyn Encryption>>;
 
+/// The overlapping attempts to connect to the addresses of one host. One thread drives them with non-blocking sockets.
 pub(super) struct Race<'a> {
+    /// Makes the TLS session of each attempt. It is `None` for plain TCP.
     new_encryption: Option<NewEncryption<'a>>,
-    /// `None`: an address wins as soon as it accepts the connection.
+    /// The first request on each connection. Without a greeting, an address wins as soon as it accepts the connection.
     greeting: Option<&'a Request>,
     /// Time limit for connecting to one address. The answer to the greeting has the same limit again.
     step_timeout: Duration,
     deadline: Deadline<'a>,
-    waiting: VecDeque<SocketAddr>,
-    /// When the attempt for the next address in `waiting` starts, even if all earlier attempts still run.
+    untried: VecDeque<SocketAddr>,
+    /// When the attempt for the next untried address starts, even if all earlier attempts still run.
     next_start: Instant,
+    /// The time between the starts of two attempts.
     head_start: Duration,
-    attempts: Vec<Racer>,
+    attempts: Vec<Attempt>,
     failures: Vec<(SocketAddr, io::Error)>,
-    turned_away: Option<Opened>,
+    /// The last connection whose node has refused the greeting.
+    refused: Option<OpenConnection>,
 }
 
-/// The connection that has won.
+/// The result of an attempt that has finished.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenConnection {
     pub connection: Connection,
     /// The answer to the greeting. `None` if the race had no greeting.
     pub answer: Option<Reply>,
 }
 
-struct Racer {
+/// The attempt to connect to one address.
+struct Attempt {
     address: SocketAddr,
     connection: Connection,
-    is_open: bool,
+    phase: Phase,
+    /// The time limit of the current phase.
     until: Instant,
 }
 
-enum RacerState {
-    Waits(Racer),
-    Won(Opened),
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The attempt waits for the TCP connection.
+    Connecting,
+    /// The attempt sends the greeting, and waits for the answer.
+    Greeting,
+}
+
+enum Progress {
+    Pending(Attempt),
+    Finished(OpenConnection),
 }
 
 impl<'a> Race<'a> {
@@ -76,60 +92,65 @@ impl<'a> Race<'a> {
         step_timeout: Duration,
         deadline: Deadline<'a>,
     ) -> Race<'a> {
-        let waiting = by_turns(addresses);
+        let untried = alternate_families(addresses);
         let now = Instant::now();
         // All attempts start before half of the time is over.
-        let share = deadline.until.saturating_duration_since(now) / 2 / waiting.len().max(1) as u32;
+        let time_per_address = deadline.time_left() / 2 / untried.len().max(1) as u32;
         Race {
             new_encryption: None,
             greeting,
             step_timeout,
             deadline,
-            waiting,
+            untried,
             next_start: now,
-            head_start: share.min(HEAD_START_MAX),
+            head_start: time_per_address.min(HEAD_START_MAX),
             attempts: Vec::new(),
             failures: Vec::new(),
-            turned_away: None,
+            refused: None,
         }
     }
 
-    /// The handshake is then a part of the greeting.
+    /// Makes each attempt use TLS. The handshake counts against the greeting's time limit.
     #[cfg(feature = "tls")]
     pub fn encrypted(self, new_encryption: NewEncryption<'a>) -> Race<'a> {
         Race { new_encryption: Some(new_encryption), ..self }
     }
 
+    /// Runs a race that has a greeting. Returns the winning connection, and the answer to the greeting.
     pub fn greet(self) -> io::Result<(Box<dyn Channel>, Reply)> {
-        let Opened { connection, answer } = self.run()?;
+        let OpenConnection { connection, answer } = self.run()?;
         Ok((Box::new(connection), answer.expect("a race with a greeting ends with an answer")))
     }
 
-    pub fn run(mut self) -> io::Result<Opened> {
+    pub fn run(mut self) -> io::Result<OpenConnection> {
         loop {
-            self.start_due();
+            self.start_due_attempts();
             if self.attempts.is_empty() {
-                return self.lost();
+                return self.finish_without_winner();
             }
             match self.deadline.slice() {
                 Ok(slice) => self.wait(slice)?,
-                Err(error) if error.kind() == ErrorKind::TimedOut => return self.lost(),
+                Err(error) if error.kind() == ErrorKind::TimedOut => return self.finish_without_winner(),
                 Err(error) => return Err(error),
             }
-            if let Some(won) = self.go_on() {
-                return won.ready();
+            if let Some(winner) = self.advance_attempts() {
+                return winner.into_blocking();
             }
         }
     }
 
-    fn start_due(&mut self) {
+    fn start_due_attempts(&mut self) {
         while self.attempts.is_empty() || Instant::now() >= self.next_start {
-            let Some(address) = self.waiting.pop_front() else { return };
-            let encryption = self.new_encryption.map(|new| new()).transpose();
-            match encryption.and_then(|encryption| Ok(Connection::new(connect(address)?, encryption))) {
+            let Some(address) = self.untried.pop_front() else { return };
+            match self.open_socket(address) {
                 Ok(connection) => {
                     let now = Instant::now();
-                    self.attempts.push(Racer { address, connection, is_open: false, until: now + self.step_timeout });
+                    self.attempts.push(Attempt {
+                        address,
+                        connection,
+                        phase: Phase::Connecting,
+                        until: now + self.step_timeout,
+                    });
                     self.next_start = now + self.head_start;
                 }
                 Err(error) => self.failures.push((address, error)),
@@ -137,32 +158,37 @@ impl<'a> Race<'a> {
         }
     }
 
+    fn open_socket(&self, address: SocketAddr) -> io::Result<Connection> {
+        let encryption = self.new_encryption.map(|new_encryption| new_encryption()).transpose()?;
+        Ok(Connection::new(start_connect(address)?, encryption))
+    }
+
     /// Waits until a socket is ready, an attempt reaches its time limit, or the next attempt must start. Waits for at
     /// most `slice`.
     fn wait(&self, slice: Duration) -> io::Result<()> {
-        if self.attempts.iter().any(|attempt| attempt.connection.holds_input()) {
+        if self.attempts.iter().any(|attempt| attempt.connection.has_buffered_input()) {
             return Ok(());
         }
-        let next_start = Some(self.next_start).filter(|_| !self.waiting.is_empty());
+        let next_start = Some(self.next_start).filter(|_| !self.untried.is_empty());
         let next = self.attempts.iter().map(|attempt| attempt.until).chain(next_start).min();
         let until_next = next.map_or(slice, |next| next.saturating_duration_since(Instant::now()));
         let timeout = Timespec::try_from(slice.min(until_next)).expect("a slice fits a Timespec");
-        let mut sockets: Vec<PollFd<'_>> = self.attempts.iter().map(Racer::awaited).collect();
+        let mut sockets: Vec<PollFd<'_>> = self.attempts.iter().map(Attempt::poll_entry).collect();
         match poll(&mut sockets, Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Continues every attempt as far as possible without waiting.
-    fn go_on(&mut self) -> Option<Opened> {
+    /// Continues every attempt as far as possible without waiting. Returns the winner, if there is one.
+    fn advance_attempts(&mut self) -> Option<OpenConnection> {
         for attempt in std::mem::take(&mut self.attempts) {
             let address = attempt.address;
-            match attempt.step(self.greeting, self.step_timeout) {
-                Ok(RacerState::Waits(attempt)) => self.attempts.push(attempt),
-                Ok(RacerState::Won(opened)) if !opened.is_turned_away() => return Some(opened),
-                Ok(RacerState::Won(opened)) => {
-                    self.turned_away = Some(opened);
+            match attempt.advance(self.greeting, self.step_timeout) {
+                Ok(Progress::Pending(attempt)) => self.attempts.push(attempt),
+                Ok(Progress::Finished(opened)) if !opened.is_refused() => return Some(opened),
+                Ok(Progress::Finished(opened)) => {
+                    self.refused = Some(opened);
                     self.next_start = Instant::now();
                 }
                 Err(error) => {
@@ -174,59 +200,64 @@ impl<'a> Race<'a> {
         None
     }
 
-    /// The result if no address serves this client in time.
-    fn lost(mut self) -> io::Result<Opened> {
-        if let Some(turned_away) = self.turned_away {
-            return turned_away.ready();
+    /// The result if no address has accepted this client in time.
+    fn finish_without_winner(mut self) -> io::Result<OpenConnection> {
+        if let Some(refused) = self.refused {
+            return refused.into_blocking();
         }
         self.failures.extend(self.attempts.into_iter().map(|attempt| (attempt.address, no_answer())));
-        Err(summary(self.failures))
+        Err(combined_error(self.failures))
     }
 }
 
-impl Racer {
-    fn awaited(&self) -> PollFd<'_> {
-        let event = if self.is_open { PollFlags::IN } else { PollFlags::OUT };
+impl Attempt {
+    fn poll_entry(&self) -> PollFd<'_> {
+        let event = match self.phase {
+            Phase::Connecting => PollFlags::OUT,
+            Phase::Greeting => PollFlags::IN,
+        };
         PollFd::new(self.connection.stream(), event)
     }
 
-    fn step(mut self, greeting: Option<&Request>, step_timeout: Duration) -> io::Result<RacerState> {
-        if !self.is_open && is_connected(self.connection.stream())? {
+    fn advance(mut self, greeting: Option<&Request>, step_timeout: Duration) -> io::Result<Progress> {
+        if self.phase == Phase::Connecting && is_connected(self.connection.stream())? {
             let Some(greeting) = greeting else {
-                return Ok(RacerState::Won(Opened { connection: self.connection, answer: None }));
+                return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: None }));
             };
-            self.is_open = true;
+            self.phase = Phase::Greeting;
             self.until = Instant::now() + step_timeout;
             self.connection.queue(greeting, IfNotLeading::Forward);
         }
-        if self.is_open {
+        if self.phase == Phase::Greeting {
             self.connection.read_some()?;
-            // The greeting fits the empty buffer of a new socket. With TLS, it waits for the handshake.
+            // The greeting fits into the empty buffer of a new socket, so the attempt never polls for writing. With TLS,
+            // this write sends the greeting only after the reads have finished the handshake.
             self.connection.write_some()?;
             if let Some((_, reply)) = self.connection.take_reply()? {
-                return Ok(RacerState::Won(Opened { connection: self.connection, answer: Some(reply) }));
+                return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: Some(reply) }));
             }
         }
-        if Instant::now() >= self.until { Err(no_answer()) } else { Ok(RacerState::Waits(self)) }
+        if Instant::now() >= self.until { Err(no_answer()) } else { Ok(Progress::Pending(self)) }
     }
 }
 
-impl Opened {
-    /// Whether the node refused this client. Another address may have room, but would refuse the same credentials.
-    fn is_turned_away(&self) -> bool {
+impl OpenConnection {
+    /// Whether the node has refused the greeting, and a node at another address may accept it. A refused login does not
+    /// count, because every node would refuse the same credentials.
+    fn is_refused(&self) -> bool {
         self.answer
             .as_ref()
             .is_some_and(|answer| answer.result.as_ref().is_err_and(|error| !is_login_refusal(error.code)))
     }
 
-    fn ready(self) -> io::Result<Opened> {
+    fn into_blocking(self) -> io::Result<OpenConnection> {
         self.connection.stream().set_nonblocking(false)?;
         Ok(self)
     }
 }
 
 /// Begins to connect. As soon as the socket is writable, [`is_connected`] tells the result.
-fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+fn start_connect(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     socket.set_tcp_nodelay(true)?;
@@ -250,28 +281,33 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
 }
 
 /// Alternates between IPv4 and IPv6. If one of them has no route, the second attempt already uses the other one.
-fn by_turns(addresses: impl IntoIterator<Item = SocketAddr>) -> VecDeque<SocketAddr> {
+fn alternate_families(addresses: impl IntoIterator<Item = SocketAddr>) -> VecDeque<SocketAddr> {
     let addresses: Vec<SocketAddr> = addresses.into_iter().collect();
-    let is_first = |address: &SocketAddr| address.is_ipv4() == addresses[0].is_ipv4();
-    let (first, second): (VecDeque<SocketAddr>, VecDeque<SocketAddr>) =
-        addresses.iter().partition(|address| is_first(address));
-    let mut families = [first, second];
-    let turns = (0..addresses.len()).flat_map(|_| families.each_mut().map(VecDeque::pop_front)).flatten();
-    turns.take(ADDRESSES_MAX).collect()
+    // The family of the resolver's first address begins.
+    let (mut first_family, mut second_family): (VecDeque<SocketAddr>, VecDeque<SocketAddr>) =
+        addresses.iter().partition(|address| address.is_ipv4() == addresses[0].is_ipv4());
+    let mut alternating = VecDeque::new();
+    while alternating.len() < addresses.len() {
+        alternating.extend(first_family.pop_front());
+        alternating.extend(second_family.pop_front());
+    }
+    alternating.truncate(ADDRESSES_MAX);
+    alternating
 }
 
 /// One error for all addresses. The message names the addresses only if their reasons differ.
-fn summary(mut failures: Vec<(SocketAddr, io::Error)>) -> io::Error {
+fn combined_error(mut failures: Vec<(SocketAddr, io::Error)>) -> io::Error {
     let Some((address, last)) = failures.pop() else {
         return io::Error::new(ErrorKind::NotFound, "the name has no address");
     };
-    if failures.iter().all(|(_, error)| why(error) == why(&last)) {
+    if failures.iter().all(|(_, error)| io_reason(error) == io_reason(&last)) {
         return last;
     }
     let kind =
         if failures.iter().all(|(_, error)| error.kind() == last.kind()) { last.kind() } else { ErrorKind::Other };
     failures.push((address, last));
-    let reasons: Vec<String> = failures.iter().map(|(address, error)| format!("{address}: {}", why(error))).collect();
+    let reasons: Vec<String> =
+        failures.iter().map(|(address, error)| format!("{address}: {}", io_reason(error))).collect();
     io::Error::new(kind, reasons.join(", "))
 }
 

@@ -1,7 +1,8 @@
-//! Waits for the user's rate on a connection that only one call uses.
+//! Repeats a request on the same connection while the node answers `rate_limited`.
 //!
-//! The greeting of a new connection counts against the rate. A call that connected again after `rate_limited` would spend each
-//! request on a greeting, and never send its own.
+//! Some calls, such as those for images and snapshots, open a new connection for each attempt. The greeting of a new
+//! connection counts against the user's rate limit. If such a call connected again after `rate_limited`, its greetings
+//! would use up every request that the limit allows. The call's own request would never get through.
 
 use std::io;
 use std::time::Instant;
@@ -9,11 +10,12 @@ use std::time::Instant;
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Random;
 
+use super::channel::ask;
 use super::retry::{BACKOFF_MAX, BACKOFF_MIN};
 use super::{Channel, Client, Deadline};
 
 impl Client {
-    /// Sends `request`, and returns its answer. See [`Client::outwait_rate`].
+    /// Sends `request`, and returns its answer. Repeats the request while the answer is `rate_limited`.
     pub(super) fn ask_within_rate(
         &self,
         channel: &mut dyn Channel,
@@ -22,12 +24,12 @@ impl Client {
         deadline: Deadline<'_>,
     ) -> io::Result<Reply> {
         let reply = ask(channel, request, if_not_leading, deadline)?;
-        self.outwait_rate(reply, deadline, || ask(channel, request, if_not_leading, deadline))
+        self.retry_while_rate_limited(reply, deadline, || ask(channel, request, if_not_leading, deadline))
     }
 
-    /// Calls `ask_again` after a pause while the answer is `rate_limited`. Returns that refusal shortly before the deadline, so
-    /// that no timeout hides the cause.
-    pub(super) fn outwait_rate(
+    /// Pauses and calls `ask_again`, as long as `reply` is `rate_limited`. Gives up shortly before the deadline, and
+    /// returns the refusal. Otherwise the caller would see a timeout, and would not learn of the rate limit.
+    pub(super) fn retry_while_rate_limited(
         &self,
         mut reply: Reply,
         deadline: Deadline<'_>,
@@ -46,16 +48,4 @@ impl Client {
         }
         Ok(reply)
     }
-}
-
-/// `channel` must have no other open request.
-pub(super) fn ask(
-    channel: &mut dyn Channel,
-    request: &Request,
-    if_not_leading: IfNotLeading,
-    deadline: Deadline<'_>,
-) -> io::Result<Reply> {
-    channel.queue(request, if_not_leading);
-    channel.flush(deadline)?;
-    Ok(channel.receive(deadline)?.1)
 }

@@ -1,4 +1,4 @@
-//! The client's retry loop. It owns the pauses, the deadline and the interruption.
+//! The client's retry loop. It pauses between attempts, and stops at the deadline or after an interrupt.
 //!
 //! The loop knows no requests and no nodes. Each attempt decides whether another attempt is safe.
 
@@ -8,31 +8,35 @@ use raftkv_base::Random;
 
 use super::{Deadline, Error};
 
-/// The limit of the pause between two attempts begins at the minimum, and doubles up to the maximum. Each pause is
-/// random, between half of the limit and the limit.
+/// The backoff begins at the minimum, and doubles after each attempt up to the maximum. Each pause is a random time
+/// between half of the backoff and the whole backoff.
 pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(10);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(200);
 const STEADY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How one attempt failed.
+/// The error of one attempt, and the decision whether to try again.
 pub(super) enum Failure {
     /// Another attempt would be unsafe or useless.
     Final(Error),
-    /// Another attempt is safe. If there is no time for one, the call returns this error.
-    Again(Error),
+    /// Another attempt is safe. If no time is left for it, the call returns this error.
+    Retry(Error),
     /// The request was certainly not applied, and this node would refuse it again. The client asks each other node
     /// once.
-    Elsewhere(Error),
+    TryOtherNode(Error),
 }
 
 impl Failure {
+    pub(super) fn retry_if_temporary(error: Error) -> Failure {
+        if error.is_temporary() { Failure::Retry(error) } else { Failure::Final(error) }
+    }
+
     pub(super) fn error(&self) -> &Error {
-        let (Failure::Final(error) | Failure::Again(error) | Failure::Elsewhere(error)) = self;
+        let (Failure::Final(error) | Failure::Retry(error) | Failure::TryOtherNode(error)) = self;
         error
     }
 }
 
-/// The pauses between attempts, and the time of the last attempt.
+/// How long the loop pauses between attempts, and when it gives up.
 pub(super) enum RetryPacing<'a> {
     /// Growing random pauses, for calls to the whole cluster. The loop ends if the next pause would reach the deadline.
     Backoff(&'a mut Random),
@@ -42,46 +46,60 @@ pub(super) enum RetryPacing<'a> {
     SteadyUntilDeadline,
 }
 
-/// Repeats `attempt` until it succeeds, its failure is final, or `deadline` ends.
+impl RetryPacing<'_> {
+    /// The pause before the next attempt. Returns `None` if the loop must give up.
+    fn next_pause(&mut self, backoff: Duration, deadline: Deadline<'_>) -> Option<Duration> {
+        let ends_in_time = |pause: Duration| Instant::now() + pause < deadline.until;
+        match self {
+            RetryPacing::Backoff(random) => {
+                let pause = random.between(backoff / 2, backoff);
+                ends_in_time(pause).then(|| pause.min(longest_pause(deadline.time_left(), backoff)))
+            }
+            RetryPacing::Steady => ends_in_time(STEADY_PAUSE).then_some(STEADY_PAUSE),
+            RetryPacing::SteadyUntilDeadline => ends_in_time(Duration::ZERO).then_some(STEADY_PAUSE),
+        }
+    }
+}
+
+/// Repeats `attempt` until it succeeds, its failure is final, or the deadline comes.
 pub(super) fn retry<T>(
     deadline: Deadline<'_>,
     mut pacing: RetryPacing<'_>,
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Error> {
     let mut backoff = BACKOFF_MIN;
-    let mut earlier = None;
+    // The error of the previous attempt, if that attempt has reached no node of the cluster.
+    let mut previous_unreachable = None;
     loop {
         let error = match attempt() {
             Ok(done) => return Ok(done),
             Err(Failure::Final(error)) => return Err(error),
-            Err(Failure::Again(error) | Failure::Elsewhere(error)) => error,
+            Err(Failure::Retry(error) | Failure::TryOtherNode(error)) => error,
         };
-        let pause = match &mut pacing {
-            RetryPacing::Backoff(random) => random.between(backoff / 2, backoff),
-            RetryPacing::Steady | RetryPacing::SteadyUntilDeadline => STEADY_PAUSE,
-        };
+        let pause = pacing.next_pause(backoff, deadline);
         if deadline.is_interrupted() {
             return Err(Error::Interrupted);
         }
-        let time_needed = if matches!(pacing, RetryPacing::SteadyUntilDeadline) { Duration::ZERO } else { pause };
         let is_unreachable = matches!(error, Error::Unreachable { .. });
-        if Instant::now() + time_needed >= deadline.until {
-            // An attempt that the deadline has cut short would hide the cause, such as a revoked certificate.
-            let is_cut_short = is_unreachable && Instant::now() >= deadline.until;
-            return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
-        }
+        let Some(pause) = pause else {
+            // If the deadline has cut the last attempt short, its error only says that the time ran out. The previous
+            // error names the real cause, such as a revoked certificate.
+            let is_cut_short = is_unreachable && deadline.has_passed();
+            return Err(previous_unreachable.filter(|_| is_cut_short).unwrap_or(error));
+        };
         let backs_off = matches!(pacing, RetryPacing::Backoff(_));
-        earlier = (is_unreachable && backs_off).then_some(error);
-        let left = deadline.until.saturating_duration_since(Instant::now());
-        deadline.pause(if backs_off { pause.min(longest_pause(left, backoff)) } else { pause });
+        previous_unreachable = (is_unreachable && backs_off).then_some(error);
+        deadline.pause(pause);
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
-/// The last attempt needs time for its answer. Otherwise the deadline would turn a certain refusal into an unknown
-/// outcome. It gets the shortest pause of `backoff`, so that no further attempt fits after it.
-fn longest_pause(left: Duration, backoff: Duration) -> Duration {
-    left.saturating_sub(backoff / 2)
+/// The longest pause that leaves the next attempt time for its answer. A write that is sent just before the deadline
+/// would end with an unknown outcome, although the node was about to refuse it.
+///
+/// The reserved time equals the shortest pause of `backoff`. So no further attempt fits after the one that uses it.
+fn longest_pause(time_left: Duration, backoff: Duration) -> Duration {
+    time_left.saturating_sub(backoff / 2)
 }
 
 #[cfg(test)]

@@ -1,56 +1,67 @@
-//! Sends the writes of a script together. Each takes effect once at most, and never after a later one.
+//! Sends consecutive writes from a file of commands together. Each write takes effect at most once, and never after a later
+//! write.
 //!
-//! The writes travel as one run (`raftkv_api::run`), and each has its own number in the client's session. The leader accepts all
-//! writes of the run or none. So the client can repeat the run like a single write, after a refusal and after a lost answer.
+//! The writes travel as one run (`raftkv_api::run`), and each write has its own number in the client's session. The leader
+//! accepts all writes of the run or none. So the client can repeat the run like a single write, after a refusal and after
+//! a lost answer.
 
 use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
 
-use super::session::OwnSession;
+use super::session::{SessionState, is_from_older_version};
 use super::{Client, Error};
 
-// The session must keep all results until the client has them.
+// A repeated run gets its answers from the results that the session has stored, so the session must hold a whole run.
 const _: () = assert!(RUN_WRITES_MAX <= SESSION_RESULTS_MAX);
 
+/// Groups writes into runs, and adapts the length of the runs to the cluster.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct ScriptWriter {
-    /// Most writes of the next run. It is halved when a full cluster refuses a run, because the first writes may still fit.
-    writes_max: usize,
+    grouping: Grouping,
+}
+
+#[derive(Debug)]
+enum Grouping {
+    /// The next run has at most `writes_max` writes. The limit shrinks when the cluster lacks the space for a run, because
+    /// the first writes may still fit. It doubles again after each success.
+    Runs { writes_max: usize },
     /// An older node has refused a run, so each write goes alone.
-    has_old_node: bool,
+    SingleWrites,
 }
 
 impl Default for ScriptWriter {
     fn default() -> ScriptWriter {
-        ScriptWriter { writes_max: RUN_WRITES_MAX, has_old_node: false }
+        ScriptWriter { grouping: Grouping::Runs { writes_max: RUN_WRITES_MAX } }
     }
 }
 
 impl ScriptWriter {
-    /// Does the first of `writes`, and as many further ones as possible. Returns their answers. The others have no effect.
+    /// Sends the first of `writes`, and as many of the following writes as possible. Returns one answer for each write
+    /// that it has handled. The remaining writes have had no effect, and the caller passes them to the next call.
     pub fn send(&mut self, client: &mut Client, writes: &[Request]) -> Vec<Result<Outcome, Error>> {
         let Some(first) = writes.first() else { return Vec::new() };
         let answers = self.send_run(client, writes).unwrap_or_else(|| vec![client.call(first)]);
-        if answers.iter().any(Result::is_ok) {
-            self.writes_max = (self.writes_max * 2).min(RUN_WRITES_MAX);
+        if let Grouping::Runs { writes_max } = &mut self.grouping
+            && answers.iter().any(Result::is_ok)
+        {
+            *writes_max = (*writes_max * 2).min(RUN_WRITES_MAX);
         }
         answers
     }
 
-    /// `None`: nothing was done, and the first write must go alone. Such a write also opens the session.
+    /// Returns `None` if no run is possible, and no write has taken effect. The first write must then go alone, which also
+    /// opens a session for the next run.
     fn send_run(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
-        while !self.has_old_node {
-            let run = client.numbered_run(&writes[..writes.len().min(self.writes_max)])?;
+        while let Grouping::Runs { writes_max } = self.grouping {
+            let run = client.numbered_run(&writes[..writes.len().min(writes_max)])?;
             let count = run.len();
             match client.call_run(run) {
                 Ok(answers) => return Some(answers),
-                Err(error) if error.is(ErrorCode::NoSpace) => self.writes_max = count / 2,
-                Err(error) if error.is(ErrorCode::SessionExpired) => client.session = OwnSession::Closed,
-                Err(error) if error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded) => {
-                    self.has_old_node = true
-                }
-                // The first write has used up its time. The others get their own.
+                Err(error) if error.is(ErrorCode::NoSpace) => self.grouping = Grouping::Runs { writes_max: count / 2 },
+                Err(error) if error.is(ErrorCode::SessionExpired) => client.session = SessionState::Closed,
+                Err(error) if is_from_older_version(&error) => self.grouping = Grouping::SingleWrites,
+                // Only the first write fails with this error. Each later write gets its own timeout in a later call.
                 Err(error) => return Some(vec![Err(error)]),
             }
         }
@@ -59,31 +70,36 @@ impl ScriptWriter {
 }
 
 impl Client {
-    /// A run of the first `writes`, with new numbers. `None`: no session is open, or the first write must go alone. A write with
-    /// the caller's own number goes alone too.
+    /// Numbers the first `writes` in the client's session, and joins them into a run. The run ends before a write that is
+    /// invalid, or that the caller has numbered. Returns `None` if no session is open, or if the run would have less than
+    /// two writes.
     fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
-        for (write, id) in writes.iter().zip(self.session.next_ids()) {
+        for (write, id) in writes.iter().zip(self.session.next_ids()?) {
             let fits = write.describe().fits_session() && write.check().is_ok();
+            // The keys of a revoked lease may disappear at any time until the answer. A later write must wait for that.
             let must_wait = run.ends_lease() && !write.ends_lease();
             if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
                 break;
             }
         }
-        (run.len() > 1).then(|| {
-            self.session.use_up(run.len());
-            run
-        })
+        if run.len() < 2 {
+            return None;
+        }
+        self.session.consume_ids(run.len());
+        Some(run)
     }
 
-    /// Returns one answer for each write. An error: no write has taken effect.
+    /// Returns one answer for each write of `run`. If the outcome is unknown, each answer says so. An outer error means that
+    /// no write has taken effect.
     fn call_run(&mut self, run: WriteRun) -> Result<Vec<Result<Outcome, Error>>, Error> {
-        let (count, request) = (run.len(), Request::Run(Box::new(run)));
+        let count = run.len();
+        let request = Request::Run(Box::new(run));
         let error = match self.call(&request) {
             Ok(Outcome::Run(results)) if results.len() == count => {
                 return Ok(results.into_iter().map(|result| result.map_err(Error::Refused)).collect());
             }
-            Ok(other) => self.unexpected(&request, &other),
+            Ok(other) => self.on_mismatched_answer(&request, &other),
             Err(error) => error,
         };
         if let Error::OutcomeUnknown { .. } = error { Ok(vec![Err(error); count]) } else { Err(error) }

@@ -1,14 +1,16 @@
-//! Safe retries of writes.
+//! Makes retries of writes safe, with a session.
 //!
-//! The client opens a session before its first write, and numbers each write. The cluster applies a number once. So the
-//! client may send a write again after an attempt with an unknown outcome. Each write confirms all earlier numbers, so a
-//! write that the client has given up can't take effect after a later write of the same session.
+//! The client opens a session before its first write, and numbers each write. The cluster applies each number at most once.
+//! So the client may send a write again after an attempt with an unknown outcome.
+//!
+//! Each write also confirms all earlier numbers, and the cluster refuses confirmed numbers. So a delayed write that the
+//! client has given up can't take effect after a later write of the same session.
 //!
 //! | answer | to the first attempt | after an attempt with an unknown outcome |
 //! |---|---|---|
 //! | a result, or an error of the transaction itself | is returned | is returned |
 //! | `session_expired` | the client opens another session | [`Error::OutcomeUnknown`] |
-//! | any other error, at the end of the time | is returned | [`Error::OutcomeUnknown`] |
+//! | any other error, at the deadline | is returned | [`Error::OutcomeUnknown`] |
 
 use std::time::{Duration, Instant};
 
@@ -22,55 +24,55 @@ use super::retry::Failure;
 use super::{Client, Deadline, Error};
 
 /// After a cluster has refused a session, the client writes without one for this long.
-const OPEN_AGAIN: Duration = Duration::from_secs(30);
+const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum OwnSession {
+pub(super) enum SessionState {
+    /// The next write opens a session.
     #[default]
     Closed,
     Open {
         id: SessionId,
         last_number: u64,
     },
-    /// The cluster has older members.
+    /// The cluster has members that are too old for sessions. The client asks again at `retry_at`.
     Refused {
         retry_at: Instant,
     },
-    /// See [`Client::without_session`].
-    Unwanted,
+    /// The caller has chosen [`Client::without_session`].
+    Disabled,
 }
 
-impl OwnSession {
-    /// The ids for writes that are in flight together. They confirm only earlier writes. Empty: no session is open.
-    pub(super) fn next_ids(self) -> impl Iterator<Item = WriteId> {
-        let open = if let OwnSession::Open { id, last_number } = self { Some((id, last_number)) } else { None };
-        open.into_iter().flat_map(|(session, confirmed)| {
-            (confirmed + 1..).map(move |number| WriteId { session, number, confirmed })
-        })
+impl SessionState {
+    /// The ids for the next writes, which will be in flight together. Each id confirms only the writes before the whole
+    /// group. Returns `None` if no session is open.
+    pub(super) fn next_ids(self) -> Option<impl Iterator<Item = WriteId>> {
+        let SessionState::Open { id, last_number } = self else { return None };
+        Some((last_number + 1..).map(move |number| WriteId { session: id, number, confirmed: last_number }))
     }
 
-    /// This many of the next ids are taken.
-    pub(super) fn use_up(&mut self, ids: usize) {
-        if let OwnSession::Open { last_number, .. } = self {
-            *last_number += ids as u64;
+    /// Marks the first `count` of [`SessionState::next_ids`] as used.
+    pub(super) fn consume_ids(&mut self, count: usize) {
+        if let SessionState::Open { last_number, .. } = self {
+            *last_number += count as u64;
         }
     }
 }
 
-/// A write between its attempts.
+/// The state that one write keeps from attempt to attempt.
 #[derive(Default)]
-struct Attempts {
-    /// The write with its number in the client's own session.
+struct PendingWrite {
+    /// The write with its number in the client's session. All attempts send the same number.
     numbered: Option<Request>,
     /// The error of the first attempt whose outcome is unknown.
-    unknown: Option<Error>,
+    unknown_outcome: Option<Error>,
 }
 
 impl Client {
     /// Makes the client write without a session. Its first write then saves one round trip, but every lost answer ends
     /// in [`Error::OutcomeUnknown`].
     pub fn without_session(mut self) -> Client {
-        self.session = OwnSession::Unwanted;
+        self.session = SessionState::Disabled;
         self
     }
 
@@ -79,91 +81,110 @@ impl Client {
     pub fn open_session(&mut self) -> Result<SessionId, Error> {
         match self.call(&Request::OpenSession)? {
             Outcome::Session { id, .. } => Ok(id),
-            other => Err(self.unexpected(&Request::OpenSession, &other)),
+            other => Err(self.on_mismatched_answer(&Request::OpenSession, &other)),
         }
     }
 
-    /// Sends a write until it has an answer. `write` either fits a session, or has its number already.
-    pub(super) fn write_once(&mut self, write: &Request) -> Result<Outcome, Error> {
-        let mut attempts = Attempts::default();
-        let result = self.with_retries(|client, deadline| client.attempt_once(write, &mut attempts, deadline));
-        match (result, attempts.unknown) {
-            (Err(error), Some(unknown)) if !is_result(&error) && holds(Guard::ResendStaysUnknown) => Err(unknown),
+    /// Sends `write` until a node answers it. The write gets a number in the client's session, unless the caller has
+    /// numbered it already.
+    pub(super) fn write_at_most_once(&mut self, write: &Request) -> Result<Outcome, Error> {
+        let mut pending = PendingWrite::default();
+        let result = self.with_retries(|client, deadline| client.attempt_write(write, &mut pending, deadline));
+        match (result, pending.unknown_outcome) {
+            // The last attempt has failed, but an earlier attempt may have been applied. Returning the last error would
+            // tell the caller that the write had no effect.
+            (Err(error), Some(unknown)) if !is_result_of_write(&error) && holds(Guard::ResendStaysUnknown) => {
+                Err(unknown)
+            }
             (result, _) => result,
         }
     }
 
-    fn attempt_once(
+    fn attempt_write(
         &mut self,
         write: &Request,
-        attempts: &mut Attempts,
+        pending: &mut PendingWrite,
         deadline: Deadline<'_>,
     ) -> Result<Outcome, Failure> {
-        if write.describe().fits_session() && attempts.numbered.is_none() {
-            let Some(id) = self.next_id(deadline)? else { return self.attempt(write, deadline) };
-            attempts.numbered = Some(write.clone().numbered(Some(id)));
+        if write.describe().fits_session() && pending.numbered.is_none() {
+            let Some(id) = self.next_write_id(deadline)? else {
+                // Without a session, an unknown outcome is final.
+                return self.attempt(write, deadline);
+            };
+            pending.numbered = Some(write.clone().numbered(Some(id)));
         }
-        match self.attempt(attempts.numbered.as_ref().unwrap_or(write), deadline) {
-            // The session refuses all writes of a run alike. An earlier attempt may have been applied.
-            Ok(Outcome::Run(results)) if results.iter().any(is_session_expired) => {
-                let error = results.into_iter().find(is_session_expired).and_then(Result::err);
-                Err(Failure::Final(Error::Refused(error.expect("it was just found"))))
+        let outcome = match self.attempt(pending.numbered.as_ref().unwrap_or(write), deadline) {
+            Ok(outcome) => outcome,
+            Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
+        };
+        // An expired session refuses each write of a run. Report this as a failure of the whole run, so that
+        // `write_at_most_once` can check whether an earlier attempt may have been applied.
+        match session_expiry_in_run(&outcome) {
+            Some(error) => Err(Failure::Final(Error::Refused(error.clone()))),
+            None => Ok(outcome),
+        }
+    }
+
+    /// Decides whether to repeat a numbered write whose attempt has failed.
+    fn on_failed_write(&mut self, write: &Request, pending: &mut PendingWrite, failure: Failure) -> Failure {
+        let may_be_applied = pending.unknown_outcome.is_some();
+        match failure {
+            // The number makes a second attempt safe.
+            Failure::Final(error @ Error::OutcomeUnknown { .. }) => {
+                self.leave_node();
+                pending.unknown_outcome.get_or_insert_with(|| error.clone());
+                Failure::Retry(error)
             }
-            Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
-                self.leave();
-                attempts.unknown.get_or_insert_with(|| error.clone());
-                Err(Failure::Again(error))
-            }
-            // The caller tries a shorter run at once.
-            Err(Failure::Again(error))
-                if matches!(write, Request::Run(_)) && error.is(ErrorCode::NoSpace) && attempts.unknown.is_none() =>
+            // The cluster lacks the space for the whole run. `ScriptWriter` tries a shorter run at once.
+            Failure::Retry(error)
+                if matches!(write, Request::Run(_)) && error.is(ErrorCode::NoSpace) && !may_be_applied =>
             {
-                Err(Failure::Final(error))
+                Failure::Final(error)
             }
-            // A cluster with sessions may be too old for this write. Another session would not help.
-            Err(failure)
-                if write.describe().level() > TRANSACTIONS_LEVEL && !failure.error().is(ErrorCode::SessionExpired) =>
-            {
-                Err(failure)
-            }
-            Err(failure) if attempts.numbered.is_some() && ends_session(failure.error()) => {
-                (self.session, attempts.numbered) = (OwnSession::Closed, None);
+            failure if pending.numbered.is_some() && is_caused_by_session(write, failure.error()) => {
+                self.session = SessionState::Closed;
+                pending.numbered = None;
                 let error = failure.error().clone();
-                // A new session would not know the earlier attempt.
-                Err(if attempts.unknown.is_some() { Failure::Final(error) } else { Failure::Again(error) })
+                // A new session would not recognize the earlier attempt, and could apply the write a second time.
+                if may_be_applied { Failure::Final(error) } else { Failure::Retry(error) }
             }
-            other => other,
+            failure => failure,
         }
     }
 
-    /// The id for the next write. `None`: the write must go without a session.
-    fn next_id(&mut self, deadline: Deadline<'_>) -> Result<Option<WriteId>, Failure> {
-        match self.session {
-            OwnSession::Closed => self.session = self.open_own(deadline)?,
-            OwnSession::Refused { retry_at } if retry_at <= Instant::now() => self.session = self.open_own(deadline)?,
-            _ => {}
+    /// The id for the next write. Opens a session if necessary. Returns `None` if the write must go without a session.
+    fn next_write_id(&mut self, deadline: Deadline<'_>) -> Result<Option<WriteId>, Failure> {
+        let should_open = match self.session {
+            SessionState::Closed => true,
+            SessionState::Refused { retry_at } => retry_at <= Instant::now(),
+            SessionState::Open { .. } | SessionState::Disabled => false,
+        };
+        if should_open {
+            self.session = self.try_open_session(deadline)?;
         }
-        let OwnSession::Open { id, last_number } = &mut self.session else { return Ok(None) };
-        *last_number += 1;
-        Ok(Some(WriteId { session: *id, number: *last_number, confirmed: *last_number - 1 }))
+        let id = self.session.next_ids().and_then(|mut ids| ids.next());
+        self.session.consume_ids(1);
+        Ok(id)
     }
 
-    fn open_own(&mut self, deadline: Deadline<'_>) -> Result<OwnSession, Failure> {
+    fn try_open_session(&mut self, deadline: Deadline<'_>) -> Result<SessionState, Failure> {
         match self.attempt(&Request::OpenSession, deadline) {
-            Ok(Outcome::Session { id, .. }) => Ok(OwnSession::Open { id, last_number: 0 }),
-            Err(failure) if ends_session(failure.error()) => {
-                Ok(OwnSession::Refused { retry_at: Instant::now() + OPEN_AGAIN })
+            Ok(Outcome::Session { id, .. }) => Ok(SessionState::Open { id, last_number: 0 }),
+            Err(failure) if failure.error().is(ErrorCode::SessionExpired) || is_from_older_version(failure.error()) => {
+                Ok(SessionState::Refused { retry_at: Instant::now() + REOPEN_INTERVAL })
             }
             Err(failure) if failure.error().is_login_refusal() => Err(failure),
-            // No node answers in this way, but a user's own `Channel` without sessions may.
-            Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(OwnSession::Closed),
+            // A node never gives these answers, but a custom `Channel` without sessions may. The write then goes without
+            // a session.
+            Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(SessionState::Closed),
             Err(failure) => Err(failure),
         }
     }
 }
 
-/// Whether the error is the result that the session keeps for the write. It then holds for all attempts.
-fn is_result(error: &Error) -> bool {
+/// Whether the cluster has produced `error` by applying the write. The session stores such an error like any result, and
+/// answers every attempt with it. So the error also settles the outcome of the earlier attempts.
+fn is_result_of_write(error: &Error) -> bool {
     use ErrorCode::{
         LeaseExpired, NotANumber, Overflow, ResultTooLarge, TooManyKeys, TooManyLeases, TransactionTooLarge,
     };
@@ -172,11 +193,21 @@ fn is_result(error: &Error) -> bool {
         .any(|code| error.is(code))
 }
 
-fn is_session_expired(result: &Result<Outcome, api::Error>) -> bool {
-    result.as_ref().is_err_and(|error| error.code == ErrorCode::SessionExpired)
+/// The first `session_expired` among the results of a run.
+fn session_expiry_in_run(outcome: &Outcome) -> Option<&api::Error> {
+    let Outcome::Run(results) = outcome else { return None };
+    results.iter().filter_map(|result| result.as_ref().err()).find(|error| error.code == ErrorCode::SessionExpired)
 }
 
-/// The last two codes come from clusters with an older version.
-fn ends_session(error: &Error) -> bool {
-    error.is(ErrorCode::SessionExpired) || error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded)
+/// Whether the cluster has refused `write` because of its session, which has expired or which an older node can't handle.
+fn is_caused_by_session(write: &Request, error: &Error) -> bool {
+    // Sessions came with `TRANSACTIONS_LEVEL`. If the write needs a later level, an older node may know sessions and only
+    // lack this kind of write. Giving up the session would not help then.
+    let is_as_old_as_sessions = write.describe().level() <= TRANSACTIONS_LEVEL;
+    error.is(ErrorCode::SessionExpired) || (is_as_old_as_sessions && is_from_older_version(error))
+}
+
+/// Whether the node or the cluster is too old for the request.
+pub(super) fn is_from_older_version(error: &Error) -> bool {
+    error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded)
 }

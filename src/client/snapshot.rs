@@ -1,19 +1,20 @@
 //! Makes a node take a snapshot, and waits for it.
 //!
-//! A snapshot of much data takes longer than a node lets a request wait. The client then sends the same request again, on
-//! a new connection. So it also notices a node that hangs or was restarted.
+//! A snapshot of much data takes longer than a node lets a request wait, so the node answers `timeout`. The client then
+//! sends the same request again on a new connection. The greeting of that connection also reveals a node that hangs or
+//! has restarted.
 
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raftkv_api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_api::{ErrorCode, IfNotLeading, Outcome, Request};
 use raftkv_base::{LogIndex, Revision};
 
-use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};
 use super::retry::{Failure, RetryPacing, retry};
+use super::settings::TIMEOUT_MAX;
 use super::{Client, Deadline, Error};
 
-/// After this time without an answer, the client asks whether the node is alive.
+/// After this time without an answer, the client connects again, to check that the node is alive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A durable snapshot of a node's data.
@@ -33,55 +34,60 @@ impl Client {
     /// the snapshot is durable. The snapshot includes the log entry `at_least`. With 0, it includes all entries that the
     /// node has applied.
     ///
-    /// A snapshot takes longer than other calls, so this function has its own `timeout`. The node continues after it, and
-    /// the same call then waits for the same snapshot. A node of an older version refuses with [`ErrorCode::BadFrame`].
+    /// A snapshot takes longer than other calls, so this function has its own `timeout`. After a timeout, the node continues
+    /// the snapshot. A second call with the same `at_least` waits for that snapshot.
+    ///
+    /// A node of an older version refuses with [`ErrorCode::BadFrame`].
     pub fn snapshot(&self, address: &str, at_least: LogIndex, timeout: Duration) -> Result<TakenSnapshot, Error> {
-        let interrupt = self.settings().interrupt.clone();
-        let until = Instant::now() + timeout.min(TIMEOUT_MAX);
-        let deadline = Deadline { until, interrupt: interrupt.as_deref() };
-        let late = || Error::Timeout { address: address.to_string(), after: timeout };
+        let deadline = self.settings().deadline_in(timeout.min(TIMEOUT_MAX));
+        let timed_out = || Error::Timeout { address: address.to_string(), after: timeout };
         let mut at_least = at_least;
-        let mut has_asked = false;
+        let mut has_reached_node = false;
         retry(deadline, RetryPacing::SteadyUntilDeadline, || {
             match self.ask_for_snapshot(address, &mut at_least, deadline) {
                 Ok(Some(taken)) => Ok(taken),
                 Ok(None) => {
-                    has_asked = true;
-                    Err(Failure::Again(late()))
+                    has_reached_node = true;
+                    Err(Failure::Retry(timed_out()))
                 }
-                // The time was too short for another attempt, which says nothing about the node.
-                Err(Error::Unreachable { .. }) if has_asked && Instant::now() >= until => Err(Failure::Final(late())),
+                // The deadline has cut this attempt short. The node was reachable before, so report a timeout.
+                Err(Error::Unreachable { .. }) if has_reached_node && deadline.has_passed() => {
+                    Err(Failure::Final(timed_out()))
+                }
                 Err(error) => Err(Failure::Final(error)),
             }
         })
     }
 
-    /// `None`: the node is still writing the snapshot. Replaces 0 in `at_least` with the last entry that the node has
-    /// applied, so that later attempts don't ask for a newer snapshot.
+    /// Makes one attempt. Returns `None` if the node is still writing the snapshot.
+    ///
+    /// If `at_least` is 0, the attempt sets it to the last entry that the node has applied. Otherwise each later attempt
+    /// would ask for a newer snapshot, and a busy node would never catch up.
     fn ask_for_snapshot(
         &self,
         address: &str,
         at_least: &mut LogIndex,
         deadline: Deadline<'_>,
     ) -> Result<Option<TakenSnapshot>, Error> {
-        let (mut channel, greeted) = self.greet(address, &Request::Status, deadline)?;
-        match greeted.result.map_err(Error::Refused)? {
-            Outcome::Status(status) if *at_least == LogIndex::ZERO => *at_least = status.applied,
-            Outcome::Status(_) => {}
-            other => return Err(another_answer(address, &other)),
+        let (mut channel, status) = self.greet_for_status(address, deadline)?;
+        if *at_least == LogIndex::ZERO {
+            *at_least = status.applied;
         }
         let deadline = deadline.at_most(ANSWER_TIME_MAX);
         let request = Request::Snapshot { at_least: *at_least };
-        match self.ask_within_rate(channel.as_mut(), &request, IfNotLeading::Refuse, deadline) {
-            Ok(Reply { result: Ok(Outcome::Snapshot { revision, index, bytes, keys }), .. }) => {
+        let reply = match self.ask_within_rate(channel.as_mut(), &request, IfNotLeading::Refuse, deadline) {
+            Ok(reply) => reply,
+            Err(_) if deadline.is_interrupted() => return Err(Error::Interrupted),
+            Err(error) if error.kind() == ErrorKind::TimedOut => return Ok(None),
+            Err(error) => return Err(Error::unreachable_at(address, &error)),
+        };
+        match reply.result {
+            Ok(Outcome::Snapshot { revision, index, bytes, keys }) => {
                 Ok(Some(TakenSnapshot { index, revision, keys, bytes }))
             }
-            Ok(Reply { result: Ok(other), .. }) => Err(another_answer(address, &other)),
-            Ok(Reply { result: Err(error), .. }) if error.code == ErrorCode::Timeout => Ok(None),
-            Ok(Reply { result: Err(error), .. }) => Err(Error::Refused(error)),
-            Err(_) if deadline.is_interrupted() => Err(Error::Interrupted),
-            Err(error) if error.kind() == ErrorKind::TimedOut => Ok(None),
-            Err(error) => Err(unreachable_at(address, &error)),
+            Ok(other) => Err(Error::mismatched_answer(address, &other)),
+            Err(error) if error.code == ErrorCode::Timeout => Ok(None),
+            Err(error) => Err(Error::Refused(error)),
         }
     }
 }

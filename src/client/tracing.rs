@@ -1,11 +1,13 @@
-//! Traces of a client's calls. The client brackets each attempt with two requests, so the attempt itself stays as it is.
+//! Traces a client's calls. The client sends one request before each attempt to begin a trace, and one request after it to
+//! fetch the timelines. The traced request itself is the same as without a trace.
 
-use raftkv_api::{Answer, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
+use raftkv_api::{Answer, Applied, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 
+use super::channel::ask;
 use super::retry::Failure;
 use super::{Client, Deadline, Error};
 
-/// The timelines so far, or the reason why a node has given none.
+/// The timelines so far, or the error that has ended the trace.
 pub(super) type Trace = Result<Vec<Timeline>, Error>;
 
 impl Client {
@@ -21,38 +23,50 @@ impl Client {
         self.trace.take().unwrap_or(Ok(Vec::new()))
     }
 
-    /// Like [`Client::exchange`], within a trace if the caller wants one. The client's own session is no call of the caller.
+    /// Like [`Client::exchange`], but traces the request if the caller has begun a trace. The request that opens a session
+    /// is not traced, because the caller has not sent it.
     pub(super) fn exchange_traced(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
-        let has_room = matches!(&self.trace, Some(Ok(timelines)) if timelines.len() < TRACE_TIMELINES_MAX);
-        if !has_room || *request == Request::OpenSession {
+        let wants_timeline = matches!(&self.trace, Some(Ok(timelines)) if timelines.len() < TRACE_TIMELINES_MAX);
+        if !wants_timeline || *request == Request::OpenSession {
             return self.exchange(request, deadline);
         }
-        let begun = self.ask_for_trace(TraceCommand::Begin, deadline)?;
+        let begun = self.send_trace_command(TraceCommand::Begin, deadline)?;
         let answer = self.exchange(request, deadline);
-        // The answer counts, whatever happens to its timeline.
-        let ended = match begun {
-            Ok(_) if self.link.is_none() => return answer,
-            Ok(_) => self.ask_for_trace(TraceCommand::End, deadline).map_err(|failure| failure.error().clone()),
-            refused => Ok(refused),
-        };
-        match (ended.and_then(|answer| answer.map_err(Error::Refused)), &mut self.trace) {
-            (Ok(Outcome::Trace(new)), Some(Ok(timelines))) => timelines.extend(new),
-            (Ok(_), _) => {}
-            (Err(error), trace) => *trace = Some(Err(error)),
+        // The request may have taken effect. So a failure of the trace only ends the trace, and never replaces the answer.
+        match begun {
+            Ok(_) if self.node.is_some() => self.fetch_timelines(deadline),
+            // The client has lost or left the node, which has the timeline.
+            Ok(_) => {}
+            Err(refusal) => self.trace = Some(Err(Error::Refused(refusal))),
         }
         answer
     }
 
-    fn ask_for_trace(&mut self, command: TraceCommand, deadline: Deadline<'_>) -> Result<Answer, Failure> {
-        let (request, mut link) = (Request::Trace(command), self.link.take().expect("the caller has a link"));
-        let deadline = self.share(&request, deadline);
-        link.channel.queue(&request, IfNotLeading::Forward);
-        match link.channel.flush(deadline).and_then(|()| link.channel.receive(deadline)) {
-            Ok((_, reply)) => {
-                self.link = Some(link);
+    /// Ends the trace at the connected node, and adds its timelines to the client's trace.
+    fn fetch_timelines(&mut self, deadline: Deadline<'_>) {
+        match self.send_trace_command(TraceCommand::End, deadline) {
+            Ok(Ok(Outcome::Trace(fetched))) => {
+                if let Some(Ok(timelines)) = &mut self.trace {
+                    timelines.extend(fetched);
+                }
+            }
+            Ok(Ok(_)) => {}
+            Ok(Err(refusal)) => self.trace = Some(Err(Error::Refused(refusal))),
+            Err(failure) => self.trace = Some(Err(failure.error().clone())),
+        }
+    }
+
+    /// Returns the node's answer, which may be a refusal. Fails only if the connection breaks.
+    fn send_trace_command(&mut self, command: TraceCommand, deadline: Deadline<'_>) -> Result<Answer, Failure> {
+        let mut node = self.node.take().expect("the caller has connected");
+        let request = Request::Trace(command);
+        let deadline = self.deadline_for_one_node(&request, deadline);
+        match ask(node.channel.as_mut(), &request, IfNotLeading::Forward, deadline) {
+            Ok(reply) => {
+                self.node = Some(node);
                 Ok(reply.result)
             }
-            Err(error) => Err(self.on_broken(&link.address, false, &error, deadline)),
+            Err(error) => Err(self.on_broken_connection(&node.address, Applied::No, &error, deadline)),
         }
     }
 }

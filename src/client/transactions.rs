@@ -9,12 +9,12 @@ use raftkv_base::Revision;
 use super::{Client, Error};
 
 impl Client {
-    /// Runs a transaction. Unmet conditions are a result, and no error.
+    /// Runs a transaction. An unmet condition is not an error: the result reports it.
     pub fn transact(&mut self, transaction: Transaction) -> Result<TransactionResult, Error> {
         let request = transaction.into();
         match self.call(&request)? {
             Outcome::Transaction(result) => Ok(*result),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
@@ -24,18 +24,18 @@ impl Client {
         let outcome = self.call(&request)?;
         match outcome.only_result() {
             Some(ActionResult::Number(sum)) => Ok(*sum),
-            _ => Err(self.unexpected(&request, &outcome)),
+            _ => Err(self.on_mismatched_answer(&request, &outcome)),
         }
     }
 
     /// Deletes all keys of a range at one revision, and returns their number. A range with more than
-    /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused whole.
+    /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused, and no key is deleted.
     pub fn delete_range(&mut self, range: KeyRange) -> Result<u64, Error> {
         let request = Action::DeleteRange(range).into_request(Vec::new());
         let outcome = self.call(&request)?;
         match outcome.only_result() {
             Some(ActionResult::DeletedRange { count }) => Ok(*count),
-            _ => Err(self.unexpected(&request, &outcome)),
+            _ => Err(self.on_mismatched_answer(&request, &outcome)),
         }
     }
 
@@ -44,7 +44,7 @@ impl Client {
         let request = Request::GetAt { key: key.into_bytes(), revision };
         match self.call(&request)? {
             Outcome::Value { found, .. } => Ok(found),
-            other => Err(self.unexpected(&request, &other)),
+            other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
@@ -55,15 +55,21 @@ impl Client {
 
     /// Counts the keys of a range at `revision`, or now.
     pub fn count(&mut self, range: KeyRange, revision: Option<Revision>) -> Result<u64, Error> {
-        self.scan(Scan::count(range), revision).map(|page| Ok(page?.1.count)).sum()
+        let mut count = 0;
+        for page in self.scan(Scan::count(range), revision) {
+            let (_, page) = page?;
+            count += page.count;
+        }
+        Ok(count)
     }
 }
 
-/// Requests one page at each `next`, and returns it with its revision. Ends after the last page, or after an error. There is
-/// always at least one item.
+/// An iterator that requests one page at each `next`, and returns the page with its revision. It ends after the last page, or
+/// after an error. There is always at least one item.
 #[derive(Debug)]
 pub struct ScanPages<'a> {
     client: &'a mut Client,
+    /// The part of the range that remains to be read. It is `None` after the last page, and after an error.
     rest: Option<PagedScan>,
 }
 
@@ -78,7 +84,7 @@ impl Iterator for ScanPages<'_> {
                 self.rest = scan.rest(revision, &page);
                 Ok((revision, *page))
             }
-            other => Err(self.client.unexpected(&request, &other)),
+            other => Err(self.client.on_mismatched_answer(&request, &other)),
         }))
     }
 }

@@ -1,6 +1,10 @@
-//! Many watches on one connection, without a thread.
+//! Follows many watches on one connection, without a thread.
 //!
-//! The node keeps the set. This side remembers where each watch goes on, so that it can build the set again on any node.
+//! The node keeps a copy of the set for this connection. The client sends two kinds of requests. An *update* adds and removes
+//! watches, and is a linearizable read. A *poll* fetches events from the node's own state.
+//!
+//! The node's copy ends with the connection, and the next request then fails with `session_expired`. So the client remembers
+//! the next revision of each watch. With these revisions, it rebuilds the set on any node without losing an event.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -10,13 +14,13 @@ use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchSetCall, Watch
 use raftkv_base::Revision;
 use raftkv_base::limits::WATCH_SET_CALL_WATCHES_MAX;
 
-use super::call::TIMEOUT_MAX;
-use super::watcher::POLL_WAIT;
+use super::settings::TIMEOUT_MAX;
+use super::watcher::{Backlog, POLL_WAIT};
 use super::{Client, Error};
 
 /// How often one call builds the set again before it gives up, for example because the nodes keep failing.
 const REBUILDS_MAX: usize = 8;
-/// No watch has this id. A request that removes it changes nothing, but the node must confirm it.
+/// No watch has this id. An update that removes it changes nothing, but forces the node to make a linearizable read.
 const UNUSED_ID: u64 = 0;
 
 /// Names a watch in its [`WatchSet`]. A set never uses an id twice.
@@ -39,28 +43,42 @@ pub enum WatchEvent {
 #[derive(Debug)]
 pub struct WatchSet {
     client: Client,
-    /// The `from` of each watch follows its events.
+    /// The watches by id. The `from` of each watch is the revision after its last received event.
     watches: BTreeMap<u64, Watch>,
-    /// The watches whose end waits in `ready`.
+    /// The watches whose [`WatchEvent::Ended`] waits in `ready`. They stay in `watches` until the caller takes that event.
     ended: BTreeSet<u64>,
+    /// The id of the newest watch. Ids count up from 1.
     last_id: u64,
-    /// The caller has got the ids up to this one.
-    begun_id: u64,
-    /// See [`WatchSetCall::number`].
-    number: u64,
-    /// The node has all watches up to this id.
-    sent_id: u64,
-    /// The watches that the node still has, although the caller has removed them.
-    removed: Vec<u64>,
-    /// The watches up to this id have all their events up to this revision.
-    complete: (u64, Revision),
-    /// The events of pages that have ended within a revision.
-    unfinished: Vec<(Change, Vec<u64>)>,
+    /// The highest id before the current call of [`WatchSet::add_all`]. The caller does not know the later watches yet.
+    last_returned_id: u64,
+    node_copy: NodeCopy,
+    /// The events that the caller has not taken yet.
     ready: VecDeque<WatchEvent>,
-    /// The cluster of the watches.
+    /// The cluster that has answered so far.
     cluster: Option<String>,
     /// The highest revision that a node has named.
-    newest: Revision,
+    highest_revision: Revision,
+}
+
+/// The client's knowledge of the node's copy of the set. A rebuild resets it.
+#[derive(Debug, Default)]
+struct NodeCopy {
+    /// How many requests for this copy have succeeded. A request with the number 0 makes the node begin a new copy.
+    request_count: u64,
+    /// The node has received all watches up to this id.
+    last_sent_id: u64,
+    /// The watches that the node still has, although the caller has removed them.
+    pending_removals: Vec<u64>,
+    progress: Option<Progress>,
+    /// The first events of a revision that continues on the next page. Each change comes with the ids of its watches.
+    partial_events: Vec<(Change, Vec<u64>)>,
+}
+
+/// The node has sent all events up to `revision`, for all watches up to `last_id`.
+#[derive(Debug)]
+struct Progress {
+    last_id: u64,
+    revision: Revision,
 }
 
 impl Client {
@@ -71,15 +89,11 @@ impl Client {
             watches: BTreeMap::new(),
             ended: BTreeSet::new(),
             last_id: 0,
-            begun_id: 0,
-            number: 0,
-            sent_id: 0,
-            removed: Vec::new(),
-            complete: (0, Revision::ZERO),
-            unfinished: Vec::new(),
+            last_returned_id: 0,
+            node_copy: NodeCopy::default(),
             ready: VecDeque::new(),
             cluster: None,
-            newest: Revision::ZERO,
+            highest_revision: Revision::ZERO,
         }
     }
 }
@@ -90,7 +104,8 @@ impl WatchSet {
         Ok(self.add_all([watch])?[0])
     }
 
-    /// Like [`WatchSet::add`], with one request for each 1,024 watches. After an error, the set has none of them.
+    /// Like [`WatchSet::add`], but adds up to 1,024 watches with each request. After an error, the set has none of
+    /// the new watches.
     pub fn add_all(&mut self, watches: impl IntoIterator<Item = Watch>) -> Result<Vec<WatchId>, Error> {
         let first_id = self.last_id + 1;
         for watch in watches {
@@ -98,19 +113,22 @@ impl WatchSet {
             self.watches.insert(self.last_id, watch);
         }
         let ids = (first_id..=self.last_id).map(WatchId);
-        let added = self.with_rebuilds(|set| set.send_changes(first_id));
-        if added.is_err() {
-            ids.clone().for_each(|id| _ = self.remove(id));
+        let added = self.with_rebuilds(WatchSet::send_updates);
+        self.last_returned_id = self.last_id;
+        if let Err(error) = added {
+            for id in ids {
+                self.remove(id);
+            }
+            return Err(error);
         }
-        self.begun_id = self.last_id;
-        added.map(|()| ids.collect())
+        Ok(ids.collect())
     }
 
     /// Ends a watch, and drops its undelivered events. Returns whether the set had it. The next call tells the node.
     pub fn remove(&mut self, WatchId(id): WatchId) -> bool {
         let has_existed = self.watches.remove(&id).is_some();
-        if has_existed && id <= self.sent_id {
-            self.removed.push(id);
+        if has_existed && id <= self.node_copy.last_sent_id {
+            self.node_copy.pending_removals.push(id);
         }
         has_existed
     }
@@ -135,172 +153,218 @@ impl WatchSet {
     /// Like [`WatchSet::next_event`], but returns `None` after `wait`. A failing node can add the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<WatchEvent>, Error> {
         let until = Instant::now() + wait.min(TIMEOUT_MAX);
-        let mut is_current = false;
+        let mut backlog = Backlog::Possible;
         loop {
             if let Some(event) = self.take_ready() {
                 return Ok(Some(event));
             }
-            let left = until.saturating_duration_since(Instant::now());
-            if is_current && left.is_zero() {
+            let time_left = until.saturating_duration_since(Instant::now());
+            if backlog == Backlog::Empty && time_left.is_zero() {
                 return Ok(None);
             }
-            is_current = self.with_rebuilds(|set| {
-                set.send_changes(u64::MAX)?;
-                if set.ready.is_empty() { set.poll(left.min(POLL_WAIT)) } else { Ok(false) }
+            backlog = self.with_rebuilds(|set| {
+                set.send_updates()?;
+                // An update may have ended a watch. The caller gets that event without the wait of a poll.
+                if set.ready.is_empty() { set.poll(time_left.min(POLL_WAIT)) } else { Ok(Backlog::Possible) }
             })?;
         }
     }
 
+    /// Takes the next event. Skips the events of watches that the caller has removed.
     fn take_ready(&mut self) -> Option<WatchEvent> {
-        std::iter::from_fn(|| self.ready.pop_front()).find(|event| match event {
-            WatchEvent::Changed { watch, .. } => self.watches.contains_key(&watch.0),
-            WatchEvent::Ended { watch, .. } => self.ended.remove(&watch.0) && self.watches.remove(&watch.0).is_some(),
-        })
+        while let Some(event) = self.ready.pop_front() {
+            let is_wanted = match &event {
+                WatchEvent::Changed { watch: WatchId(id), .. } => self.watches.contains_key(id),
+                WatchEvent::Ended { watch: WatchId(id), .. } => {
+                    self.ended.remove(id);
+                    self.watches.remove(id).is_some()
+                }
+            };
+            if is_wanted {
+                return Some(event);
+            }
+        }
+        None
     }
 
-    /// Repeats `work` with a new set, if the node lacks this one.
+    /// Runs `work`. If the node has no copy of the set, prepares a rebuild, and runs `work` again.
     fn with_rebuilds<T>(&mut self, mut work: impl FnMut(&mut WatchSet) -> Result<T, Error>) -> Result<T, Error> {
         for _ in 0..REBUILDS_MAX {
             match work(self) {
-                Err(error) if error.is(ErrorCode::SessionExpired) => self.forget_node(),
+                Err(error) if error.is(ErrorCode::SessionExpired) => self.prepare_rebuild(),
                 result => return result,
             }
         }
         work(self)
     }
 
-    fn forget_node(&mut self) {
-        let (last_id, complete) = std::mem::take(&mut self.complete);
-        for watch in self.watches.range_mut(..=last_id).map(|(_, watch)| watch) {
-            watch.from = watch.from.max(Some(complete.next()));
+    /// Forgets the node's copy, so that the next update sends all watches again.
+    fn prepare_rebuild(&mut self) {
+        let lost_copy = std::mem::take(&mut self.node_copy);
+        // A watch without events still has its old `from`, which the history may have dropped by now. So move each watch past
+        // the revisions that the node has reported as complete.
+        if let Some(Progress { last_id, revision }) = lost_copy.progress {
+            for (_, watch) in self.watches.range_mut(..=last_id) {
+                watch.from = watch.from.max(Some(revision.next()));
+            }
         }
-        self.number = 0;
-        self.sent_id = 0;
-        self.removed.clear();
-        self.unfinished.clear();
     }
 
-    /// Sends the watches that the node lacks, and those that it should drop. A refusal ends an older watch alone. It is an error
-    /// for the watches from `first_new_id` on.
-    fn send_changes(&mut self, first_new_id: u64) -> Result<(), Error> {
-        let mut count = WATCH_SET_CALL_WATCHES_MAX;
+    /// Sends updates until the node's copy equals the set.
+    ///
+    /// The user may have lost the permission for a watch that the caller added earlier. The node then refuses the whole update
+    /// of a rebuild. This function halves the update until it has found that watch, and ends only that watch. For a watch
+    /// that the caller is adding now, the refusal is an error of the call.
+    fn send_updates(&mut self) -> Result<(), Error> {
+        let mut additions_max = WATCH_SET_CALL_WATCHES_MAX;
         loop {
-            let unsent = self.watches.range(self.sent_id + 1..).filter(|(id, _)| !self.ended.contains(id));
-            let add: Vec<_> = unsent.take(count).map(|(id, watch)| (*id, watch.clone())).collect();
-            let remove = self.removed[self.removed.len().saturating_sub(WATCH_SET_CALL_WATCHES_MAX)..].to_vec();
-            let call = WatchSetCall { number: self.number, add, remove, wait: Duration::ZERO };
-            if call.is_poll() {
+            let update = self.next_update(additions_max);
+            if update.is_poll() {
+                // Nothing is left to add or to remove.
                 return Ok(());
             }
-            match (self.change(&call), &call.add[..]) {
-                (Err(Error::Refused(error)), [(id, _), rest @ ..])
-                    if error.code == ErrorCode::PermissionDenied && *id < first_new_id =>
-                {
-                    count = call.add.len().div_ceil(2);
-                    if rest.is_empty() {
-                        self.end(*id, error);
+            let first_old_id = update.add.first().map(|(id, _)| *id).filter(|id| *id <= self.last_returned_id);
+            match (self.send_update(&update), first_old_id) {
+                (Ok(()), _) => additions_max = WATCH_SET_CALL_WATCHES_MAX.min(2 * additions_max),
+                (Err(Error::Refused(error)), Some(id)) if error.code == ErrorCode::PermissionDenied => {
+                    additions_max = update.add.len().div_ceil(2);
+                    if update.add.len() == 1 {
+                        self.end_watch(id, error);
                     }
                 }
-                (result, _) => {
-                    result?;
-                    count = WATCH_SET_CALL_WATCHES_MAX.min(2 * count);
-                }
+                (Err(error), _) => return Err(error),
             }
         }
     }
 
-    fn change(&mut self, call: &WatchSetCall) -> Result<(), Error> {
-        let request = Request::WatchSet(Box::new(call.clone()));
-        if call.number == 0 {
+    /// An update with the first watches that the node lacks, and with the last pending removals.
+    fn next_update(&self, additions_max: usize) -> WatchSetCall {
+        let NodeCopy { request_count, last_sent_id, pending_removals, .. } = &self.node_copy;
+        let unsent = self.watches.range(last_sent_id + 1..).filter(|(id, _)| !self.ended.contains(id));
+        let first_removal = pending_removals.len().saturating_sub(WATCH_SET_CALL_WATCHES_MAX);
+        WatchSetCall {
+            number: *request_count,
+            add: unsent.take(additions_max).map(|(id, watch)| (*id, watch.clone())).collect(),
+            remove: pending_removals[first_removal..].to_vec(),
+            wait: Duration::ZERO,
+        }
+    }
+
+    fn send_update(&mut self, update: &WatchSetCall) -> Result<(), Error> {
+        let request = Request::WatchSet(Box::new(update.clone()));
+        let begins_copy = update.number == 0;
+        if begins_copy {
             request.check().map_err(Error::Refused)?;
-            // The greeting names the leader, and the call then moves there. A later move would lose the whole set.
+            // Connect first, because the greeting names the leader. The call below then moves to the leader before it sends
+            // the watches. Moving after the call would lose the node's copy, and cost a rebuild.
             self.client.connect()?;
         }
         let outcome = self.client.call(&request)?;
-        let (revision, _) = self.page_in(&request, outcome)?;
-        if call.number == 0 {
+        let (revision, _) = self.accept_answer(&request, outcome)?;
+        if begins_copy {
             self.check_cluster(revision)?;
         }
-        self.removed.truncate(self.removed.len() - call.remove.len());
-        for (id, _) in &call.add {
-            self.sent_id = *id;
+        let removals = &mut self.node_copy.pending_removals;
+        removals.truncate(removals.len() - update.remove.len());
+        for (id, _) in &update.add {
+            self.node_copy.last_sent_id = *id;
             if let Some(watch) = self.watches.get_mut(id) {
+                // A watch from now begins after the update's revision. A rebuild must begin it at the same revision.
                 watch.from.get_or_insert(revision.next());
             }
         }
         Ok(())
     }
 
-    /// Ends all watches that have begun, if the node of a new set belongs to another cluster. `revision` is confirmed.
+    /// Checks that the node with the new copy belongs to the same cluster as the earlier nodes. `revision` comes from a
+    /// linearizable read, so it never goes back within one cluster.
+    ///
+    /// In another cluster, the revisions of the watches mean nothing. So all watches that the caller knows end there.
     fn check_cluster(&mut self, revision: Revision) -> Result<(), Error> {
-        let named = self.client.cluster().map(String::from);
-        let is_other = revision < self.newest
-            || self.cluster.as_ref().zip(named.as_ref()).is_some_and(|(known, named)| known != named);
-        self.newest = revision;
-        if !is_other {
-            self.cluster = named.or(self.cluster.take());
+        let answering = self.client.cluster().map(String::from);
+        let has_other_name =
+            matches!((&self.cluster, &answering), (Some(known), Some(answering)) if known != answering);
+        let is_same_cluster = !has_other_name && revision >= self.highest_revision;
+        self.highest_revision = revision;
+        if is_same_cluster {
+            self.cluster = answering.or(self.cluster.take());
             return Ok(());
         }
-        self.cluster = named;
+        self.cluster = answering;
         let message = "the nodes at these addresses belong to another cluster now; read the keys again";
         let error = api::Error::new(ErrorCode::RevisionCompacted, message);
-        for id in Vec::from_iter(self.watches.range(..=self.begun_id).map(|(id, _)| *id)) {
-            self.end(id, error.clone());
+        let old_ids: Vec<u64> = self.watches.range(..=self.last_returned_id).map(|(id, _)| *id).collect();
+        for id in old_ids {
+            self.end_watch(id, error.clone());
         }
-        // The node's set has these watches, so another set must replace it.
+        // The node's copy still has the ended watches. This error makes `with_rebuilds` replace the copy.
         Err(Error::Refused(api::Error::new(ErrorCode::SessionExpired, message)))
     }
 
-    fn page_in(&mut self, request: &Request, outcome: Outcome) -> Result<(Revision, WatchSetPage), Error> {
+    /// Counts a successful request, and returns the revision and the page of its answer.
+    fn accept_answer(&mut self, request: &Request, outcome: Outcome) -> Result<(Revision, WatchSetPage), Error> {
         let Outcome::WatchSet { revision, page } = outcome else {
-            return Err(self.client.unexpected(request, &outcome));
+            return Err(self.client.on_mismatched_answer(request, &outcome));
         };
-        self.number += 1;
+        self.node_copy.request_count += 1;
         Ok((revision, *page))
     }
 
-    fn end(&mut self, id: u64, error: api::Error) {
+    /// Queues the [`WatchEvent::Ended`] of a watch, unless the watch has ended or was removed already.
+    fn end_watch(&mut self, id: u64, error: api::Error) {
         if self.watches.contains_key(&id) && self.ended.insert(id) {
             self.ready.push_back(WatchEvent::Ended { watch: WatchId(id), error });
         }
     }
 
-    /// Returns whether the node had no further events.
-    fn poll(&mut self, wait: Duration) -> Result<bool, Error> {
-        let number = self.number;
-        let request = |wait| Request::WatchSet(Box::new(WatchSetCall { number, wait, ..WatchSetCall::default() }));
-        let outcome = self.client.call_waiting(request, wait)?;
-        let (revision, page) = self.page_in(&request(wait), outcome)?;
-        // A node that has stopped applying the log looks like an idle one. Only a confirmed request exposes it.
-        if !wait.is_zero() && page.events.is_empty() && page.complete >= revision && revision <= self.newest {
-            self.removed.push(UNUSED_ID);
+    /// Fetches one page of events. The node may wait for the time `wait` if it has no event yet.
+    fn poll(&mut self, wait: Duration) -> Result<Backlog, Error> {
+        let number = self.node_copy.request_count;
+        let make_poll = |wait| Request::WatchSet(Box::new(WatchSetCall { number, wait, ..WatchSetCall::default() }));
+        let outcome = self.client.long_poll(make_poll, wait)?;
+        let (revision, page) = self.accept_answer(&make_poll(wait), outcome)?;
+        let has_all_events = page.complete >= revision;
+        // A node that has stopped applying the log answers polls like a node of an idle cluster. So an idle poll is followed
+        // by an empty update. A stalled node can't answer this linearizable read, and the client moves to another node.
+        let looks_idle = page.events.is_empty() && has_all_events && revision <= self.highest_revision;
+        if looks_idle && !wait.is_zero() {
+            self.node_copy.pending_removals.push(UNUSED_ID);
         }
-        self.newest = self.newest.max(revision);
-        page.ended.into_iter().for_each(|(id, error)| self.end(id, error));
-        self.unfinished.extend(page.events);
+        self.highest_revision = self.highest_revision.max(revision);
+        for (id, error) in page.ended {
+            self.end_watch(id, error);
+        }
+        self.node_copy.partial_events.extend(page.events);
         if page.is_unfinished {
-            return Ok(false);
+            return Ok(Backlog::Possible);
         }
-        let events = std::mem::take(&mut self.unfinished);
-        events
-            .chunk_by(|(one, _), (next, _)| one.revision == next.revision)
-            .for_each(|events| self.on_revision(events));
+        let events = std::mem::take(&mut self.node_copy.partial_events);
+        for events_of_revision in events.chunk_by(|(one, _), (next, _)| one.revision == next.revision) {
+            self.queue_revision(events_of_revision);
+        }
+        // The node reports zero while some watches lag.
         if page.complete > Revision::ZERO {
-            self.complete = (self.sent_id, page.complete);
+            self.node_copy.progress = Some(Progress { last_id: self.node_copy.last_sent_id, revision: page.complete });
         }
-        Ok(page.complete >= revision)
+        Ok(if has_all_events { Backlog::Empty } else { Backlog::Possible })
     }
 
-    /// `events` are all events of their revision for their watches.
-    fn on_revision(&mut self, events: &[(Change, Vec<u64>)]) {
-        let mut by_watch: Vec<_> =
+    /// Queues one [`WatchEvent::Changed`] for each watch that `events` concern. `events` are the changes of one whole revision,
+    /// each with the ids of its watches.
+    fn queue_revision(&mut self, events: &[(Change, Vec<u64>)]) {
+        let mut by_watch: Vec<(u64, &Change)> =
             events.iter().flat_map(|(change, ids)| ids.iter().map(move |id| (*id, change))).collect();
+        // The sort is stable, so the changes of each watch stay ordered by key.
         by_watch.sort_by_key(|(id, _)| *id);
-        for own in by_watch.chunk_by(|(one, _), (next, _)| one == next) {
-            let (id, first) = own[0];
-            let Some(watch) = self.watches.get_mut(&id).filter(|_| !self.ended.contains(&id)) else { continue };
-            watch.from = Some(first.revision.next());
-            let mut changes: Vec<Change> = own.iter().map(|(_, change)| (*change).clone()).collect();
+        for events_of_watch in by_watch.chunk_by(|(one, _), (next, _)| one == next) {
+            let (id, first_change) = events_of_watch[0];
+            if self.ended.contains(&id) {
+                continue;
+            }
+            let Some(watch) = self.watches.get_mut(&id) else { continue };
+            watch.from = Some(first_change.revision.next());
+            let mut changes: Vec<Change> = events_of_watch.iter().map(|(_, change)| (*change).clone()).collect();
+            // The node sends each change once for all watches, so it may carry a previous value for another watch.
             if !watch.with_previous {
                 changes.iter_mut().for_each(|change| change.previous = None);
             }

@@ -1,18 +1,26 @@
-//! A watch in a program. It has a connection of its own, and no thread.
+//! Follows the changes of one key or range, by a series of polls. A [`Watcher`] has a connection of its own, and no thread.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use raftkv_api as api;
-use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor};
+use raftkv_api::{Change, ErrorCode, Outcome, Watch, WatchCursor};
 use raftkv_base::Revision;
 
-use super::call::TIMEOUT_MAX;
-use super::retry::Failure;
-use super::{Client, Deadline, Error};
+use super::settings::TIMEOUT_MAX;
+use super::{Client, Error};
 
 /// The longest wait of one poll. A watcher notices a frozen node only after this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(5);
+
+/// Whether the node has further changes after a poll.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Backlog {
+    /// The client has received all changes that the node had.
+    Empty,
+    /// The node may have more changes, so the client must poll again before it reports a timeout.
+    Possible,
+}
 
 /// Delivers each change once and in order, also across nodes. It asks for changes only during its calls.
 ///
@@ -20,15 +28,18 @@ pub(super) const POLL_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Watcher {
     client: Client,
+    /// The start of the next poll.
     cursor: WatchCursor,
-    /// One page at most, and the beginning of a revision that fills several pages.
+    /// The changes that the caller has not taken yet. They fill at most one page, unless a single revision spans several
+    /// pages.
     received: VecDeque<Change>,
     /// The highest revision that any node has named.
-    newest: Revision,
+    highest_revision: Revision,
     /// The cluster that has answered the polls so far.
     cluster: Option<String>,
-    /// A later poll could succeed in another cluster, so the watcher keeps this error.
-    gap: Option<Error>,
+    /// The error that has ended the watch, after another cluster has answered. The watcher returns it from then on, because
+    /// a later poll could succeed in the other cluster, and would hide the missed changes.
+    final_error: Option<Error>,
 }
 
 impl Client {
@@ -39,28 +50,12 @@ impl Client {
             client,
             cursor: WatchCursor::new(watch),
             received: VecDeque::new(),
-            newest: Revision::ZERO,
+            highest_revision: Revision::ZERO,
             cluster: None,
-            gap: None,
+            final_error: None,
         };
         watcher.poll(Duration::ZERO)?;
         Ok(watcher)
-    }
-
-    /// Sends a poll that may wait for `wait`. Only the first attempt waits, so the retries have the whole timeout.
-    pub(super) fn call_waiting(
-        &mut self,
-        request: impl Fn(Duration) -> Request,
-        wait: Duration,
-    ) -> Result<Outcome, Error> {
-        self.connect()?;
-        let interrupt = self.settings().interrupt.clone();
-        let until = Instant::now() + wait + self.settings().dial_timeout;
-        match self.attempt(&request(wait), Deadline { until, interrupt: interrupt.as_deref() }) {
-            Ok(outcome) => Ok(outcome),
-            Err(Failure::Final(error)) => Err(error),
-            Err(Failure::Again(_) | Failure::Elsewhere(_)) => self.call(&request(Duration::ZERO)),
-        }
     }
 }
 
@@ -77,13 +72,16 @@ impl Watcher {
     /// Like [`Watcher::next_changes`], but returns `None` after `wait`. A failing node can add the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Vec<Change>>, Error> {
         let until = Instant::now() + wait.min(TIMEOUT_MAX);
-        let mut is_current = false;
+        let mut backlog = Backlog::Possible;
         loop {
-            let (changes, left) = (self.take_revision(), until.saturating_duration_since(Instant::now()));
-            if changes.is_some() || (is_current && left.is_zero()) {
-                return Ok(changes);
+            if let Some(changes) = self.take_revision() {
+                return Ok(Some(changes));
             }
-            is_current = self.poll(left.min(POLL_WAIT))?;
+            let time_left = until.saturating_duration_since(Instant::now());
+            if backlog == Backlog::Empty && time_left.is_zero() {
+                return Ok(None);
+            }
+            backlog = self.poll(time_left.min(POLL_WAIT))?;
         }
     }
 
@@ -92,45 +90,64 @@ impl Watcher {
         self.received.front().map_or(self.first_incomplete(), |change| change.revision)
     }
 
+    /// The first revision of which the watcher may still lack changes.
     fn first_incomplete(&self) -> Revision {
         self.cursor.next_revision().expect("the first poll has named a revision")
     }
 
+    /// Takes the changes of the oldest received revision, if all of them have arrived.
     fn take_revision(&mut self) -> Option<Vec<Change>> {
-        let revision = Some(self.received.front()?.revision).filter(|revision| *revision < self.first_incomplete())?;
+        let revision = self.received.front()?.revision;
+        if revision >= self.first_incomplete() {
+            return None;
+        }
         let count = self.received.partition_point(|change| change.revision == revision);
         Some(self.received.drain(..count).collect())
     }
 
-    /// Returns whether the node had no further changes.
-    fn poll(&mut self, wait: Duration) -> Result<bool, Error> {
-        self.gap.clone().map_or(Ok(()), Err)?;
+    /// Fetches one page of changes. The node may wait for the time `wait` if it has no change yet.
+    fn poll(&mut self, wait: Duration) -> Result<Backlog, Error> {
+        if let Some(error) = &self.final_error {
+            return Err(error.clone());
+        }
         let request = self.cursor.request(wait);
-        let (revision, page) = match self.client.call(&request).inspect_err(|_| self.cursor.confirm_next())? {
-            Outcome::Changes { revision, page } => (revision, page),
-            other => return Err(self.client.unexpected(&request, &other)),
+        let (revision, page) = match self.client.call(&request) {
+            Ok(Outcome::Changes { revision, page }) => (revision, page),
+            Ok(other) => return Err(self.client.on_mismatched_answer(&request, &other)),
+            Err(error) => {
+                // The next poll may reach another cluster. Make it a linearizable read, so that its revision reveals this.
+                self.cursor.confirm_next();
+                return Err(error);
+            }
         };
         match (self.cluster.as_deref(), self.client.cluster()) {
-            (Some(own), Some(other)) if own != other => {
-                let why = format!("the node belongs to {other}, not to {own}");
-                return Err(self.end(&why));
+            (Some(known), Some(answering)) if known != answering => {
+                let why = format!("the node belongs to {answering}, not to {known}");
+                return Err(self.end_in_other_cluster(&why));
             }
-            // The page may come from any cluster, so the next poll reads it again.
-            (Some(_), None) => return Ok(false),
-            (None, named) => self.cluster = named.map(String::from),
             (Some(_), Some(_)) => {}
+            // The client can't tell which cluster has sent the page. Drop the page, so that the next poll reads it again.
+            (Some(_), None) => return Ok(Backlog::Possible),
+            (None, answering) => self.cluster = answering.map(String::from),
         }
-        if revision < self.newest && request.describe().wait().is_none() {
-            return Err(self.end(&format!("the revision went back from {} to {revision}", self.newest)));
+        // A poll without a wait is a linearizable read, so its revision never goes back within one cluster. A waiting poll
+        // may show an older revision, because a lagging node answers it from its own state.
+        let is_linearizable = request.describe().wait().is_none();
+        if is_linearizable && revision < self.highest_revision {
+            let why = format!("the revision went back from {} to {revision}", self.highest_revision);
+            return Err(self.end_in_other_cluster(&why));
         }
-        self.newest = self.newest.max(revision);
+        self.highest_revision = self.highest_revision.max(revision);
         self.cursor.advance(revision, &page);
         self.received.extend(page.changes);
-        Ok(page.next > revision)
+        Ok(if page.next > revision { Backlog::Empty } else { Backlog::Possible })
     }
 
-    fn end(&mut self, why: &str) -> Error {
+    /// Ends the watch for good, and returns the error for the caller.
+    fn end_in_other_cluster(&mut self, why: &str) -> Error {
         let message = format!("{why}, so this is another cluster; read the keys again");
-        self.gap.insert(Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message))).clone()
+        let error = Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message));
+        self.final_error = Some(error.clone());
+        error
     }
 }

@@ -40,7 +40,7 @@ fn a_list_of_unknown_outcome_is_not_sent_again() {
 }
 
 #[test]
-fn reads_behind_a_refused_one_are_not_believed() {
+fn answers_behind_a_refused_read_are_dropped() {
     let server = Server::start(1, |at, _| if at == 2 { refused(ErrorCode::NoLeader) } else { absent() });
     let mut client = client(&[&server.address], 5000);
     let mut taken = Vec::new();
@@ -66,6 +66,6 @@ fn reads_end_where_the_caller_wants_or_the_connection_breaks() {
     assert_eq!(client.read_each(&gets(5), until_none_is_left), 3);
     assert_eq!(client.read_each(&gets(5), |_| ControlFlow::Continue(())), 2);
     assert_eq!(client.read_each(&gets(5), |_| ControlFlow::Continue(())), 5, "the client opens another connection");
-    let nobody = &mut super::client(&[&nobody()], 50);
+    let nobody = &mut super::client(&[&unused_address()], 50);
     assert_eq!(nobody.read_each(&gets(5), |_| ControlFlow::Continue(())), 0);
 }

@@ -73,9 +73,9 @@ fn a_node_whose_last_image_was_of_no_use_is_asked_even_after_the_leader() {
     let follower = Server::start(2, |_, request| give(request)).led_by(&leader);
     let leader = leader.knows(&follower);
     let mut client = client(&[&leader.address], 5000);
-    let poor = [client.image("").unwrap().address().to_string()];
-    assert_eq!(poor, std::slice::from_ref(&follower.address));
-    assert_eq!(client.image_avoiding(&poor, "").unwrap().address(), leader.address);
+    let last_resort = [client.image("").unwrap().address().to_string()];
+    assert_eq!(last_resort, std::slice::from_ref(&follower.address));
+    assert_eq!(client.image_avoiding(&last_resort, "").unwrap().address(), leader.address);
     let both = [follower.address.clone(), leader.address.clone()];
     assert_eq!(client.image_avoiding(&both, "").unwrap().address(), follower.address);
 }

@@ -206,12 +206,12 @@ fn next_request(stream: &mut TcpStream, incoming: &mut BytesMut) -> Option<Clien
     }
 }
 
-fn at_nobody(number: u32) -> Leader {
-    Leader { id: id(number), address: nobody().into() }
+fn unreachable_leader(number: u32) -> Leader {
+    Leader { id: id(number), address: unused_address().into() }
 }
 
-/// An address at which nobody listens.
-fn nobody() -> String {
+/// An address without a listener.
+fn unused_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
@@ -255,7 +255,7 @@ fn a_client_whose_reads_any_node_may_answer_stays_where_it_is() {
 #[test]
 fn a_leader_that_cannot_be_dialed_leaves_the_client_where_it_is() {
     let follower = Server::start(1, |_, _| put_done());
-    follower.set_leader(Leader { id: id(2), address: nobody().into() });
+    follower.set_leader(Leader { id: id(2), address: unused_address().into() });
     let mut client = client(&[&follower.address], 5000);
     for _ in 0..3 {
         client.put("k", "v").unwrap();
@@ -266,7 +266,7 @@ fn a_leader_that_cannot_be_dialed_leaves_the_client_where_it_is() {
 #[test]
 fn a_leader_known_by_another_address_is_not_dialed_again() {
     let server = Server::start(1, |_, _| put_done());
-    server.set_leader(Leader { id: id(1), address: nobody().into() });
+    server.set_leader(Leader { id: id(1), address: unused_address().into() });
     let mut client = client(&[&server.address], 5000);
     client.put("k", "v").unwrap();
     client.put("k", "v").unwrap();
@@ -329,7 +329,7 @@ fn a_node_that_hangs_does_not_cost_a_read_its_whole_time() {
 }
 
 #[test]
-fn what_is_certainly_not_applied_and_worth_it_is_tried_again() {
+fn a_write_is_repeated_after_a_temporary_refusal() {
     for code in [ErrorCode::Busy, ErrorCode::NoLeader, ErrorCode::ShuttingDown] {
         let server = Server::start(1, move |at, _| if at < 3 { refused(code) } else { put_done() });
         client(&[&server.address], 5000).put("k", "v").unwrap();
@@ -338,7 +338,7 @@ fn what_is_certainly_not_applied_and_worth_it_is_tried_again() {
 }
 
 #[test]
-fn what_is_not_worth_it_is_not_tried_again() {
+fn a_write_is_not_repeated_after_a_permanent_refusal() {
     let server = Server::start(1, |_, _| refused(ErrorCode::BadArguments));
     let error = client(&[&server.address], 5000).put("k", "v").unwrap_err();
     assert!(matches!(&error, Error::Refused(error) if error.code == ErrorCode::BadArguments), "{error}");
@@ -347,17 +347,17 @@ fn what_is_not_worth_it_is_not_tried_again() {
 
 #[test]
 fn a_request_that_no_node_would_take_is_not_sent() {
-    let mut client = client(&[&nobody()], 5000);
+    let mut client = client(&[&unused_address()], 5000);
     let error = client.put("", "v").unwrap_err();
     assert_eq!(error.code(), "bad_arguments");
 }
 
 #[test]
-fn retries_end_with_the_time_and_say_what_went_wrong_last() {
+fn retries_end_at_the_deadline_with_the_last_error() {
     let server = Server::start(1, |_, _| refused(ErrorCode::NoLeader));
     let error = client(&[&server.address], 100).put("k", "v").unwrap_err();
     assert_eq!(error.code(), "no_leader");
-    let (a, b) = (nobody(), nobody());
+    let (a, b) = (unused_address(), unused_address());
     match client(&[&a, &b], 100).put("k", "v").unwrap_err() {
         Error::Unreachable { tried } => {
             assert_eq!(tried.iter().map(|tried| &tried.address).collect::<Vec<_>>(), [&a, &b]);
@@ -369,7 +369,7 @@ fn retries_end_with_the_time_and_say_what_went_wrong_last() {
 
 #[test]
 fn a_write_waits_until_a_server_is_there() {
-    let address = nobody();
+    let address = unused_address();
     let (to_test, done) = mpsc::channel();
     let asked = address.clone();
     std::thread::spawn(move || to_test.send(client(&[&asked], 10_000).put("k", "v")));
@@ -392,7 +392,7 @@ fn an_answer_to_another_request_ends_the_connection() {
 }
 
 #[test]
-fn what_does_not_speak_as_raftkv_does_is_said() {
+fn a_server_of_another_protocol_causes_a_bad_answer() {
     let server = Server::start(1, |_, _| Act::Bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
     let error = client(&[&server.address], 5000).get("k").unwrap_err();
     assert!(matches!(error, Error::BadAnswer { .. }), "{error}");
@@ -438,7 +438,7 @@ fn the_cluster_status_lists_each_node_once_and_includes_silent_nodes() {
     let leader = Server::start(2, |_, _| Act::Close);
     let leader = leader.clone().led_by(&leader);
     let follower = Server::start(1, |_, _| Act::Close).led_by(&leader).knows(&leader);
-    let silent = Server { id: id(3), address: nobody(), state: follower.state.clone() };
+    let silent = Server { id: id(3), address: unused_address(), state: follower.state.clone() };
     let follower = follower.knows(&silent);
     let by_name = follower.address.replace("127.0.0.1", "localhost");
     let mut client = client(&[&follower.address, &by_name], 5000);
@@ -453,7 +453,7 @@ fn the_cluster_status_lists_each_node_once_and_includes_silent_nodes() {
 #[test]
 fn a_leader_that_only_other_nodes_reach_leads_if_it_confirms_a_read() {
     let full = Server::start(1, |_, _| Act::Close).refuse_greetings(ErrorCode::Busy);
-    for (leader, why) in [(full.as_leader(), "as the test says"), (at_nobody(1), "connection refused")] {
+    for (leader, why) in [(full.as_leader(), "as the test says"), (unreachable_leader(1), "connection refused")] {
         let follower = Server::start(2, |_, _| absent());
         follower.set_leader(leader.clone());
         let mut client = client(&[&follower.address], 5000);
@@ -470,7 +470,7 @@ fn a_leader_that_others_merely_remember_does_not_lead() {
     let answers: [fn() -> Act; 3] = [|| refused(ErrorCode::NoLeader), || refused(ErrorCode::Timeout), || Act::Silence];
     for answer in answers {
         let follower = Server::start(2, move |_, _| answer());
-        follower.set_leader(at_nobody(1));
+        follower.set_leader(unreachable_leader(1));
         let mut client = client(&[&follower.address], 100);
         let cluster_status = client.cluster_status();
         assert_eq!(client.leading(&cluster_status), None);

@@ -59,7 +59,7 @@ fn greet(addresses: &[SocketAddr], ms: u64) -> Result<Result<NodeId, ErrorCode>,
 fn unreachable_addresses_leave_time_for_the_address_that_works() {
     let (deaf, (_listener, silent)) = (Deaf::start(), silent());
     let server = Server::start(1, |_, _| put_done());
-    let addresses = [deaf.address, silent, parsed(&nobody()), deaf.address, parsed(&server.address)];
+    let addresses = [deaf.address, silent, parsed(&unused_address()), deaf.address, parsed(&server.address)];
     assert_eq!(greet(&addresses, 10_000), Ok(Ok(id(1))));
     let connection = Race::new([deaf.address, silent], None, Duration::from_secs(10), deadline(10_000)).run();
     assert_eq!(connection.unwrap().connection.stream().peer_addr().unwrap(), silent);
@@ -69,15 +69,15 @@ fn unreachable_addresses_leave_time_for_the_address_that_works() {
 fn a_node_that_turns_the_client_away_wins_only_if_no_other_address_serves() {
     let full = Server::start(1, |_, _| Act::Close).refuse_greetings(ErrorCode::Busy);
     let free = Server::start(2, |_, _| put_done());
-    let [full, free, nobody] = [&full.address, &free.address, &nobody()].map(|address| parsed(address));
+    let [full, free, unused] = [&full.address, &free.address, &unused_address()].map(|address| parsed(address));
     assert_eq!(greet(&[full, free], 10_000), Ok(Ok(id(2))));
-    assert_eq!(greet(&[full, nobody], 10_000), Ok(Err(ErrorCode::Busy)));
+    assert_eq!(greet(&[full, unused], 10_000), Ok(Err(ErrorCode::Busy)));
 }
 
 #[test]
 fn an_error_names_the_addresses_only_where_their_reasons_differ() {
     let (_listener, silent) = silent();
-    let (one, other) = (parsed(&nobody()), parsed(&nobody()));
+    let (one, other) = (parsed(&unused_address()), parsed(&unused_address()));
     let refused = greet(&[one, other], 10_000).unwrap_err();
     assert!(refused.starts_with("Connection refused"), "{refused}");
     let both = greet(&[one, silent], 100).unwrap_err();

@@ -75,7 +75,7 @@ fn a_client_of_an_upgraded_cluster_asks_for_a_session_again() {
     let mut client = client(&[&server.address], 60_000);
     client.put("k", "1").unwrap();
     server.state.lock().unwrap().sessions = Some(0);
-    let session::OwnSession::Refused { retry_at } = &mut client.session else { panic!("{:?}", client.session) };
+    let session::SessionState::Refused { retry_at } = &mut client.session else { panic!("{:?}", client.session) };
     *retry_at = Instant::now();
     client.put("k", "2").unwrap();
     assert_eq!(server.ids(), [[0; 3], [1, 1, 0]]);

@@ -1,11 +1,11 @@
-//! Nodes that refuse a client, while other nodes have room.
+//! Nodes that refuse a client, while other nodes accept it.
 
 use std::collections::VecDeque;
 use std::io;
 
 use super::*;
 
-/// A follower that has room, and names `full` as the leader.
+/// A follower that accepts clients, and names `full` as the leader.
 fn free_beside(full: &Server) -> Server {
     Server::start(2, |_, _| put_done()).led_by(full)
 }
@@ -49,14 +49,14 @@ fn when_all_nodes_are_full_the_error_says_so_and_never_that_the_outcome_is_unkno
     let full = [1, 2].map(|number| Server::start(number, |_, _| Act::Close).refuse_greetings(ErrorCode::Busy));
     let error = client(&[&full[0].address], 100).put("k", "v").unwrap_err();
     assert_eq!((error.code(), error.message().as_str()), ("busy", "as the test says"));
-    let error = client(&[&full[0].address, &nobody(), &full[1].address], 100).put("k", "v").unwrap_err();
+    let error = client(&[&full[0].address, &unused_address(), &full[1].address], 100).put("k", "v").unwrap_err();
     assert_eq!((error.code(), error.applied()), ("busy", Applied::No));
     let message = error.message();
     assert!(message.contains("connection refused") && message.matches("as the test says").count() == 2, "{message}");
 }
 
 #[test]
-fn what_no_node_understands_is_refused_after_each_was_asked_once() {
+fn a_request_that_no_node_understands_is_refused_after_each_node_was_asked_once() {
     let servers = [1, 2, 3].map(|number| Server::start(number, |_, _| refused(ErrorCode::BadFrame)));
     let addresses = servers.each_ref().map(|server| server.address.as_str());
     let error = client(&addresses, 60_000).put("k", "v").unwrap_err();
@@ -65,7 +65,7 @@ fn what_no_node_understands_is_refused_after_each_was_asked_once() {
 }
 
 #[test]
-fn requests_behind_one_that_a_node_can_not_read_are_refused_with_it() {
+fn requests_behind_an_unreadable_request_are_refused_with_it() {
     let refusal = api::Error::new(ErrorCode::BadFrame, "not a frame");
     let unread = refusal.clone();
     let server = Server::start(1, move |at, _| match at {

@@ -2,7 +2,7 @@
 //! program. An IPv6 address stands in brackets. This module resolves no names and dials nothing.
 //!
 //! An address may also be a URL, as other stores write it: `http://HOST:PORT/`. The parser refuses URLs that ask for
-//! encryption, a password or a path. An address provides none of these, and nobody should rely on them.
+//! encryption, a password or a path. Ignoring these parts would make the user rely on a feature that is not in effect.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,8 +12,8 @@ use raftkv_base::NodeId;
 use raftkv_client::loopback::is_local_host;
 use raftkv_wire::Purpose;
 
-/// The port of a node that is started without `--listen`. Only clients may omit the port. The address of a
-/// member enters the cluster's log, and the other nodes would dial a wrong guess.
+/// The port of a node that is started without `--listen`. Only clients may omit the port. A member's address enters the
+/// cluster's log, so the other nodes would keep dialing a wrongly guessed port.
 const DEFAULT_PORT: u16 = 5001;
 /// URL schemes for plain connections, and for encrypted ones.
 const PLAIN_SCHEMES: [&str; 8] = ["raftkv", "http", "tcp", "redis", "valkey", "etcd", "consul", "memcached"];
@@ -43,8 +43,8 @@ impl Address {
         is_local_host(&self.host)
     }
 
-    /// Whether the address is 0.0.0.0 or ::, which stands for every interface. A node can listen on it, but nobody can
-    /// dial it.
+    /// Whether the address is 0.0.0.0 or ::, which stands for every interface. A node can listen on it, but no client
+    /// or peer can dial it.
     pub fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
@@ -74,10 +74,10 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Address, String> {
         let (address, has_port) = parse(text)?;
-        match has_port {
-            true => Ok(address),
-            false => Err(format!("it has no port; write {address}, or the port that the node listens on")),
+        if !has_port {
+            return Err(format!("it has no port; write {address}, or the port that the node listens on"));
         }
+        Ok(address)
     }
 }
 
@@ -100,7 +100,7 @@ fn parse(text: &str) -> Result<(Address, bool), String> {
     Ok((Address { host: host.to_string(), port: number }, port.is_some()))
 }
 
-/// `HOST:PORT` of `scheme://HOST:PORT/`.
+/// Strips the scheme and the final slash from `scheme://HOST:PORT/`. Both are optional.
 fn without_url(text: &str) -> Result<&str, String> {
     let (scheme, rest) = text.split_once("://").map_or((None, text), |(scheme, rest)| (Some(scheme), rest));
     if let Some(scheme) = scheme {
@@ -124,7 +124,7 @@ fn without_url(text: &str) -> Result<&str, String> {
     Ok(authority)
 }
 
-/// `rest` is the text after an opening bracket.
+/// Splits `[HOST]:PORT` into the host and the optional port. `rest` is the text after the opening bracket.
 fn bracketed(rest: &str) -> Result<(&str, Option<&str>), String> {
     let (host, behind) = rest.split_once(']').ok_or("the bracket is not closed; write [HOST]:PORT")?;
     if host.parse::<Ipv6Addr>().is_err() {
@@ -202,18 +202,20 @@ impl FromStr for Servers {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Servers, String> {
-        let parts = || text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty());
-        let several = parts().count() > 1;
-        let name = |part: &str| {
-            if several { format!("in '{}', ", raftkv_wire::sentence(&without_password(part))) } else { String::new() }
-        };
-        let servers: Result<Vec<Address>, String> = parts()
-            .map(|part| parse(part).map(|(address, _)| address).map_err(|why| format!("{}{why}", name(part))))
-            .collect();
-        match servers {
-            Ok(servers) if servers.is_empty() => Err("it names no node; write HOST:PORT".to_string()),
-            servers => servers.map(Servers),
+        let parts: Vec<&str> =
+            text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()).collect();
+        if parts.is_empty() {
+            return Err("it names no node; write HOST:PORT".to_string());
         }
+        let mut servers = Vec::new();
+        for part in &parts {
+            match parse(part) {
+                Ok((address, _)) => servers.push(address),
+                Err(why) if parts.len() == 1 => return Err(why),
+                Err(why) => return Err(format!("in '{}', {why}", raftkv_wire::sentence(&without_password(part)))),
+            }
+        }
+        Ok(Servers(servers))
     }
 }
 
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn the_error_names_the_wrong_part_of_a_peer() {
         assert!(peer("").contains("not a peer"));
         assert!(peer("0=localhost:1").contains("'0' is not an id"));
         assert!(peer("4294967296=localhost:1").contains("is not an id"));
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_is_an_address_as_far_as_raftkv_can_do_what_it_says() {
+    fn a_url_is_an_address_unless_it_asks_for_an_unsupported_feature() {
         for plain in ["http://a:1", "HTTP://a:1/", "redis://a:1", " a:1 ", "a:1/", "a:01"] {
             assert_eq!(plain.parse::<Address>().map(|address| address.to_string()), Ok("a:1".to_string()), "{plain}");
         }

@@ -50,11 +50,13 @@ fn mode(text: &str) -> Result<TlsMode, String> {
 }
 
 impl NodeTlsArgs {
-    /// A part of the options is an error, because the node would run without the protection that its operator expects.
+    /// The node's certificate files, or `None` without TLS. An incomplete set of options is an error, because the node would
+    /// run without the protection that its operator expects.
     pub fn files(&self) -> Result<Option<TlsFiles>, String> {
         let NodeTlsArgs { certs, tls_cert, tls_key, tls_ca, tls_client_ca, tls_crl, tls_mode } = self.clone();
         let defaults = match (certs, &tls_cert, &tls_key, &tls_ca) {
-            // The other options may name all required files. The folder's revocations would then be missing unnoticed.
+            // Refuse a missing folder even if the other options name all required files. The node would otherwise start
+            // without the folder's revocation list, and the operator would not notice.
             (Some(folder), ..) if !folder.exists() => {
                 return Err(format!("--certs {}: there is no such folder", folder.display()));
             }
@@ -76,6 +78,7 @@ impl NodeTlsArgs {
         Ok(Some(files))
     }
 
+    /// Warns an operator who has set the clients' variable for a node, which then runs without TLS.
     pub fn warning(&self) -> Option<String> {
         let is_mistaken = std::env::var_os(CERTS_VARIABLE).is_some_and(|folder| !folder.is_empty());
         (is_mistaken && matches!(self.files(), Ok(None))).then(|| {
@@ -84,19 +87,24 @@ impl NodeTlsArgs {
     }
 }
 
+/// The certificate files in `folder`. If the user has named the parent folder from `raftkv certs`, the error suggests its
+/// subfolder `example`.
 fn in_folder(folder: &Path, example: &str) -> Result<TlsFiles, String> {
-    match folder.join("authority").is_dir() {
-        true => Err(format!(
+    if folder.join("authority").is_dir() {
+        return Err(format!(
             "{} holds all certificates; name one folder in it, such as {}",
             folder.display(),
             folder.join(example).display()
-        )),
-        false if folder.is_file() => Err(format!("{} is a file; name its folder", folder.display())),
-        false => Ok(TlsFiles::in_directory(folder)),
+        ));
     }
+    if folder.is_file() {
+        return Err(format!("{} is a file; name its folder", folder.display()));
+    }
+    Ok(TlsFiles::in_directory(folder))
 }
 
-/// A folder with only one of the certificate and the key is incomplete, and loading it names the missing file.
+/// A client's files in `folder`. If the folder holds only the authority, the client connects without a certificate. If it
+/// holds a certificate without a key, or the reverse, loading the files fails and names the missing file.
 fn client_files(folder: &Path) -> Result<TlsFiles, String> {
     let files = in_folder(folder, "client")?;
     let is_present = |path: &PathBuf| path.symlink_metadata().is_ok();
@@ -115,7 +123,7 @@ pub struct ClientTlsArgs {
     certs: Option<ClientFolder>,
 }
 
-/// An empty name counts as unset.
+/// The folder of `--certs` with its loaded certificates. It is `None` for an empty name, which counts as unset.
 type ClientFolder = Option<(PathBuf, Certificates)>;
 
 impl ClientTlsArgs {
@@ -123,7 +131,7 @@ impl ClientTlsArgs {
         self.certs.clone().flatten().map(|(_, certificates)| certificates)
     }
 
-    /// A path that stays valid in another working directory. Empty: no TLS.
+    /// The absolute path of the folder, which stays valid in another working directory. The path is empty without TLS.
     pub fn folder(&self) -> PathBuf {
         self.certs
             .clone()
@@ -133,7 +141,8 @@ impl ClientTlsArgs {
     }
 }
 
-/// Unlike the parsers of clap, it does not repeat the value, which may be a key.
+/// Loads the folder of `--certs`. Unlike clap's own parsers, it does not repeat the value in an error, because a user may
+/// have passed a private key by mistake.
 #[derive(Clone)]
 struct FolderParser;
 

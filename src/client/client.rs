@@ -1,0 +1,107 @@
+//! The state of a [`Client`], and its constructors. `call.rs` has the path of a request.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+
+use raftkv_api::{Leader, ReadBy};
+use raftkv_base::Random;
+
+use super::addresses::Addresses;
+use super::connecting::ConnectedNode;
+use super::connection::TcpDialer;
+use super::login::Login;
+use super::session::SessionState;
+use super::settings::TIMEOUT_MAX;
+use super::tracing::Trace;
+use super::{ClientSettings, Dialer};
+
+/// A client of one cluster. The [module](crate) describes when the client repeats a request.
+#[derive(Debug)]
+pub struct Client {
+    pub(super) settings: ClientSettings,
+    pub(super) dialer: Arc<dyn Dialer>,
+    pub(super) addresses: Addresses,
+    /// The client's only connection. It is `None` before the first call, and after a failure.
+    pub(super) node: Option<ConnectedNode>,
+    /// The cluster for which the client has checked that the caller's addresses lead to no second cluster.
+    pub(super) checked_cluster: Option<String>,
+    /// Draws the pauses between attempts.
+    pub(super) random: Random,
+    pub(super) session: SessionState,
+    /// `None` if the client has no credentials.
+    pub(super) login: Option<Login>,
+    /// `Some` between [`Client::begin_trace`] and [`Client::end_trace`].
+    pub(super) trace: Option<Trace>,
+}
+
+// After a panic in the middle of a call, the next call opens a new connection. Callers rely on these two traits.
+impl UnwindSafe for Client {}
+impl RefUnwindSafe for Client {}
+
+impl Client {
+    /// Creates a client for the nodes at `addresses`, each in the form `HOST:PORT`. It connects during the first call.
+    pub fn new(addresses: Vec<String>, settings: ClientSettings) -> Client {
+        Client::over(TcpDialer, addresses, settings)
+    }
+
+    /// Creates a client that connects through `dialer` instead of TCP. See [`Dialer`].
+    pub fn over(dialer: impl Dialer + 'static, addresses: Vec<String>, mut settings: ClientSettings) -> Client {
+        settings.timeout = settings.timeout.min(TIMEOUT_MAX);
+        settings.dial_timeout = settings.dial_timeout.min(TIMEOUT_MAX);
+        let random = Random::new(settings.seed);
+        Client {
+            settings,
+            dialer: Arc::new(dialer),
+            addresses: Addresses::new(addresses),
+            node: None,
+            checked_cluster: None,
+            login: None,
+            random,
+            session: SessionState::Closed,
+            trace: None,
+        }
+    }
+
+    /// Like [`Client::sibling`], but the new client knows only `addresses`.
+    #[doc(hidden)]
+    pub fn sibling_at(&self, addresses: Vec<String>, settings: ClientSettings) -> Client {
+        Client { addresses: Addresses::new(addresses), ..self.sibling(settings) }
+    }
+
+    /// Creates a second client with the same addresses, dialer and credentials. The new client has its own connection
+    /// and its own session.
+    #[doc(hidden)]
+    pub fn sibling(&self, settings: ClientSettings) -> Client {
+        let random = Random::new(settings.seed);
+        Client {
+            settings,
+            dialer: Arc::clone(&self.dialer),
+            addresses: self.addresses.clone(),
+            node: None,
+            checked_cluster: self.checked_cluster.clone(),
+            login: self.login.clone(),
+            random,
+            session: SessionState::Closed,
+            trace: None,
+        }
+    }
+
+    /// The leader that an answer has named last.
+    pub fn leader(&self) -> Option<&Leader> {
+        self.addresses.leader()
+    }
+
+    /// All addresses that the client knows. The caller's addresses come first.
+    pub fn addresses(&self) -> &[String] {
+        self.addresses.known()
+    }
+
+    /// Sets which nodes may answer the following reads.
+    pub fn set_read_by(&mut self, read_by: ReadBy) {
+        self.settings.read_by = read_by;
+    }
+
+    pub fn settings(&self) -> &ClientSettings {
+        &self.settings
+    }
+}

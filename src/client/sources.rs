@@ -1,0 +1,68 @@
+//! Chooses the source of a backup: the node that sends an image (`image.rs`) or the log (`following.rs`).
+//!
+//! Any node can be the source. The client asks the followers first, because the leader has the most work.
+
+use std::io;
+
+use raftkv_api::{ErrorCode, Outcome, Reply};
+
+use super::retry::Failure;
+use super::{Client, Deadline, Error};
+
+/// One round of the search for a source. A round asks each known node at most once.
+pub(super) struct SourceRound<'a> {
+    /// The round asks these addresses last, even after the leader.
+    last_resort: &'a [String],
+    failures: Vec<(String, Error)>,
+}
+
+impl<'a> SourceRound<'a> {
+    pub(super) fn new(last_resort: &'a [String]) -> SourceRound<'a> {
+        SourceRound { last_resort, failures: Vec::new() }
+    }
+
+    /// The next address to ask. Returns `None` if all addresses that `client` knows have failed.
+    pub(super) fn next_address(&self, client: &Client) -> Option<String> {
+        let has_failed = |address: &String| self.failures.iter().any(|(failed, _)| failed == address);
+        let leads = |address: &String| client.leader().is_some_and(|leader| *leader.address == **address);
+        let untried = client.addresses().iter().filter(|address| !has_failed(address));
+        // `false` sorts before `true`.
+        untried.min_by_key(|address| (self.last_resort.contains(address), leads(address))).cloned()
+    }
+
+    /// Records that the node at `address` has failed. Ends the whole search after an interrupt, or if the user lacks a
+    /// login or a permission. Every other node would refuse such a user too.
+    pub(super) fn on_failure(&mut self, address: String, error: Error) -> Result<(), Failure> {
+        if error == Error::Interrupted || error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) {
+            return Err(Failure::Final(error));
+        }
+        self.failures.push((address, error));
+        Ok(())
+    }
+
+    pub(super) fn failure_count(&self) -> usize {
+        self.failures.len()
+    }
+
+    /// Ends a round that has found no source. Another round follows if any node has failed for a temporary reason.
+    pub(super) fn into_failure(self) -> Failure {
+        let is_worth_a_retry = self.failures.iter().any(|(_, error)| error.is_temporary());
+        let error = Error::from_failures(self.failures);
+        if is_worth_a_retry { Failure::Retry(error) } else { Failure::Final(error) }
+    }
+}
+
+impl Client {
+    /// The outcome in the answer of the source at `address`. A refusal or a broken connection becomes an error.
+    pub(super) fn outcome_from_source(
+        &self,
+        address: &str,
+        answer: io::Result<Reply>,
+        deadline: Deadline<'_>,
+    ) -> Result<Outcome, Error> {
+        match answer {
+            Ok(reply) => reply.result.map_err(Error::Refused),
+            Err(error) => Err(self.connection_error(address, &error, deadline)),
+        }
+    }
+}
