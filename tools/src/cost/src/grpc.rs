@@ -127,3 +127,65 @@ impl GrpcTalk {
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// The preface, the settings, the connection's window, and the acknowledgement of the server's settings.
+    const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
+        \0\0\x06\x04\0\0\0\0\0\0\x04\x40\0\0\0\
+        \0\0\x04\x08\0\0\0\0\0\x40\0\0\0\
+        \0\0\0\x04\x01\0\0\0\0";
+    const FIRST_HEADERS: &[u8] = b"\x83\x86\x44\x04/a/B\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
+    const METHOD: Method = Method { path: "/a/B", request: |number| vec![number as u8], is_expected: |it| it == b"ok" };
+
+    /// The frames of a call with a request of one byte.
+    fn call(stream: u8, headers: &[u8], request: u8) -> Vec<u8> {
+        let headers_head = [0, 0, headers.len() as u8, 1, 4, 0, 0, 0, stream];
+        [&headers_head, headers, &[0, 0, 6, 0, 1, 0, 0, 0, stream], &[0, 0, 0, 0, 1, request]].concat()
+    }
+
+    /// Sends a batch of two calls to a server that answers each with `response`. Returns the result and all sent bytes.
+    fn send_two_calls(token: Option<&str>, response: &'static [u8; 2], sent_bytes: usize) -> (io::Result<()>, Vec<u8>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.write_all(b"\0\0\0\x04\0\0\0\0\0").unwrap();
+            let mut sent = vec![0; sent_bytes];
+            socket.read_exact(&mut sent).unwrap();
+            for stream in [1, 3] {
+                let data = [&[0, 0, 7, 0, 0, 0, 0, 0, stream, 0, 0, 0, 0, 2][..], response].concat();
+                socket.write_all(&[&data[..], &[0, 0, 0, 1, 5, 0, 0, 0, stream]].concat()).unwrap();
+            }
+            socket.read_to_end(&mut sent).unwrap();
+            sent
+        });
+        let result = GrpcTalk::open(&address, token).unwrap().batch(METHOD, 7..9);
+        (result, server.join().unwrap())
+    }
+
+    /// The recorded counts depend on these bytes. For example, a header that is spelled out costs more than an index.
+    #[test]
+    fn the_calls_have_the_bytes_of_the_recorded_counts() {
+        let anonymous = [OPENING, &call(1, FIRST_HEADERS, 7), &call(3, b"\x83\x86\xc1\xc0\xbf\xbe", 8)].concat();
+        let first_with_token = [FIRST_HEADERS, b"\x40\x05token\x03abc"].concat();
+        let of_user = [OPENING, &call(1, &first_with_token, 7), &call(3, b"\x83\x86\xc2\xc1\xc0\xbf\xbe", 8)].concat();
+        for (token, expected) in [(None, anonymous), (Some("abc"), of_user)] {
+            let (result, sent) = send_two_calls(token, b"ok", expected.len());
+            result.unwrap();
+            assert_eq!(sent, expected);
+        }
+    }
+
+    #[test]
+    fn an_unexpected_response_fails_the_batch() {
+        let sent_bytes = OPENING.len() + call(1, FIRST_HEADERS, 7).len() + call(3, &[0; 6], 8).len();
+        let (result, _) = send_two_calls(None, b"no", sent_bytes);
+        assert_eq!(result.unwrap_err().to_string(), "0 of 2 calls have the expected response");
+    }
+}
