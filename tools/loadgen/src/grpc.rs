@@ -1,5 +1,7 @@
-//! The part of gRPC that a load needs: etcd's Put and Range on one HTTP/2 connection, with flow control. It does no input
-//! or output. It decodes no headers: a call has failed if it ends without a message.
+//! The tools' client for gRPC: unary calls on one HTTP/2 connection, with flow control. `loadgen` and `cost` use it. The
+//! client does no input or output. It decodes no headers, so a call counts as refused if it ends without a message.
+//!
+//! The instruction counts in `bench/instructions.md` depend on the bytes that this client sends. A test of `cost` pins them.
 //!
 //! ```text
 //! frame:   | length: u24 | type: u8 | flags: u8 | stream: u32 | payload |
@@ -36,12 +38,21 @@ const PAYLOAD_BYTES_MAX: i64 = 16_384;
 const DEFAULT_WINDOW_BYTES: i64 = 65_535;
 const RECEIVE_WINDOW_BYTES: u32 = 1 << 30;
 
-/// The method, the scheme and the path, in HPACK.
-const PUT_HEADERS: &[u8] = b"\x83\x86\x04\x14/etcdserverpb.KV/Put";
-const RANGE_HEADERS: &[u8] = b"\x83\x86\x04\x16/etcdserverpb.KV/Range";
-/// The first call enters the other headers into HPACK's table. Later calls name them by their index.
-const FIRST_HEADERS: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
-const LATER_HEADERS: &[u8] = b"\xc0\xbf\xbe";
+/// `:method: POST` and `:scheme: http`, by their indexes in HPACK's static table.
+const POST_HTTP: &[u8] = b"\x83\x86";
+/// The first byte of a `:path` header. The server adds the first kind to its dynamic table, and not the second kind.
+const PATH_WITH_INDEXING: u8 = 0x44;
+const PATH_WITHOUT_INDEXING: u8 = 0x04;
+/// `:authority`, `content-type` and `te`. The server adds all three to its dynamic table.
+const COMMON_HEADERS: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
+const COMMON_HEADER_COUNT: u8 = 3;
+/// The name of the header with etcd's token. The server adds this header to its dynamic table too.
+const TOKEN_NAME: &[u8] = b"\x40\x05token";
+/// The byte that names the newest entry of the dynamic table. The next higher byte names the entry before it.
+const NEWEST_ENTRY: u8 = 0xbe;
+
+pub const PUT_PATH: &str = "/etcdserverpb.KV/Put";
+pub const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
 
 /// `PutRequest` and `RangeRequest` begin with fields of the same types.
 #[derive(Message)]
@@ -56,6 +67,8 @@ struct KeyRequest {
 pub struct Calls {
     pub outgoing: BytesMut,
     pub incoming: BytesMut,
+    headers: HeaderEncoder,
+    responses: Responses,
     /// In the order of their streams.
     open: VecDeque<Call>,
     next_stream: u32,
@@ -65,23 +78,77 @@ pub struct Calls {
     received_bytes: u32,
 }
 
+/// Whether the caller wants the responses. A load discards them, because a copy would cost the processor time of the load.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Responses {
+    Keep,
+    Discard,
+}
+
+/// Encodes the headers of calls with HPACK. The first call enters its headers into the server's dynamic table. Later calls
+/// name these headers by their indexes, as real clients do.
+struct HeaderEncoder {
+    token: Option<String>,
+    /// The path of the first call. It is the only path in the table.
+    indexed_path: Option<&'static str>,
+}
+
 struct Call {
     stream: u32,
     unsent: Bytes,
     /// The stream's window minus the initial window, which the server may change at any time.
     credit_bytes: i64,
-    has_response: bool,
+    /// The received data. It is `None` until the first data arrives.
+    response: Option<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct EndedCall {
     /// Its position among the unanswered calls. Calls end in any order.
     pub position: usize,
-    pub has_succeeded: bool,
+    pub result: CallResult,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum CallResult {
+    /// The response in protobuf. It is empty with [`Responses::Discard`].
+    Response(Vec<u8>),
+    /// The call has ended without a message.
+    Refused,
+    /// The server has reset the stream. The bytes are its error code.
+    Reset(Vec<u8>),
+}
+
+impl HeaderEncoder {
+    fn encode(&mut self, path: &'static str) -> Vec<u8> {
+        let mut block = POST_HTTP.to_vec();
+        let Some(indexed_path) = self.indexed_path else {
+            self.indexed_path = Some(path);
+            block.push(PATH_WITH_INDEXING);
+            put_string(&mut block, path);
+            block.extend_from_slice(COMMON_HEADERS);
+            if let Some(token) = &self.token {
+                block.extend_from_slice(TOKEN_NAME);
+                put_string(&mut block, token);
+            }
+            return block;
+        };
+        // The path is the oldest entry of the table, and the other headers follow it.
+        let path_entry = NEWEST_ENTRY + COMMON_HEADER_COUNT + u8::from(self.token.is_some());
+        if path == indexed_path {
+            block.push(path_entry);
+        } else {
+            block.push(PATH_WITHOUT_INDEXING);
+            put_string(&mut block, path);
+        }
+        block.extend((NEWEST_ENTRY..path_entry).rev());
+        block
+    }
 }
 
 impl Calls {
-    pub fn new() -> Calls {
+    /// Begins a connection. Each call carries `token`, which logs the client in to etcd's services.
+    pub fn new(token: Option<&str>, responses: Responses) -> Calls {
         let mut outgoing = BytesMut::from(PREFACE);
         let window = RECEIVE_WINDOW_BYTES.to_be_bytes();
         put_frame(&mut outgoing, SETTINGS, 0, 0, &[&INITIAL_WINDOW_SIZE[..], &window].concat());
@@ -89,6 +156,8 @@ impl Calls {
         Calls {
             outgoing,
             incoming: BytesMut::new(),
+            headers: HeaderEncoder { token: token.map(String::from), indexed_path: None },
+            responses,
             open: VecDeque::new(),
             next_stream: 1,
             connection_window_bytes: DEFAULT_WINDOW_BYTES,
@@ -97,22 +166,34 @@ impl Calls {
         }
     }
 
-    /// Takes a put, a get, or a scan of a whole range.
-    pub fn queue(&mut self, request: &Request) {
-        let (method, unsent) = match request {
-            Request::Write(Operation::Put { key, value }) => (PUT_HEADERS, message(key, value.clone())),
-            Request::Get { key, .. } => (RANGE_HEADERS, message(key, Bytes::new())),
+    /// Queues a put, a get, or a scan of a whole range, as a call of etcd's Put or Range.
+    pub fn queue_request(&mut self, request: &Request) {
+        let (path, key, value_or_range_end) = match request {
+            Request::Write(Operation::Put { key, value }) => (PUT_PATH, key, value.clone()),
+            Request::Get { key, .. } => (RANGE_PATH, key, Bytes::new()),
             Request::Scan { scan, .. } => {
-                let end = scan.range.end.clone().unwrap_or(Bytes::from_static(b"\0"));
-                (RANGE_HEADERS, message(&scan.range.start, end))
+                (RANGE_PATH, &scan.range.start, scan.range.end.clone().unwrap_or(Bytes::from_static(b"\0")))
             }
             other => unreachable!("no load sends {other:?} in gRPC"),
         };
+        let request = KeyRequest { key: key.clone(), value_or_range_end };
+        let mut message = message_head(request.encoded_len());
+        request.encode(&mut message).expect("a vector grows");
+        self.queue_message(path, message);
+    }
+
+    /// Queues a call of the method at `path`. `request` is in protobuf.
+    pub fn queue(&mut self, path: &'static str, request: &[u8]) {
+        let mut message = message_head(request.len());
+        message.extend_from_slice(request);
+        self.queue_message(path, message);
+    }
+
+    fn queue_message(&mut self, path: &'static str, message: Vec<u8>) {
         let stream = self.next_stream;
         self.next_stream += 2;
-        let others = if stream == 1 { FIRST_HEADERS } else { LATER_HEADERS };
-        put_frame(&mut self.outgoing, HEADERS, END_HEADERS, stream, &[method, others].concat());
-        self.open.push_back(Call { stream, unsent, credit_bytes: 0, has_response: false });
+        put_frame(&mut self.outgoing, HEADERS, END_HEADERS, stream, &self.headers.encode(path));
+        self.open.push_back(Call { stream, unsent: message.into(), credit_bytes: 0, response: None });
         self.send_data_from(self.open.len() - 1);
     }
 
@@ -182,25 +263,33 @@ impl Calls {
         }
         let Ok(position) = self.open.binary_search_by_key(&stream, |call| call.stream) else { return Ok(None) };
         let call = &mut self.open[position];
-        match kind {
-            DATA => call.has_response |= !payload.is_empty(),
+        let result = match kind {
+            DATA if !payload.is_empty() => {
+                let response = call.response.get_or_insert_default();
+                if self.responses == Responses::Keep {
+                    response.extend_from_slice(payload);
+                }
+                return Ok(None);
+            }
             WINDOW_UPDATE => {
                 call.credit_bytes += window_size(payload)?;
                 self.send_data_from(position);
+                return Ok(None);
             }
             HEADERS if flags & END_STREAM != 0 => {
                 if !call.unsent.is_empty() {
                     put_frame(&mut self.outgoing, RST_STREAM, 0, stream, &CANCEL.to_be_bytes());
                 }
-                return Ok(self
-                    .open
-                    .remove(position)
-                    .map(|call| EndedCall { position, has_succeeded: call.has_response }));
+                match call.response.take() {
+                    Some(data) => CallResult::Response(data.get(MESSAGE_HEAD_BYTES..).unwrap_or_default().to_vec()),
+                    None => CallResult::Refused,
+                }
             }
-            RST_STREAM => return Ok(self.open.remove(position).map(|_| EndedCall { position, has_succeeded: false })),
-            _ => {}
-        }
-        Ok(None)
+            RST_STREAM => CallResult::Reset(payload.to_vec()),
+            _ => return Ok(None),
+        };
+        self.open.remove(position);
+        Ok(Some(EndedCall { position, result }))
     }
 
     fn renew_window(&mut self, data_bytes: u32) {
@@ -216,13 +305,19 @@ fn window_size(mut bytes: &[u8]) -> Result<i64, String> {
     bytes.try_get_u32().map(i64::from).map_err(|error| format!("the size of a window: {error}"))
 }
 
-fn message(key: &Bytes, value_or_range_end: Bytes) -> Bytes {
-    let request = KeyRequest { key: key.clone(), value_or_range_end };
-    let mut bytes = Vec::with_capacity(MESSAGE_HEAD_BYTES + request.encoded_len());
+/// The head of a message, in a buffer with the capacity for the whole message.
+fn message_head(protobuf_bytes: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(MESSAGE_HEAD_BYTES + protobuf_bytes);
     bytes.put_u8(0);
-    bytes.put_u32(request.encoded_len() as u32);
-    request.encode(&mut bytes).expect("a vector grows");
-    bytes.into()
+    bytes.put_u32(protobuf_bytes as u32);
+    bytes
+}
+
+/// Appends a string of HPACK, without Huffman coding.
+fn put_string(block: &mut Vec<u8>, text: &str) {
+    assert!(text.len() < 127, "a longer string would need a length of several bytes");
+    block.push(text.len() as u8);
+    block.extend_from_slice(text.as_bytes());
 }
 
 fn put_frame(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
@@ -242,13 +337,13 @@ mod tests {
 
     fn receive(calls: &mut Calls, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Option<(usize, bool)> {
         put_frame(&mut calls.incoming, kind, flags, stream, payload);
-        calls.take_ended().unwrap().map(|ended| (ended.position, ended.has_succeeded))
+        calls.take_ended().unwrap().map(|ended| (ended.position, matches!(ended.result, CallResult::Response(_))))
     }
 
     #[test]
     fn calls_end_in_any_order_and_succeed_only_with_a_message() {
-        let mut calls = Calls::new();
-        (0..3).for_each(|_| calls.queue(&put(1)));
+        let mut calls = Calls::new(None, Responses::Discard);
+        (0..3).for_each(|_| calls.queue_request(&put(1)));
         assert_eq!(receive(&mut calls, DATA, 0, 3, &[0; 5]), None);
         assert_eq!(receive(&mut calls, HEADERS, END_STREAM, 3, &[]), Some((1, true)));
         assert_eq!(receive(&mut calls, RST_STREAM, 0, 3, &[0; 4]), None);
@@ -257,9 +352,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_path_that_differs_from_the_first_path_is_spelled_out_again() {
+        let mut headers = HeaderEncoder { token: None, indexed_path: None };
+        assert_eq!(headers.encode("/a"), [b"\x83\x86\x44\x02/a", COMMON_HEADERS].concat());
+        assert_eq!(headers.encode("/b"), b"\x83\x86\x04\x02/b\xc0\xbf\xbe");
+        assert_eq!(headers.encode("/a"), b"\x83\x86\xc1\xc0\xbf\xbe");
+    }
+
+    #[test]
     fn a_large_request_waits_for_both_windows() {
-        let mut calls = Calls::new();
-        calls.queue(&put(100_000));
+        let mut calls = Calls::new(None, Responses::Discard);
+        calls.queue_request(&put(100_000));
         let unsent_bytes = calls.open[0].unsent.len();
         receive(&mut calls, WINDOW_UPDATE, 0, 1, &10_u32.to_be_bytes());
         assert_eq!(calls.open[0].unsent.len(), unsent_bytes);

@@ -1,9 +1,9 @@
 //! The loop that drives a load and reports its figures. `loadgen` uses it. `limit` and `compare` use it too, so that
-//! every figure includes the same costs of the load.
+//! every figure includes the same costs of the load. `cost` uses only the client for gRPC.
 
 pub mod descriptors;
 pub mod driver;
-mod grpc;
+pub mod grpc;
 pub mod history;
 pub mod ledger;
 pub mod link;

@@ -15,7 +15,7 @@ use raftkv_tls::TlsSession;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
-use crate::grpc::Calls;
+use crate::grpc::{CallResult, Calls, Responses};
 use crate::history::{Asked, Found};
 use crate::resp;
 
@@ -105,7 +105,7 @@ impl Link {
             Protocol::Frames => Codec::Frames(Box::default()),
             Protocol::Lines => Codec::Lines { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Resp => Codec::Resp { outgoing: BytesMut::new(), incoming: BytesMut::new() },
-            Protocol::Grpc => Codec::Grpc(Calls::new()),
+            Protocol::Grpc => Codec::Grpc(Calls::new(None, Responses::Discard)),
         };
         Ok(Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
     }
@@ -143,7 +143,7 @@ impl Link {
                 write_line(request, outgoing);
             }
             Codec::Resp { outgoing, .. } => resp::write(request, outgoing),
-            Codec::Grpc(calls) => calls.queue(request),
+            Codec::Grpc(calls) => calls.queue_request(request),
         }
     }
 
@@ -263,7 +263,10 @@ impl Link {
                 calls.incoming.put_slice(bytes);
                 while let Some(ended) = calls.take_ended().map_err(broken)? {
                     let sent = self.waiting.remove(ended.position).ok_or_else(unasked)?;
-                    let verdict = if ended.has_succeeded { Verdict::Done } else { failed_call(&sent) };
+                    let verdict = match ended.result {
+                        CallResult::Response(_) => Verdict::Done,
+                        CallResult::Refused | CallResult::Reset(_) => failed_call(&sent),
+                    };
                     answers.push(Answered { sent, verdict, found: None, leader: None });
                 }
             }

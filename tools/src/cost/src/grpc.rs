@@ -1,40 +1,14 @@
-//! One connection that sends batches of gRPC calls as fixed HTTP/2 frames, and checks every answer. It decodes no headers:
-//! a refused call has no message.
-//!
-//! ```text
-//! frame:   | length: u24 | type: u8 | flags: u8 | stream: u32 | payload |
-//! message: | 0: not compressed | length: u32 | protobuf |
-//! ```
+//! One blocking connection that sends batches of gRPC calls with loadgen's client, and checks every response.
 
-use std::collections::BTreeMap;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 
+use loadgen::grpc::{CallResult, Calls, Responses};
+
 use crate::nodes::PATIENCE;
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const GOAWAY: u8 = 7;
-const WINDOW_UPDATE: u8 = 8;
-
-const END_STREAM: u8 = 1;
-const ACK: u8 = 1;
-const END_HEADERS: u8 = 4;
-
-/// The window for the answers of a whole measurement. The node's window of 16 MiB holds each batch.
-const WINDOW_BYTES: u32 = 1 << 30;
-const INITIAL_WINDOW_SETTING: &[u8] = &[0, 4];
-const MESSAGE_PREFIX_BYTES: usize = 5;
-/// The headers after the path. The first call enters them into HPACK's table.
-const FIRST_HEADERS_END: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
-/// Later calls name all headers by their index, as real clients do.
-const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
-const LATER_HEADERS_WITH_TOKEN: &[u8] = b"\x83\x86\xc2\xc1\xc0\xbf\xbe";
+const READ_BYTES: usize = 64 * 1024;
 
 #[derive(Clone, Copy)]
 pub struct Method {
@@ -45,87 +19,75 @@ pub struct Method {
     pub is_expected: fn(&[u8]) -> bool,
 }
 
-/// All calls of one connection must have the same method.
 pub struct GrpcTalk {
-    stream: BufReader<TcpStream>,
-    calls: u32,
-    /// The header with the user's token, for HPACK's table. It is empty without a user.
-    token_header: Vec<u8>,
-}
-
-struct Frame {
-    kind: u8,
-    flags: u8,
-    stream: u32,
-    payload: Vec<u8>,
+    socket: TcpStream,
+    calls: Calls,
 }
 
 impl GrpcTalk {
     pub fn open(address: &str, token: Option<&str>) -> io::Result<GrpcTalk> {
-        let mut socket = TcpStream::connect(address)?;
+        let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        let window = frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
-        let settings = frame(SETTINGS, 0, 0, &[INITIAL_WINDOW_SETTING, &WINDOW_BYTES.to_be_bytes()].concat());
-        socket.write_all(&[PREFACE, &settings, &window].concat())?;
-        let token_header = token.map(|token| [b"\x40\x05token", &[token.len() as u8][..], token.as_bytes()].concat());
-        let mut talk =
-            GrpcTalk { stream: BufReader::new(socket), calls: 0, token_header: token_header.unwrap_or_default() };
-        // A server's first frame has its settings.
-        talk.read_frame()?;
-        talk.stream.get_mut().write_all(&frame(SETTINGS, ACK, 0, &[]))?;
+        let mut talk = GrpcTalk { socket, calls: Calls::new(token, Responses::Keep) };
+        talk.flush()?;
+        // Wait until the client has queued the acknowledgement of the server's settings. It must precede the first call,
+        // so that each run sends the same bytes.
+        while talk.calls.outgoing.is_empty() {
+            talk.read()?;
+            talk.calls.take_ended().map_err(io::Error::other)?;
+        }
+        talk.flush()?;
         Ok(talk)
     }
 
-    /// Sends the requests with these numbers at once, and waits for all answers.
+    /// Sends the requests with these numbers at once, and waits for all answers. The node's window of 16 MiB holds each
+    /// batch, so flow control never splits a batch.
     pub fn batch(&mut self, method: Method, numbers: Range<u64>) -> io::Result<()> {
-        let calls: Vec<Vec<u8>> = numbers.map(|number| self.next_call(method, number)).collect();
-        self.stream.get_mut().write_all(&calls.concat())?;
-        let mut bodies = BTreeMap::<u32, Vec<u8>>::new();
-        let mut ended = 0;
-        while ended < calls.len() {
-            let Frame { kind, flags, stream, payload } = self.read_frame()?;
-            match kind {
-                DATA => bodies.entry(stream).or_default().extend_from_slice(&payload),
-                HEADERS if flags & END_STREAM != 0 => ended += 1,
-                RST_STREAM | GOAWAY => return Err(io::Error::other(format!("the node aborts a call: {payload:?}"))),
-                _ => {}
+        for number in numbers.clone() {
+            self.calls.queue(method.path, &(method.request)(number));
+        }
+        let call_count = numbers.end - numbers.start;
+        let mut expected_count = 0;
+        for _ in numbers {
+            match self.next_result()? {
+                CallResult::Response(response) if (method.is_expected)(&response) => expected_count += 1,
+                CallResult::Response(_) | CallResult::Refused => {}
+                CallResult::Reset(code) => return Err(io::Error::other(format!("the node aborts a call: {code:?}"))),
             }
         }
-        let answered =
-            bodies.values().filter(|body| body.get(MESSAGE_PREFIX_BYTES..).is_some_and(method.is_expected)).count();
-        if answered != ended {
-            return Err(io::Error::other(format!("{answered} of {ended} calls have the expected response")));
+        if expected_count != call_count {
+            return Err(io::Error::other(format!("{expected_count} of {call_count} calls have the expected response")));
         }
         Ok(())
     }
 
-    fn next_call(&mut self, Method { path, request, .. }: Method, number: u64) -> Vec<u8> {
-        let headers = match self.calls {
-            0 => [b"\x83\x86\x44", &[path.len() as u8][..], path.as_bytes(), FIRST_HEADERS_END, &self.token_header]
-                .concat(),
-            _ if self.token_header.is_empty() => LATER_HEADERS.to_vec(),
-            _ => LATER_HEADERS_WITH_TOKEN.to_vec(),
-        };
-        let stream = 2 * self.calls + 1;
-        self.calls += 1;
-        let request = request(number);
-        let message = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
-        [frame(HEADERS, END_HEADERS, stream, &headers), frame(DATA, END_STREAM, stream, &message)].concat()
+    /// Sends the queued bytes, and waits until a call ends.
+    fn next_result(&mut self) -> io::Result<CallResult> {
+        loop {
+            if let Some(ended) = self.calls.take_ended().map_err(io::Error::other)? {
+                return Ok(ended.result);
+            }
+            self.flush()?;
+            self.read()?;
+        }
     }
 
-    fn read_frame(&mut self) -> io::Result<Frame> {
-        let mut head = [0; 9];
-        self.stream.read_exact(&mut head)?;
-        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
-        self.stream.read_exact(&mut payload)?;
-        let [_, _, _, kind, flags, stream @ ..] = head;
-        Ok(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload })
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.write_all(&self.calls.outgoing.split())
     }
-}
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    fn read(&mut self) -> io::Result<()> {
+        let mut buffer = [0; READ_BYTES];
+        match self.socket.read(&mut buffer) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Ok(length) => self.calls.incoming.extend_from_slice(&buffer[..length]),
+            // The caller checks for a signal between two batches.
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

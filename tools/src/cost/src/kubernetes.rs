@@ -1,5 +1,6 @@
 //! The requests of Kubernetes' API server. The field numbers are those of `proto/etcd/rpc.proto`.
 
+use loadgen::grpc::RANGE_PATH;
 use raftkv_api::protobuf::fields::{Append, Fields, fields};
 use raftkv_api::{Operation, Request};
 
@@ -11,7 +12,7 @@ const OBJECT: &[u8] = &[b'o'; 5 * 1024];
 const PAGE_OBJECTS: u64 = 500;
 
 pub const UPDATE: Method = Method { path: "/etcdserverpb.KV/Txn", request: update, is_expected: has_succeeded };
-pub const LIST: Method = Method { path: "/etcdserverpb.KV/Range", request: list, is_expected: is_full_page };
+pub const LIST: Method = Method { path: RANGE_PATH, request: list, is_expected: is_full_page };
 
 fn key(number: u64) -> String {
     format!("/registry/pods/default/pod-{:05}", number * 7919 % OBJECTS)

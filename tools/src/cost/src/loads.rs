@@ -1,5 +1,6 @@
 //! The loads that the tool counts: their requests, and the node that gets them.
 
+use loadgen::grpc::{PUT_PATH, RANGE_PATH};
 use raftkv_api::{Action, Condition, Operation, Request, Transaction};
 
 use crate::grpc::Method;
@@ -73,9 +74,9 @@ const SET: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE]), "+OK
 const SET_EX: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE, "EX", "3600"]), "+OK");
 const GET_RESP: Kind = Kind::Resp(|number| words(&["GET", &key(number)]), "$128");
 const INCR: Kind = Kind::Resp(|number| words(&["INCR", &key(number).replace("key", "sum")]), ":");
-const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request: put_request, is_expected: |_| true });
+const PUT_GRPC: Kind = Kind::Grpc(Method { path: PUT_PATH, request: put_request, is_expected: |_| true });
 const GET_GRPC: Kind = Kind::Grpc(Method {
-    path: "/etcdserverpb.KV/Range",
+    path: RANGE_PATH,
     request: range_request,
     is_expected: |response| String::from_utf8_lossy(response).contains(VALUE),
 });
