@@ -7,7 +7,8 @@
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
-//! a polite client beside a greedy client or a slow leader. `page` runs a selection and writes bench/README.md.
+//! a polite client beside a greedy client or a slow leader. `distance` measures writes with a round trip between the
+//! nodes. `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use serde_json::json;
 
 mod commands;
 mod cost;
+mod distance;
 mod following;
 mod foreign;
 mod grow;
@@ -112,6 +114,8 @@ enum Command {
     Scripts(scripts::Arguments),
     /// A polite client beside a greedy client, and beside a slow leader, on raftkv and on etcd
     Overload(overload::Arguments),
+    /// Writes on three nodes with round trips between them, on raftkv and on etcd
+    Distance(distance::Arguments),
     /// Writes of small and large values, beside an older raftkv
     Old(old::Arguments),
     /// Measures every figure of bench/README.md, and rewrites its tables and plots
@@ -224,6 +228,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),
         Some(Command::Overload(overload)) => overload::run(overload),
+        Some(Command::Distance(distance)) => distance::run(distance),
         Some(Command::Old(old)) => old::run(old),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
         Some(Command::Page(page)) => page::run(page),

@@ -147,6 +147,11 @@ impl Running {
         self.members.iter().map(|member| member.process.id())
     }
 
+    /// The bytes that the nodes have sent to each other so far. Only a system with a round trip counts them.
+    pub fn bytes_between_nodes(&self) -> u64 {
+        self.proxies.iter().map(DelayingProxy::forwarded_bytes).sum()
+    }
+
     /// How often the leader has synced its log. `None`: the system does not say.
     pub fn syncs(&self) -> Option<f64> {
         match self.system {

@@ -16,7 +16,7 @@ use crate::cost::Meter;
 use crate::programs::Programs;
 use crate::systems::{Running, System};
 
-const KEYS: u64 = 10_000;
+pub const KEYS: u64 = 10_000;
 pub const VALUE_BYTES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

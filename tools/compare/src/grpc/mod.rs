@@ -175,6 +175,13 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// The leader's term. Its rise counts the elections.
+    pub fn term(&self) -> io::Result<u64> {
+        let status = foreign::status(&self.endpoints[self.leader()?])?;
+        let term = status["raftTerm"].as_str().and_then(|term| term.parse().ok());
+        term.ok_or_else(|| io::Error::other(format!("the status has no term: {status}")))
+    }
+
     /// Runs the client against the leader, and returns its report.
     fn run_client(&self, keys: u64, options: &[&str]) -> io::Result<Value> {
         let mut command = Command::new(&self.programs.compare_etcd);

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::grpc::Cluster;
 use crate::programs::{Programs, existing, installed};
 use crate::systems::System;
-use crate::{Common, Without, foreign, write_file};
+use crate::{Common, Without, write_file};
 
 mod cases;
 mod chart;
@@ -155,7 +155,7 @@ fn measure(case: &Case, arguments: &Arguments, programs: &Programs, directory: &
     let round_trip = matches!(scenario, Scenario::Distant).then_some(DISTANT_ROUND_TRIP);
     let cluster = Cluster::with_round_trip(target.system(), programs, directory, round_trip)?;
     let duration = arguments.duration_of(scenario);
-    let first_term = term(&cluster)?;
+    let first_term = cluster.term()?;
     let figures = match scenario {
         Scenario::Greedy(flood, role) => floods::greedy(&target.endpoint(&cluster, role)?, flood, duration),
         Scenario::Tenants(work) => floods::tenants(&cluster, target, work, duration),
@@ -167,15 +167,9 @@ fn measure(case: &Case, arguments: &Arguments, programs: &Programs, directory: &
         keep_logs(cluster.directory.path(), &out.join("logs").join(&case.name))?;
     }
     let mut figures = figures?;
-    figures["elections"] = json!(term(&cluster)?.saturating_sub(first_term));
+    figures["elections"] = json!(cluster.term()?.saturating_sub(first_term));
     figures["seconds"] = json!(duration.as_secs());
     Ok(figures)
-}
-
-fn term(cluster: &Cluster<'_>) -> io::Result<u64> {
-    let status = foreign::status(&cluster.endpoints[cluster.leader()?])?;
-    let term = status["raftTerm"].as_str().and_then(|term| term.parse().ok());
-    term.ok_or_else(|| io::Error::other(format!("the status has no term: {status}")))
 }
 
 /// The logs give the reason for each change of the leader.
