@@ -290,7 +290,7 @@ fn recovery(criterion: &mut Criterion) {
     group.bench_function(format!("memory, {} entries", BATCHES * MANY), |bencher| {
         // A start changes the files that it finds, so each start gets its own copy.
         let start = |copy: MemoryDisk| {
-            let opened = Wal::open(copy.attach(), settings.clone(), None).expect("the log is sound");
+            let opened = Wal::open(copy.attach(), settings.clone(), None).expect("the log is intact");
             assert_eq!(opened.recovered.log.last_index, LogIndex((BATCHES * MANY) as u64));
             opened
         };
@@ -325,7 +325,7 @@ fn store(criterion: &mut Criterion) {
             group.throughput(Throughput::Elements(puts as u64));
             group.bench_function(format!("apply, {puts} PUTs of values as long as the old"), |bencher| {
                 bencher.iter(|| {
-                    let envelope = wire::read_envelope(entries.next().expect("it has no end")).expect("it is sound");
+                    let envelope = wire::read_envelope(entries.next().expect("it has no end")).expect("it is intact");
                     store.apply_all(black_box(&envelope.commands), Some(black_box(&mut Vec::with_capacity(puts))));
                     trim_history(&mut store);
                 });

@@ -62,7 +62,7 @@ END
 
 # unpack_etcd FOLDER
 # Does nothing if etcd 3.5 is on the PATH. Otherwise FOLDER/usr/bin gets etcd, etcdctl and etcdutl.
-# Debian 12 has etcd 3.4, whose progress notices Kubernetes ignores. Debian 13's packages come from this machine's own mirror.
+# Debian 12 has etcd 3.4, whose progress notifications Kubernetes ignores. Debian 13's packages come from this machine's own mirror.
 # apt gets private lists for them, so the system's packages stay as they are.
 unpack_etcd() {
   if [[ $(etcd --version 2>/dev/null) == 'etcd Version: 3.5.'* ]] && type etcdctl etcdutl >/dev/null 2>&1; then

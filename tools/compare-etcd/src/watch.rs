@@ -17,7 +17,7 @@ use crate::grpc::{Failure, Responses};
 
 const KEY: &[u8] = b"watched";
 /// The timeout for each answer and each event.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_CONNECTIONS: u64 = 100;
 /// The first window of HTTP/2, and of Go's gRPC.
 const UNREAD_WINDOW_BYTES: u32 = 65_535;
@@ -36,11 +36,11 @@ pub async fn open_bystanders(arguments: &Arguments, endpoint: &str) -> Result<Ve
         // These keys lie between the written ones.
         let key = |number: u64| format!("load/{:011}/{}", number / 10, number % 10).into();
         let keys = (first..arguments.idle_watches).step_by(IDLE_CONNECTIONS as usize).map(key);
-        streams.push(tokio::time::timeout(PATIENCE, Etcd::connect(endpoint).await?.watch(keys)).await??);
+        streams.push(tokio::time::timeout(ANSWER_TIMEOUT, Etcd::connect(endpoint).await?.watch(keys)).await??);
     }
     for _ in 0..arguments.unread_watchers {
         let mut etcd = Etcd::connect_with_window(endpoint, UNREAD_WINDOW_BYTES).await?;
-        streams.push(tokio::time::timeout(PATIENCE, etcd.watch(repeat_n(Bytes::from_static(KEY), 1))).await??);
+        streams.push(tokio::time::timeout(ANSWER_TIMEOUT, etcd.watch(repeat_n(Bytes::from_static(KEY), 1))).await??);
     }
     Ok(streams)
 }
@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments, watchers: usize, leader: String) -> Resu
     let mut streams = Vec::new();
     for endpoint in endpoints.iter().cycle().take(watchers) {
         let keys = repeat_n(Bytes::from_static(KEY), watches_each as usize);
-        streams.push(tokio::time::timeout(PATIENCE, Etcd::connect(endpoint).await?.watch(keys)).await??);
+        streams.push(tokio::time::timeout(ANSWER_TIMEOUT, Etcd::connect(endpoint).await?.watch(keys)).await??);
     }
     let begun = Instant::now();
     let tasks: Vec<_> =
@@ -76,7 +76,7 @@ pub async fn run(arguments: &Arguments, watchers: usize, leader: String) -> Resu
 async fn receive(mut stream: Responses, watches: u32, count: u32, begun: Instant) -> Result<Vec<(i64, u128)>, Failure> {
     let (mut events, mut copies) = (Vec::new(), BTreeMap::<i64, u32>::new());
     while events.len() < count as usize {
-        let Ok(response) = tokio::time::timeout(PATIENCE, stream.next::<WatchResponse>()).await else { break };
+        let Ok(response) = tokio::time::timeout(ANSWER_TIMEOUT, stream.next::<WatchResponse>()).await else { break };
         let arrived_us = begun.elapsed().as_micros();
         for revision in response?.ok_or("the server ended a watch")?.revisions() {
             let copies = copies.entry(revision).or_default();
@@ -103,7 +103,7 @@ async fn write_paced(
         tokio::time::sleep_until((begun + interval * number).into()).await;
         let sent_us = begun.elapsed().as_micros();
         let revision =
-            tokio::time::timeout(PATIENCE, client.put(Bytes::from_static(KEY), vec![b'v'; value_bytes].into()))
+            tokio::time::timeout(ANSWER_TIMEOUT, client.put(Bytes::from_static(KEY), vec![b'v'; value_bytes].into()))
                 .await??;
         writes.push((revision, sent_us, begun.elapsed().as_micros()));
     }

@@ -10,7 +10,7 @@ use limit::leftovers::Process;
 use crate::programs::Programs;
 use crate::systems::{Running, free_ports};
 
-const PATIENCE: Duration = Duration::from_secs(900);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(900);
 /// Pause between two looks at the members. The time of a replacement is as precise as this.
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -26,8 +26,8 @@ pub fn time_ms(programs: &Programs, directory: &Path, arguments: &str) -> io::Re
 }
 
 pub fn leader_address(cluster: &Running) -> io::Result<String> {
-    let census = cluster.client().census();
-    Ok(census.leader().ok_or_else(|| io::Error::other("no node leads"))?.address.clone())
+    let cluster_status = cluster.client().cluster_status();
+    Ok(cluster_status.leader().ok_or_else(|| io::Error::other("no node leads"))?.address.clone())
 }
 
 /// Returns the milliseconds until the new node `id` votes. The old node leaves the members in the same moment.
@@ -44,8 +44,8 @@ pub fn replace_follower(cluster: &mut Running, programs: &Programs, directory: &
     command.arg(directory.join(format!("node-{id}")));
     cluster.add(command, address, directory.join(format!("node-{id}.log")))?;
     while client.members().map_err(io::Error::other)?.members.iter().any(|member| member.id == old) {
-        if begun.elapsed() > PATIENCE {
-            return Err(io::Error::other(format!("node {id} does not vote after {} s", PATIENCE.as_secs())));
+        if begun.elapsed() > PROMOTION_TIMEOUT {
+            return Err(io::Error::other(format!("node {id} does not vote after {} s", PROMOTION_TIMEOUT.as_secs())));
         }
         std::thread::sleep(LOOK);
     }

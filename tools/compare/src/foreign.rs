@@ -56,7 +56,7 @@ pub struct Arguments {
 
 pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
     common.check(&["redis", "gateway", "frames"])?;
-    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
+    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let programs = Programs { etcd: installed("etcd"), ..programs };
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
@@ -98,7 +98,7 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
         }
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("foreign.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("foreign.md"), &text))
 }
 
 /// The position of the leader among these gateways.

@@ -31,7 +31,7 @@ pub fn measure(on: &Running, common: &Common) -> io::Result<String> {
     let password = Some(hash_password(&Secret::new(PASSWORD), COST, [0; 16]));
     let root = NewUser { name: "root".into(), password, roles: vec!["root".into()], ..NewUser::default() };
     let mut client = on.client();
-    let leader = client.census().leader().map(|leader| leader.address.parse::<SocketAddr>());
+    let leader = client.cluster_status().leader().map(|leader| leader.address.parse::<SocketAddr>());
     let leader = leader.and_then(Result::ok).ok_or_else(|| io::Error::other("no node leads"))?;
     for change in [AccessChange::AddUser(root), AccessChange::SetMode(AccessMode::On)] {
         client.call(&Instruction::from(change).into()).map_err(io::Error::other)?;

@@ -16,12 +16,12 @@ use raftkv_client::{Client, ClientSettings};
 
 use crate::systems::Running;
 use crate::table::Spread;
-use crate::{Place, facts};
+use crate::{Environment, facts};
 
 const NODES: usize = 3;
 /// Answers count for this long after a change.
 const WINDOW: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -29,7 +29,7 @@ Example:
   compare leader --times 100 --directory /data")]
 pub struct Arguments {
     #[command(flatten)]
-    place: Place,
+    environment: Environment,
     /// How often the leader is killed, and how often it hands over
     #[arg(long, value_name = "COUNT", default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     times: u32,
@@ -48,7 +48,7 @@ struct TimedWrite {
     result: Option<Result<(), ErrorCode>>,
 }
 
-/// What the clients noticed of one change.
+/// The effect of one change of the leader on the clients.
 #[derive(Default)]
 struct Noticed {
     /// From the change to the first acknowledgement of a write that was sent after it.
@@ -58,9 +58,9 @@ struct Noticed {
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    arguments.place.check()?;
-    let programs = arguments.place.programs()?;
-    let directory = arguments.place.data_directory()?;
+    arguments.environment.check()?;
+    let programs = arguments.environment.programs()?;
+    let directory = arguments.environment.data_directory()?;
     let mut cluster = Running::cluster(&programs, directory.path(), NODES, &[])?;
     let ends = Arc::new(AtomicBool::new(false));
     let (told, answers) = mpsc::channel();
@@ -71,13 +71,13 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     let (mut killed, mut handed_over, mut quiet) = (Vec::new(), Vec::new(), Vec::new());
     for time in 0..arguments.times {
-        await_intact(&cluster)?;
+        await_healthy(&cluster)?;
         quiet.push(notice(&answers, Instant::now(), None));
         let mut client = client_of(&cluster);
         let begun = Instant::now();
         client.transfer(None).map_err(io::Error::other)?;
         handed_over.push(notice(&answers, begun, None));
-        await_intact(&cluster)?;
+        await_healthy(&cluster)?;
         let leader = leader_of(&cluster)?;
         let begun = Instant::now();
         cluster.kill(leader);
@@ -97,7 +97,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         text += &format!("| {name} | {} |\n", row(noticed));
     }
     print!("{text}");
-    arguments.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("leader.md"), &text))
+    arguments.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("leader.md"), &text))
 }
 
 fn row(noticed: &[Noticed]) -> String {
@@ -136,17 +136,17 @@ fn notice(answers: &Receiver<TimedWrite>, begun: Instant, killed: Option<usize>)
 }
 
 fn client_of(cluster: &Running) -> Client {
-    Client::new(cluster.addresses.clone(), ClientSettings { timeout: PATIENCE, ..ClientSettings::default() })
+    Client::new(cluster.addresses.clone(), ClientSettings { timeout: TIMEOUT, ..ClientSettings::default() })
 }
 
 pub fn leader_of(cluster: &Running) -> io::Result<usize> {
-    let census = client_of(cluster).census();
-    let leader = census.leader().and_then(|seen| seen.id).ok_or_else(|| io::Error::other("no node leads"))?;
+    let cluster_status = client_of(cluster).cluster_status();
+    let leader = cluster_status.leader().and_then(|seen| seen.id).ok_or_else(|| io::Error::other("no node leads"))?;
     Ok(leader.get() as usize - 1)
 }
 
 /// Asks until all members work and have nearly all entries, because no event reports that.
-pub fn await_intact(cluster: &Running) -> io::Result<()> {
+pub fn await_healthy(cluster: &Running) -> io::Result<()> {
     let (mut client, begun) = (client_of(cluster), Instant::now());
     loop {
         let list = client.members().map_err(io::Error::other)?;
@@ -157,7 +157,7 @@ pub fn await_intact(cluster: &Running) -> io::Result<()> {
         {
             return Ok(());
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             return Err(io::Error::other(format!("the members have problems: {:?}", list.members)));
         }
         thread::sleep(Duration::from_millis(20));

@@ -1,4 +1,4 @@
-//! Describes the machine and the date, for the lines above the tables, and reads what processes use.
+//! Describes the machine and the date, for the lines above the tables, and reads the resource usage of processes.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -79,7 +79,7 @@ pub fn processor_us(process: u32) -> Option<f64> {
     ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? * TICK_US)).sum()
 }
 
-/// What all processes have used since the machine started.
+/// The resource usage of all processes since the machine started.
 pub struct Usage {
     pub busy_us: f64,
     /// The part of `busy_us` outside the kernel.

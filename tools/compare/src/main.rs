@@ -125,7 +125,7 @@ enum Command {
     Hold { address: std::net::SocketAddr, count: usize },
 }
 
-/// Duration, place and subject of the measurements.
+/// Duration, environment and subject of the measurements.
 #[derive(Args, Debug)]
 struct Common {
     /// Number of rounds; each round runs everything once
@@ -138,12 +138,12 @@ struct Common {
     #[arg(long, value_name = "WORDS")]
     only: Vec<String>,
     #[command(flatten)]
-    place: Place,
+    environment: Environment,
 }
 
 /// The nodes' arguments, and the directories.
 #[derive(Args, Debug)]
-struct Place {
+struct Environment {
     /// A further argument of each node of raftkv, such as --raftkv=--spin-us=0
     #[arg(long, value_name = "ARGUMENT", allow_hyphen_values = true)]
     raftkv: Vec<String>,
@@ -170,7 +170,7 @@ impl Common {
             let message = format!("--only {words:?}: no name contains that; the names are: {all}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        self.place.check()
+        self.environment.check()
     }
 
     fn duration(&self) -> Duration {
@@ -178,7 +178,7 @@ impl Common {
     }
 }
 
-impl Place {
+impl Environment {
     /// Finds an unusable --out before the measurement.
     fn check(&self) -> io::Result<()> {
         self.out.as_ref().map_or(Ok(()), |out| {
@@ -238,9 +238,9 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
 fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
     common.check(&WORKLOADS.iter().map(|workload| workload.name).collect::<Vec<_>>())?;
-    let programs = common.place.programs()?;
+    let programs = common.environment.programs()?;
     let programs = if arguments.without.contains(&Without::Etcd) { programs } else { programs.with_etcd()? };
-    let directory = common.place.data_directory()?;
+    let directory = common.environment.data_directory()?;
     let mut running = Vec::new();
     for system in System::ALL.into_iter().filter(|system| is_wanted(*system, arguments, &programs)) {
         let started = Running::start(system, &programs, directory.path())?;
@@ -256,7 +256,7 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let heading = heading(common, &versions, directory.path(), settings);
     let text = format!("{heading}{}", table::markdown(&rounds));
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| write(out, &text, &rounds))
+    common.environment.out.as_ref().map_or(Ok(()), |out| write(out, &text, &rounds))
 }
 
 fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool {

@@ -33,11 +33,11 @@ pub struct Arguments {
 pub fn run(Arguments { program, common }: &Arguments) -> io::Result<()> {
     common.check(&LOADS.map(|load| load.name))?;
     let old = crate::programs::existing(program)?;
-    let current = common.place.programs()?;
+    let current = common.environment.programs()?;
     let versions = [Programs { raftkv: old, ..current.clone() }, current];
     let paths = versions.each_ref().map(|programs| programs.raftkv.as_path());
     let settings = "the old program, then the current one; 3 new nodes for each measurement; loopback; frames";
-    let mut text = crate::heading(common, &paths, &common.place.directory, settings);
+    let mut text = crate::heading(common, &paths, &common.environment.directory, settings);
     for load in LOADS.iter().filter(|load| common.wants(load.name)) {
         let mut rounds = [Vec::new(), Vec::new()];
         for version in (0..common.rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {
@@ -47,12 +47,12 @@ pub fn run(Arguments { program, common }: &Arguments) -> io::Result<()> {
         text += &section(load.name, &rounds);
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("old.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("old.md"), &text))
 }
 
 /// Large values can fill the disk's queue. A write that gets `busy` counts as failed, and does not end the run.
 fn measure(load: &Workload, programs: &Programs, common: &Common) -> io::Result<Value> {
-    let directory = common.place.data_directory()?;
+    let directory = common.environment.data_directory()?;
     let cluster = Running::cluster(programs, directory.path(), 3, &[])?;
     let (report, elapsed) = workload::load(load, &cluster, Protocol::Frames, common.duration())?;
     let figures = report.json(Value::Null, elapsed);

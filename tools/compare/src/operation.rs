@@ -54,7 +54,7 @@ pub struct Arguments {
 pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     common.check(&["tls", "http", "backup", "passwords"])?;
     allow_connections(*connections, "the idle connections")?;
-    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
+    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
     let clusters = [
@@ -91,7 +91,7 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
         text += &crate::guesses::measure(&clusters[0], common)?;
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("operation.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("operation.md"), &text))
 }
 
 /// Three nodes with the certificates in `directory`/certs, and with `further` options.

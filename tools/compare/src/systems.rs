@@ -17,7 +17,7 @@ use crate::programs::Programs;
 use crate::proxy::DelayingProxy;
 
 /// Time for a system to start.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 const ETCD_QUOTA_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 const LOG_LINES_SHOWN: usize = 5;
 
@@ -158,7 +158,7 @@ impl Running {
             System::Relay | System::ThreadedRelay => limit::children::syncs(&self.addresses[0]).ok(),
             System::Raftkv => {
                 let mut client = self.client();
-                let leader = client.census().leader()?.address.clone();
+                let leader = client.cluster_status().leader()?.address.clone();
                 let latency = client.latency(&leader).ok()?;
                 let syncs = latency.stages.iter().find(|stage| stage.stage == Stage::Fsync)?;
                 Some(syncs.total.count as f64)
@@ -243,7 +243,7 @@ impl Running {
         self.addresses = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let begun = Instant::now();
         while self.client().get("ready").is_err() {
-            if begun.elapsed() > PATIENCE || self.members.iter().any(|member| member.process.ended().is_some()) {
+            if begun.elapsed() > START_TIMEOUT || self.members.iter().any(|member| member.process.ended().is_some()) {
                 return Err(io::Error::other(format!("the nodes of raftkv elect no leader; {}", self.logs(directory))));
             }
         }
@@ -303,7 +303,7 @@ impl Running {
         let begun = Instant::now();
         for address in &self.addresses {
             while let Err(error) = TcpStream::connect(address) {
-                if begun.elapsed() > PATIENCE {
+                if begun.elapsed() > START_TIMEOUT {
                     return Err(io::Error::new(error.kind(), format!("{} at {address}: {error}", self.system.name())));
                 }
                 std::thread::sleep(Duration::from_millis(20));

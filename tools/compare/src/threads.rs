@@ -38,7 +38,7 @@ pub struct Arguments {
 
 pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
     common.check(&["loops", "storm"])?;
-    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
+    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let mut text = crate::heading(common, &[&programs.raftkv], directory.path(), "loopback; 128-byte values");
     text += "\n| figure | without | with | ratio in the same round |\n|---|---|---|---|\n";
     if common.wants("loops") {
@@ -48,7 +48,7 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
         text += &compare_storm(&programs, &directory.path().join(format!("storm{loops}")), loops, common)?;
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("threads.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("threads.md"), &text))
 }
 
 fn figure(report: &serde_json::Value, load: &Workload, name: &str) -> io::Result<f64> {
@@ -112,7 +112,7 @@ fn compare_storm(programs: &Programs, directory: &Path, loops: u32, common: &Com
     std::fs::create_dir_all(directory)?;
     let cluster = with_tls(programs, directory, &[format!("--net-threads={loops}")])?;
     workload::fill(&cluster, programs)?;
-    let leader = cluster.client().census().leader().map(|leader| leader.address.clone());
+    let leader = cluster.client().cluster_status().leader().map(|leader| leader.address.clone());
     let leader = leader.ok_or_else(|| io::Error::other("no node leads"))?;
     let rows = BESIDE_STORM.iter().map(|load| {
         row(

@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tempfile::TempDir;
 
-/// What is to be cleaned up. A signal waits for this lock, and then keeps it until the process ends.
+/// The processes and directories to clean up. A signal waits for this lock, and then keeps it until the process ends.
 static LEFT: Mutex<Left> = Mutex::new(Left { is_watched: false, processes: Vec::new(), directories: Vec::new() });
 
 struct Left {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::history::{History, Operation, Outcome, Record};
 
-/// The longest line: room for a full frame of raftkv with every byte as `\xHH`, and for the words around it.
+/// The longest line. It holds a full frame of raftkv with every byte as `\xHH`, and the words around it.
 pub const LINE_BYTES_MAX: usize = 65 * 1024 * 1024;
 
 /// Why a file is not a history.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     Put {

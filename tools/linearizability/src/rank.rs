@@ -40,7 +40,7 @@ fn by_spans(steps: &mut [SearchStep]) {
         long.entry(span.key).or_default().push((span.from_ns, span.to_ns));
     }
     long.values_mut().for_each(|spans| spans.sort_unstable());
-    // A rank is twice a time, which leaves room for another rank right before it.
+    // A rank is twice a time, which leaves a gap for another rank right before it.
     for step in steps {
         step.rank = step.completed_ns.saturating_mul(2);
         let value = match step.kind {

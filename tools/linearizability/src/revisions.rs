@@ -1,5 +1,5 @@
 //! Checks the revisions of a history on their own. Each write makes its own revision. The order of revisions agrees
-//! with real time over all keys. A read finds what the latest write up to its revision left.
+//! with real time over all keys. A read finds the value of the latest write up to its revision.
 //!
 //! This check is quick, and its messages are short. A write without a known revision, for example one whose answer was
 //! lost, may stand anywhere. This check accepts every answer that such a write could explain, and leaves it to the
@@ -63,7 +63,7 @@ fn agrees_with_time(known: &[(u64, &Record)]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What writes with unknown revisions may have done to a key.
+/// The possible effects on a key of the writes with unknown revisions.
 #[derive(Default)]
 struct Unplaced<'a> {
     values: BTreeSet<&'a Bytes>,

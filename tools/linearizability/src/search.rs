@@ -6,7 +6,7 @@
 //! - **A read that fits is placed immediately.** It changes nothing, so every order of the remaining operations is
 //!   still possible after it.
 //! - **Open writes are placed only to make an answer fit**, right before the operation that needs them. Every other
-//!   order can be changed into such an order. An open write can move to a later place, past all operations that fit
+//!   order can be changed into such an order. An open write can move to a later position, past all operations that fit
 //!   without it. An open write that is overwritten before it is seen can be left out.
 //! - **Only operations that the blocker depends on are tried**: the operations on its key, the pages that can come next
 //!   and cover that key, and the operations on all keys of these pages. All other operations commute with them (a

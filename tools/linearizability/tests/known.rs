@@ -168,7 +168,7 @@ fn an_open_write_takes_effect_once() {
 }
 
 #[test]
-fn of_two_open_writes_that_would_do_the_one_is_taken_that_is_not_needed_later() {
+fn the_search_saves_an_open_write_that_a_later_read_needs() {
     let open = |value| format!("1 0 - put \"k\" \"{value}\" -> unknown\n");
     let reads = "2 10 11 delete \"k\" -> existed\n2 20 21 get \"k\" -> \"a\"\n2 30 31 get \"k\" -> \"b\"\n";
     passes(&[open("a"), open("b"), open("b"), reads.to_string()].concat());
@@ -187,7 +187,7 @@ fn a_page_may_show_an_open_write_though_another_would_do() {
 }
 
 #[test]
-fn an_open_delete_may_explain_what_is_missing() {
+fn an_open_delete_may_explain_a_missing_key() {
     let text = "1 0 1 put \"k\" \"v\" -> ok\n2 2 - delete \"k\" -> unknown\n";
     passes(&format!("{text}3 10 11 list \"\" - 0 -> keys end"));
     passes(&format!("{text}3 10 11 delete \"k\" -> absent"));
@@ -230,7 +230,7 @@ fn a_limit_that_is_reached_is_a_failure() {
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_its_line() {
+fn a_malformed_history_is_refused_with_its_line() {
     for (line, why) in [
         ("x 0 1 get \"k\" -> nil", "the client must be a number"),
         ("1 5 4 get \"k\" -> nil", "answered before it is invoked"),

@@ -144,7 +144,7 @@ fn checked(seed: u64, shape: Shape) -> Checked {
 }
 
 #[test]
-fn what_a_linearizable_store_answers_passes() {
+fn the_histories_of_a_linearizable_store_pass() {
     for seed in 0..100 {
         checked(seed, SHAPE);
         checked(seed, Shape { revisions: false, ..SHAPE });

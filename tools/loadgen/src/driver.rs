@@ -95,7 +95,7 @@ pub struct Driver<'a> {
     start: Instant,
     until: Until,
     issued: u64,
-    /// In an open loop, the search for a connection with room continues here.
+    /// In an open loop, the search for a connection with capacity continues here.
     cursor: usize,
     draining: Option<Instant>,
 }
@@ -256,14 +256,14 @@ impl<'a> Driver<'a> {
         due
     }
 
-    fn has_room(&self, at: usize, now: Instant) -> bool {
+    fn has_capacity(&self, at: usize, now: Instant) -> bool {
         let slot = &self.slots[at];
-        let room = slot.link.as_ref().is_some_and(|link| link.waiting() < self.settings.depth);
-        room && slot.moves_to.is_none() && now >= slot.resume_at
+        let is_below_depth = slot.link.as_ref().is_some_and(|link| link.waiting() < self.settings.depth);
+        is_below_depth && slot.moves_to.is_none() && now >= slot.resume_at
     }
 
     fn fill(&mut self, at: usize, now: Instant) {
-        while self.has_room(at, now) && self.is_issuing(now) {
+        while self.has_capacity(at, now) && self.is_issuing(now) {
             self.send(at, now);
         }
     }
@@ -278,7 +278,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Operation n is due at start + n / rate, even if earlier operations are still unanswered. Its latency counts from
-    /// that time, so that the backlog of a slow server shows. `None`: no connection has room, or the run has ended.
+    /// that time, so that the backlog of a slow server shows. `None`: no connection has capacity, or the run has ended.
     fn issue_due(&mut self, rate: f64, now: Instant, touched: &mut Vec<usize>) -> Option<Instant> {
         while self.is_issuing(now) {
             let due = self.start + Duration::from_secs_f64(self.issued as f64 / rate);
@@ -286,7 +286,7 @@ impl<'a> Driver<'a> {
                 return Some(due);
             }
             let count = self.slots.len();
-            let at = (0..count).map(|step| (self.cursor + step) % count).find(|at| self.has_room(*at, now))?;
+            let at = (0..count).map(|step| (self.cursor + step) % count).find(|at| self.has_capacity(*at, now))?;
             self.cursor = (at + 1) % count;
             self.send(at, due);
             touched.push(at);
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_asks_exactly_what_it_should() {
+    fn a_closed_loop_sends_exactly_the_planned_requests() {
         let report = drive(server(0), None, 5000);
         assert_eq!(report["writes"]["count"], 5000);
         assert_eq!(report["errors"], serde_json::json!({}));
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_under_way_when_the_connection_broke_is_unknown_and_the_load_goes_on() {
+    fn writes_in_flight_on_a_broken_connection_are_unknown_and_the_load_goes_on() {
         let report = drive(server(100), None, 1000);
         let unknown = report["unknown"]["connection_broke"].as_u64().unwrap();
         assert!((1..=8).contains(&unknown), "{report}");
@@ -565,9 +565,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_queued_for_a_connection_that_was_refused_was_not_sent() {
-        let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let report = drive_all(vec![nobody, server(0)], None, 1000);
+    fn requests_for_a_refused_connection_count_as_not_sent() {
+        let unused_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let report = drive_all(vec![unused_address, server(0)], None, 1000);
         let refused = report["errors"]["connection_refused"].as_u64().unwrap();
         assert!(refused > 0, "{report}");
         assert_eq!(report["unknown"], serde_json::json!({}), "{report}");
@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_under_way_when_the_connection_broke_is_open_in_the_history() {
+    fn writes_in_flight_on_a_broken_connection_are_open_in_the_history() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let plan = Plan { run: Some("run".to_string()), ..plan() };
         let (mut mixer, mut report) = (Mixer::new(plan), Report::default());

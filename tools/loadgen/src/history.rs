@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_as_the_answer_to_what_was_asked() {
+    fn a_line_is_read_as_the_answer_to_its_request() {
         let found = |operation, line: &[u8]| Asked { at: Instant::now(), operation }.found_in_line(line).outcome;
         let get = || Operation::Get { key: "k".into() };
         assert_eq!(found(get(), b"(nil)\r\n"), Outcome::Value(None));

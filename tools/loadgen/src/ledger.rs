@@ -1,7 +1,7 @@
-//! Remembers what a run has put, so that a check at its end finds every acknowledged put that was lost or applied twice.
+//! Remembers the puts of a run, so that a check at its end finds every acknowledged put that was lost or applied twice.
 //! The memory depends on the number of keys, and not on how long the run is.
 //!
-//! All keys are absent at first, nobody else writes them, and the run deletes none. Then the store's version of a key is
+//! All keys are absent at first, no other client writes them, and the run deletes none. Then the store's version of a key is
 //! the number of its puts, and its last revision names the put that must have left the value.
 
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Ledger {
         self.keys.values().map(|puts| puts.acknowledged).sum()
     }
 
-    /// Compares a key with what the store has `found` after the run. The error is a sentence.
+    /// Compares a key with the value that the store has `found` after the run. The error is a sentence.
     pub fn check(&self, key: &Bytes, found: Option<&Found>) -> Result<(), String> {
         let Some(puts) = self.keys.get(key) else { return Ok(()) };
         let (revision, version) = found.map_or((0, 0), |found| (found.mod_revision.0, found.version));

@@ -208,22 +208,26 @@ fn settings(arguments: &Arguments) -> Option<Settings> {
         return Some(settings_for(arguments, given, None));
     }
     let mut client = Client::with_tls(given, ClientSettings::default(), arguments.tls.certificates());
-    let census = client.census();
+    let cluster_status = client.cluster_status();
     let reached: Vec<String> =
-        census.nodes.iter().filter(|seen| seen.status.is_ok()).map(|seen| seen.address.clone()).collect();
+        cluster_status.nodes.iter().filter(|seen| seen.status.is_ok()).map(|seen| seen.address.clone()).collect();
     if reached.is_empty() {
-        let why: Vec<String> =
-            census.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).map(ToString::to_string).collect();
+        let why: Vec<String> = cluster_status
+            .nodes
+            .iter()
+            .filter_map(|seen| seen.status.as_ref().err())
+            .map(ToString::to_string)
+            .collect();
         eprintln!("loadgen: {}", why.join("; "));
         return None;
     }
-    let leader = census.leader().map(|seen| seen.address.clone());
+    let leader = cluster_status.leader().map(|seen| seen.address.clone());
     if leader.is_none() {
         eprintln!("loadgen: the cluster has no leader now; the load starts at {}", reached[0]);
     }
     let to_leader = arguments.spread == Spread::Leader && arguments.read == ReadBy::Leader;
     let leader = to_leader.then(|| leader.unwrap_or_else(|| reached[0].clone()));
-    Some(settings_for(arguments, census.nodes.into_iter().map(|seen| seen.address).collect(), leader))
+    Some(settings_for(arguments, cluster_status.nodes.into_iter().map(|seen| seen.address).collect(), leader))
 }
 
 fn settings_for(arguments: &Arguments, addresses: Vec<String>, leader: Option<String>) -> Settings {

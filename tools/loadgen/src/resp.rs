@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_is_told() {
+    fn a_malformed_answer_is_an_error() {
         for bytes in [&b"hello\r\n"[..], b"$x\r\n", b"$-2\r\n", b"\r\n"] {
             assert!(take(&mut BytesMut::from(bytes)).is_err(), "{bytes:?}");
         }

@@ -74,7 +74,7 @@ def record(servers: Servers, count: int) -> list[Pod]:
     for pod in pods:
         pod.bind()
     for _ in range(STATUSES):
-        # The API server stamps managedFields in whole seconds. Equal stamps would make the versions too similar.
+        # The timestamps in managedFields have whole seconds. Equal timestamps would make the versions too similar.
         time.sleep(1)
         for pod in pods:
             pod.change_status()

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
 use raftkv_api::{IfNotLeading, Request};
-use raftkv_client::{Connection, Patience};
+use raftkv_client::{Connection, Deadline};
 
 /// Time to establish one connection and to get its first answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections to one node, held by another process. They end when this value is dropped.
 pub struct Idle(#[expect(dead_code, reason = "dropping it ends the process")] Process);
@@ -32,11 +32,11 @@ pub fn hold(address: SocketAddr, count: usize) -> io::Result<()> {
     allow_connections(count as u64, "--connections")?;
     let mut held = Vec::with_capacity(count);
     for _ in 0..count {
-        let patience = Patience::until(Instant::now() + PATIENCE);
-        let mut connection = Connection::dial(&address.to_string(), patience)?;
+        let deadline = Deadline::until(Instant::now() + CONNECT_TIMEOUT);
+        let mut connection = Connection::dial(&address.to_string(), deadline)?;
         connection.queue(&Request::Status, IfNotLeading::Forward);
-        connection.flush(patience)?;
-        connection.receive(patience)?;
+        connection.flush(deadline)?;
+        connection.receive(deadline)?;
         held.push(connection);
     }
     println!("{address}");

@@ -94,8 +94,8 @@ pub struct Setup<'a> {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
     common.check(&Growth::ALL.map(Growth::name).into_iter().chain([restart::NAME]).collect::<Vec<_>>())?;
-    let programs = common.place.programs()?;
-    let directory = common.place.data_directory()?;
+    let programs = common.environment.programs()?;
+    let directory = common.environment.data_directory()?;
     let setup = Setup { arguments, programs: &programs, directory: directory.path() };
     let mut results = Results::default();
     for growth in Growth::ALL.into_iter().filter(|growth| common.wants(growth.name())) {
@@ -110,7 +110,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
                     128; one thread drives each load";
     let text = format!("{}{}", crate::heading(common, &versions, directory.path(), settings), results.markdown());
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| write(out, &text, &results))
+    common.environment.out.as_ref().map_or(Ok(()), |out| write(out, &text, &results))
 }
 
 fn measure(growth: Growth, setup: &Setup<'_>, results: &mut Results) -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! Measures the memory of many keys, and the time of a restart with them, beside Redis with the same keys.
 //!
-//! All processes are killed (kill -9), so that a start has only what is on the disk. A cluster's first answer is that to a
+//! All processes are killed (kill -9), so that a start has only the data on the disk. A restart ends with the answer to a
 //! linearizable read, which waits until all committed entries are applied.
 
 use std::io;
@@ -26,7 +26,7 @@ pub const NAME: &str = "memory and restart";
 /// Pause between two tries to get an answer. The times are as precise as this.
 const TRY_AGAIN: Duration = Duration::from_millis(2);
 /// Longest time for a start.
-const PATIENCE: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 const RESIDENT: &str = "resident memory (of raftkv, the largest node), MB";
 const RESIDENT_AGAIN: &str = "the same after a restart, MB";
@@ -91,8 +91,8 @@ impl Restart {
     /// Kills and restarts a follower while the other nodes go on. Returns the milliseconds until it answers, and until
     /// it has applied all that was committed before.
     fn restart_a_follower(&mut self) -> io::Result<(f64, f64)> {
-        let census = Client::new(self.raftkv.addresses.clone(), ClientSettings::default()).census();
-        let leader = census.leader().ok_or_else(|| io::Error::other("the cluster has no leader"))?;
+        let cluster_status = Client::new(self.raftkv.addresses.clone(), ClientSettings::default()).cluster_status();
+        let leader = cluster_status.leader().ok_or_else(|| io::Error::other("the cluster has no leader"))?;
         let commit = leader.status.as_ref().map(|status| status.commit).unwrap_or_default();
         let at = self.raftkv.addresses.iter().position(|address| *address != leader.address).unwrap_or(0);
         self.raftkv.kill(at);
@@ -116,8 +116,8 @@ pub fn first_answer(running: &mut Running, protocol: Protocol, keys: u64) -> io:
 /// Waits until `is_so`. Returns the milliseconds since `begun`.
 fn until(begun: Instant, is_so: impl Fn() -> bool) -> io::Result<f64> {
     while !is_so() {
-        if begun.elapsed() > PATIENCE {
-            return Err(io::Error::other(format!("no answer {} s after a restart", PATIENCE.as_secs())));
+        if begun.elapsed() > START_TIMEOUT {
+            return Err(io::Error::other(format!("no answer {} s after a restart", START_TIMEOUT.as_secs())));
         }
         std::thread::sleep(TRY_AGAIN);
     }

@@ -38,11 +38,11 @@ pub struct Results {
 impl Results {
     /// Adds the figures of one round.
     pub fn add(&mut self, row: Row, figures: Value) {
-        let place = self.rows.iter().position(|(known, _)| *known == row).unwrap_or_else(|| {
+        let position = self.rows.iter().position(|(known, _)| *known == row).unwrap_or_else(|| {
             self.rows.push((row, Vec::new()));
             self.rows.len() - 1
         });
-        self.rows[place].1.push(figures);
+        self.rows[position].1.push(figures);
     }
 
     pub fn compare(&mut self, round: Compared) {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_else_was_found_stands_below_the_table() {
+    fn further_figures_stand_below_the_table() {
         let table = results(10.0).markdown();
         assert!(table.contains("\n- many: 8 (7-9) MB\n"), "{table}");
         assert!(!table.contains("- few"), "{table}");

@@ -25,7 +25,7 @@ const SMALL_VALUE_BYTES: usize = 128;
 const BIG_VALUE_BYTES: usize = 64 * 1024;
 /// Few enough that their big values take little memory.
 const BIG_KEYS: u64 = 1000;
-/// Room for further connections to each node. With the idle ones, they exceed a node's default limit.
+/// Headroom for further connections to each node. With the idle ones, they exceed a node's default limit.
 const BUSY_CONNECTIONS: u64 = 1000;
 
 const RAFTKV: &[System] = &[System::Raftkv];
@@ -229,8 +229,8 @@ pub fn fill(cluster: &Running, keys: u64) -> io::Result<()> {
 
 /// The highest term of all nodes; `None`: no node answers.
 fn term(cluster: &Running) -> Option<u64> {
-    let census = Client::new(cluster.addresses.clone(), ClientSettings::default()).census();
-    census.nodes.iter().filter_map(|seen| Some(seen.status.as_ref().ok()?.term.0)).max()
+    let cluster_status = Client::new(cluster.addresses.clone(), ClientSettings::default()).cluster_status();
+    cluster_status.nodes.iter().filter_map(|seen| Some(seen.status.as_ref().ok()?.term.0)).max()
 }
 
 /// The report of a load, the measured time, and further figures.

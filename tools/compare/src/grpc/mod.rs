@@ -67,8 +67,8 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let etcd = arguments.etcd.clone().or_else(|| installed("etcd"));
     let etcd = existing(&etcd.ok_or_else(|| io::Error::other("etcd is not installed; name it with --etcd"))?)?;
     let etcdctl = common.wants(CHECK).then(|| find_etcdctl(&etcd)).transpose()?;
-    let programs = common.place.programs()?.with_etcd_at(etcd.clone())?;
-    let directory = common.place.data_directory()?;
+    let programs = common.environment.programs()?.with_etcd_at(etcd.clone())?;
+    let directory = common.environment.data_directory()?;
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..common.rounds as usize {
         for at in [round % 2, (round + 1) % 2] {
@@ -91,7 +91,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         }
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("grpc.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("grpc.md"), &text))
 }
 
 fn find_etcdctl(etcd: &Path) -> io::Result<PathBuf> {

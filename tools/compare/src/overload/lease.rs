@@ -5,7 +5,7 @@ use std::{io, thread};
 
 use loadgen::link::Protocol;
 use raftkv_api::{ErrorCode, IfNotLeading, LeaseCommand, Request};
-use raftkv_client::{Client, ClientSettings, Connection, Patience};
+use raftkv_client::{Client, ClientSettings, Connection, Deadline};
 use serde_json::json;
 
 use super::load::Endpoint;
@@ -15,7 +15,7 @@ use crate::foreign;
 /// etcd grants no shorter lease with its default timeouts.
 const TTL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends one keep-alive, and returns whether the lease exists.
 type KeepAlive<'a> = Box<dyn FnMut() -> io::Result<bool> + 'a>;
@@ -34,7 +34,7 @@ pub fn keep_during<T: Send>(endpoint: &Endpoint, work: impl FnOnce() -> io::Resu
     let begun = Instant::now();
     loop {
         match keep_alive() {
-            Err(_) if begun.elapsed() < PATIENCE => thread::sleep(KEEP_ALIVE_INTERVAL),
+            Err(_) if begun.elapsed() < TIMEOUT => thread::sleep(KEEP_ALIVE_INTERVAL),
             has_survived => return Ok((result, has_survived?)),
         }
     }
@@ -45,13 +45,13 @@ fn grant_in_frames(address: &str) -> io::Result<KeepAlive<'_>> {
     let id = client.grant_lease(TTL).map_err(io::Error::other)?;
     let request = Request::Lease(LeaseCommand::Keep(id));
     // The client would move to the leader. A connection stays at its node.
-    let connect = || Connection::dial(address, patience());
+    let connect = || Connection::dial(address, deadline());
     let mut kept = Some(connect()?);
     Ok(Box::new(move || {
         let mut connection = kept.take().map_or_else(connect, Ok)?;
         connection.queue(&request, IfNotLeading::Forward);
-        connection.flush(patience())?;
-        let (_, reply) = connection.receive(patience())?;
+        connection.flush(deadline())?;
+        let (_, reply) = connection.receive(deadline())?;
         kept = Some(connection);
         match reply.result {
             Ok(_) => Ok(true),
@@ -61,8 +61,8 @@ fn grant_in_frames(address: &str) -> io::Result<KeepAlive<'_>> {
     }))
 }
 
-fn patience() -> Patience<'static> {
-    Patience::until(Instant::now() + PATIENCE)
+fn deadline() -> Deadline<'static> {
+    Deadline::until(Instant::now() + TIMEOUT)
 }
 
 fn grant_by_gateway(address: &str) -> io::Result<KeepAlive<'_>> {

@@ -68,10 +68,10 @@ pub struct Arguments {
 
 impl Arguments {
     fn programs(&self) -> io::Result<Programs> {
-        let place = &self.common.place;
+        let environment = &self.common.environment;
         let etcd = self.etcd.clone().or_else(|| installed("etcd")).filter(|_| !self.without.contains(&Without::Etcd));
         let etcd = etcd.as_deref().map(existing).transpose()?;
-        Ok(Programs { etcd, ..Programs::find_raftkv(place.programs.as_deref(), place.raftkv.clone())? })
+        Ok(Programs { etcd, ..Programs::find_raftkv(environment.programs.as_deref(), environment.raftkv.clone())? })
     }
 
     fn duration_of(&self, scenario: Scenario) -> Duration {
@@ -95,14 +95,14 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     cases.retain(|case| common.wants(&case.name));
     allow_connections(floods::TENANT_CONNECTIONS as u64, "--only")?;
-    let directory = common.place.data_directory()?;
+    let directory = common.environment.data_directory()?;
     let (figures, failed) =
         measure_all(&cases, common.rounds, |case| measure(case, arguments, &programs, directory.path()));
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.etcd.as_deref()).collect();
     let settings = "3 new nodes for each measurement, defaults except etcd's quota of 8 GiB; loopback";
     let text = crate::heading(common, &versions, directory.path(), settings) + &results::markdown(&cases, &figures);
     println!("{text}");
-    if let Some(out) = &common.place.out {
+    if let Some(out) = &common.environment.out {
         write_file(&out.join("overload.md"), &text)?;
         write_file(&out.join("overload.json"), &format!("{:#}\n", json!(figures)))?;
         chart::draw(&figures, &out.join("overload.svg")).map_err(|error| io::Error::other(error.to_string()))?;
@@ -163,7 +163,7 @@ fn measure(case: &Case, arguments: &Arguments, programs: &Programs, directory: &
         Scenario::SlowLeader => slow::slow_leader(&cluster, target, duration),
         Scenario::Steady(stress) => slow::steady(&cluster, stress, duration),
     };
-    if let Some(out) = &arguments.common.place.out {
+    if let Some(out) = &arguments.common.environment.out {
         keep_logs(cluster.directory.path(), &out.join("logs").join(&case.name))?;
     }
     let mut figures = figures?;

@@ -9,7 +9,7 @@ use clap::Args;
 
 use crate::Common;
 use crate::foreign::{benchmark_rate, rate};
-use crate::leader::{await_intact, leader_of};
+use crate::leader::{await_healthy, leader_of};
 use crate::operation::Turns;
 use crate::page::markdown::table;
 use crate::systems::{Running, System};
@@ -28,7 +28,7 @@ const LIMITER_CLIENTS: u32 = 64;
 /// redis-benchmark ends after a count. It needs about one second for this count.
 const LIMITER_REQUESTS: u64 = 30_000;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause of the client after all sentinels have failed it.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
@@ -45,7 +45,7 @@ pub struct Arguments {
 
 pub fn run(Arguments { common, times }: &Arguments) -> io::Result<()> {
     common.check(&["limiter", "lock", "failover"])?;
-    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
+    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let mut raftkv = Running::start(System::Raftkv, &programs, directory.path())?;
     let mut rows = Vec::new();
     if common.wants("limiter") || common.wants("lock") {
@@ -60,7 +60,7 @@ pub fn run(Arguments { common, times }: &Arguments) -> io::Result<()> {
     let heading = crate::heading(common, &versions, directory.path(), settings);
     let text = format!("{heading}\n{}", table("figure | Redis | raftkv | ratio in the same round", &rows));
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("scripts.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("scripts.md"), &text))
 }
 
 fn beside_redis(common: &Common, redis: &Running, raftkv: &Running) -> io::Result<Vec<String>> {
@@ -121,7 +121,7 @@ fn failover_row(cluster: &mut Running, times: u32) -> io::Result<String> {
 }
 
 fn failover_ms(cluster: &mut Running) -> io::Result<f64> {
-    await_intact(cluster)?;
+    await_healthy(cluster)?;
     write_by_any(&cluster.addresses)?;
     let leader = leader_of(cluster)?;
     let begun = Instant::now();
@@ -139,7 +139,7 @@ fn write_by_any(sentinels: &[String]) -> io::Result<()> {
         for sentinel in sentinels {
             match write_by(sentinel) {
                 Ok(()) => return Ok(()),
-                Err(error) if begun.elapsed() > PATIENCE => {
+                Err(error) if begun.elapsed() > TIMEOUT => {
                     return Err(io::Error::other(format!("no master takes a write; sentinel {sentinel}: {error}")));
                 }
                 Err(_) => {}

@@ -16,7 +16,7 @@ use crate::workload::write_each_key;
 const MIB: u64 = 1024 * 1024;
 const VALUE_BYTES: usize = 1024;
 /// The longest wait for any state of a node.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// The pause between two looks at a node, which reports no event to this program.
 const LOOK: Duration = Duration::from_millis(20);
 /// Allocators return free memory after a delay, and report no event for it.
@@ -54,7 +54,7 @@ impl Arguments {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
     common.check(&["memory", "deletes", "operations"])?;
-    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
+    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let directory = &directory.path().canonicalize()?;
     let mut text = crate::heading(common, &[&programs.raftkv], directory, "loopback; keys of 16 bytes");
     if common.wants("memory") {
@@ -67,7 +67,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         text += &operations::measure(arguments, &programs, directory)?;
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("size.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("size.md"), &text))
 }
 
 /// Writes each key once, and waits until no node writes a snapshot.
@@ -90,8 +90,8 @@ pub fn await_quiet(cluster: &Running) -> io::Result<()> {
 fn wait_until(awaited: &str, mut has_come: impl FnMut() -> bool) -> io::Result<()> {
     let begun = Instant::now();
     while !has_come() {
-        if begun.elapsed() > PATIENCE {
-            return Err(io::Error::other(format!("waited {} s for {awaited}", PATIENCE.as_secs())));
+        if begun.elapsed() > TIMEOUT {
+            return Err(io::Error::other(format!("waited {} s for {awaited}", TIMEOUT.as_secs())));
         }
         std::thread::sleep(LOOK);
     }

@@ -15,7 +15,7 @@ use loadgen::report::Report;
 use raftkv_base::LogIndex;
 use serde_json::Value;
 
-use super::{Arguments, PATIENCE, VALUE_BYTES, await_quiet, fill, wait_until};
+use super::{Arguments, TIMEOUT, VALUE_BYTES, await_quiet, fill, wait_until};
 use crate::commands::{leader_address, replace_follower, time_ms};
 use crate::programs::Programs;
 use crate::systems::Running;
@@ -71,7 +71,7 @@ impl Run<'_> {
             self.alone("restart after the first writes, to the first answer", restart)?;
         }
         self.beside_writers("snapshot of the leader", |cluster| {
-            let taken = cluster.client().snapshot(&leader_address(cluster)?, LogIndex::ZERO, PATIENCE);
+            let taken = cluster.client().snapshot(&leader_address(cluster)?, LogIndex::ZERO, TIMEOUT);
             taken.map(drop).map_err(io::Error::other)
         })?;
         self.alone("restart after that snapshot, to the first answer", restart)?;

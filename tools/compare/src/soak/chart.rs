@@ -46,8 +46,8 @@ pub fn draw(minutes: &[Minute], kills: &[Kill], file: &Path) -> Result<(), Box<d
     let title = format!("{NODES} nodes at full rate. Bands: a node was killed, and is away");
     head.draw(&Text::new(title, (20, 14), ("sans-serif", 18)))?;
     for (node, color) in (1..).zip(COLORS) {
-        let place = (WIDTH as i32 - 80 * (NODES as i32 + 1 - node), 14);
-        head.draw(&Text::new(format!("node {node}"), place, ("sans-serif", 18).into_font().color(&color)))?;
+        let position = (WIDTH as i32 - 80 * (NODES as i32 + 1 - node), 14);
+        head.draw(&Text::new(format!("node {node}"), position, ("sans-serif", 18).into_font().color(&color)))?;
     }
     for (area, panel) in body.split_evenly((panels.len(), 1)).iter().zip(&panels) {
         draw_panel(area, panel, minutes.len(), kills)?;

@@ -16,7 +16,7 @@ use crate::table::number;
 const LEASE_TTL: Duration = Duration::from_secs(5);
 const KEYS_OF_LEASE: usize = 20;
 /// The longest wait for an answer or an event. An election needs far less.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Much longer than a run and an election.
 const GRPC_OUTAGE_MAX: Duration = Duration::from_secs(120);
 const GRPC_OPTIONS: [&str; 6] =
@@ -25,7 +25,8 @@ const GRPC_OPTIONS: [&str; 6] =
 /// Puts keys under a lease, and lets it expire or ends it. A set of watches must report each put and each delete, and the
 /// history must have the values in between. Returns a sentence about the result.
 pub fn cycle_leases(addresses: &[String], is_over: &AtomicBool) -> io::Result<String> {
-    let mut client = Client::new(addresses.to_vec(), ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+    let mut client =
+        Client::new(addresses.to_vec(), ClientSettings { timeout: ANSWER_TIMEOUT, ..ClientSettings::default() });
     let mut set = client.watch_set();
     set.add(Watch::prefix("leased/")).map_err(io::Error::other)?;
     let mut cycles = 0_u32;
@@ -62,7 +63,7 @@ fn cycle(client: &mut Client, set: &mut WatchSet, number: u32) -> Result<(), Box
 }
 
 fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::Error>> {
-    match set.next_within(PATIENCE)? {
+    match set.next_within(ANSWER_TIMEOUT)? {
         Some(WatchEvent::Changed { changes, .. }) => Ok(changes),
         other => Err(format!("the watch gave {other:?} instead of a change").into()),
     }

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_killed_without_a_period() {
+    fn no_node_is_killed_without_a_period() {
         assert_eq!(draw(1, 60, 0, 3), []);
     }
 }

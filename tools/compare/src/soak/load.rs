@@ -1,4 +1,4 @@
-//! Sends the requests, and checks at the end that the cluster has what it has acknowledged.
+//! Sends the requests, and checks at the end that the cluster has all acknowledged writes.
 
 use std::io;
 use std::sync::mpsc::Sender;
@@ -17,7 +17,7 @@ use super::Arguments;
 use crate::table::number;
 
 /// Time for the nodes to become equal after the load, and for one request of the check.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause before another look at the nodes.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 /// The number of wrong keys that an error names.
@@ -70,7 +70,7 @@ impl Load {
 
 /// Returns a sentence about the result.
 pub fn check(addresses: &[String], ledger: &Ledger) -> Result<String, String> {
-    let settings = ClientSettings { timeout: PATIENCE, ..ClientSettings::default() };
+    let settings = ClientSettings { timeout: TIMEOUT, ..ClientSettings::default() };
     let mut client = Client::new(addresses.to_vec(), settings);
     await_equal(&client, addresses)?;
     let mut wrong = Vec::new();
@@ -98,9 +98,9 @@ fn await_equal(client: &Client, addresses: &[String]) -> Result<(), String> {
             let is_equal = digests.iter().all(|digest| *digest == digests[0]);
             return if is_equal { Ok(()) } else { Err(format!("the nodes have different data: {digests:x?}")) };
         }
-        if begun.elapsed() > PATIENCE {
-            let places: Vec<_> = statuses.iter().map(|status| (status.id, status.applied, status.last)).collect();
-            return Err(format!("the nodes don't become equal; node, applied and last entry: {places:?}"));
+        if begun.elapsed() > TIMEOUT {
+            let progress: Vec<_> = statuses.iter().map(|status| (status.id, status.applied, status.last)).collect();
+            return Err(format!("the nodes don't become equal; node, applied and last entry: {progress:?}"));
         }
         std::thread::sleep(TRY_AGAIN);
     }

@@ -17,7 +17,7 @@ use loadgen::ledger::Ledger;
 use crate::machine::disk_bytes;
 use crate::programs::Programs;
 use crate::systems::{Running, free_ports};
-use crate::{Place, facts};
+use crate::{Environment, facts};
 
 mod chart;
 mod features;
@@ -44,7 +44,7 @@ The results are soak.md, soak.svg and the log of each node. The first two grow w
 a write or an event is lost, or if the nodes have different data.")]
 pub struct Arguments {
     #[command(flatten)]
-    place: Place,
+    environment: Environment,
     /// Duration of the load, in minutes
     #[arg(long, value_name = "COUNT", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=10_080))]
     minutes: u32,
@@ -66,10 +66,10 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    let place = &arguments.place;
-    place.check()?;
-    let programs = place.programs()?.with_grpc_client()?;
-    let directory = place.data_directory()?;
+    let environment = &arguments.environment;
+    environment.check()?;
+    let programs = environment.programs()?.with_grpc_client()?;
+    let directory = environment.data_directory()?;
     let endpoints: Vec<String> = free_ports(NODES)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = endpoints.iter().map(|endpoint| vec![format!("--http={endpoint}")]).collect();
     let mut cluster = Running::cluster_of(&programs, directory.path(), &options, None)?;
@@ -83,7 +83,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let heading = facts(&[&programs.raftkv], directory.path(), &settings).join("\n");
     let minutes = Minutes::new(heading, kills);
     let done = soak(arguments, (&programs, &endpoints), &mut cluster, directory.path(), minutes);
-    save_logs(directory.path(), place.out.as_deref())?;
+    save_logs(directory.path(), environment.out.as_deref())?;
     done
 }
 
@@ -114,7 +114,7 @@ fn soak(
     let results = [load::check(&addresses, &ledger?)].into_iter().chain(features);
     let result = results.collect::<Result<Vec<_>, _>>().map(|sentences| sentences.join("; "));
     minutes.end(&result);
-    minutes.write(arguments.place.out.as_deref())?;
+    minutes.write(arguments.environment.out.as_deref())?;
     println!("{}", minutes.markdown());
     result.map(drop).map_err(io::Error::other)
 }
@@ -126,7 +126,7 @@ fn load_and_kill(
     directory: &Path,
     minutes: &mut Minutes,
 ) -> io::Result<Ledger> {
-    let out = arguments.place.out.as_deref();
+    let out = arguments.environment.out.as_deref();
     let load = Load::new(arguments, cluster.addresses.clone());
     let (to_here, from_load) = mpsc::channel();
     let load = std::thread::spawn(move || load.run(&to_here));

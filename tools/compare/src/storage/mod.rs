@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
 
-use crate::Place;
+use crate::Environment;
 use crate::programs::Programs;
 use crate::table::number;
 use node::MeasuredNode;
@@ -51,7 +51,7 @@ pub struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     #[command(flatten)]
-    place: Place,
+    environment: Environment,
 }
 
 fn up_to(max: u64) -> RangedU64ValueParser<usize> {
@@ -94,21 +94,21 @@ impl Rows {
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    let Arguments { place, only, .. } = arguments;
-    place.check()?;
+    let Arguments { environment, only, .. } = arguments;
+    environment.check()?;
     let cases = if only.is_empty() { Case::value_variants() } else { only };
     let pods = arguments.pods.as_deref().map(RecordedPods::read).transpose()?;
     if pods.is_none() && cases.iter().any(|case| matches!(case, Case::History | Case::SteadyPods)) {
         return Err(io::Error::other("history and steady-pods need --pods FILE; tools/record-pods makes the file"));
     }
-    let programs = Programs::find_raftkv(place.programs.as_deref(), place.raftkv.clone())?;
+    let programs = Programs::find_raftkv(environment.programs.as_deref(), environment.raftkv.clone())?;
     let settings = "one new node for each case; loopback; median (lowest-highest)";
-    let mut rows = Rows(crate::facts(&[&programs.raftkv], &place.directory, settings));
+    let mut rows = Rows(crate::facts(&[&programs.raftkv], &environment.directory, settings));
     // The figures before a failure may explain it, so the report appears in any case.
     let result = cases.iter().try_for_each(|case| measure(*case, arguments, &programs, pods.as_ref(), &mut rows));
     let text = rows.0.join("\n") + "\n";
     println!("{text}");
-    result.and(place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("storage.md"), &text)))
+    result.and(environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("storage.md"), &text)))
 }
 
 fn measure(
@@ -120,7 +120,7 @@ fn measure(
 ) -> io::Result<()> {
     rows.begin(case);
     let pods = || pods.expect("`run` has checked --pods");
-    let start = |options: &[String]| MeasuredNode::start(programs, &arguments.place.directory, options);
+    let start = |options: &[String]| MeasuredNode::start(programs, &arguments.environment.directory, options);
     let data_bytes = arguments.steady_mib * MIB;
     match case {
         Case::History => {

@@ -1,4 +1,4 @@
-//! One new node for one case: writes to it, and reads what it takes of the machine.
+//! One new node for one case: writes to it, and reads its use of memory and disk.
 
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};

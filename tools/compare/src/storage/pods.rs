@@ -41,9 +41,9 @@ struct RecordedPod {
 
 struct RecordedValue {
     bytes: Vec<u8>,
-    /// The places of the pod's name.
+    /// The locations of the pod's name.
     names: Vec<Range<usize>>,
-    /// The places of each id. The uid comes first.
+    /// The locations of each id. The uid comes first.
     ids: Vec<Vec<Range<usize>>>,
 }
 
@@ -77,13 +77,13 @@ impl RecordedPods {
         let mut key = pod.key.clone();
         rename(&mut key, copy);
         let mut value = recorded.bytes.clone();
-        for place in &recorded.names {
-            rename(&mut value[place.clone()], copy);
+        for location in &recorded.names {
+            rename(&mut value[location.clone()], copy);
         }
-        for (id, places) in recorded.ids.iter().enumerate() {
+        for (id, locations) in recorded.ids.iter().enumerate() {
             let serial = if id == 0 { 0 } else { repetition * recorded.ids.len() + id };
-            for place in places {
-                redraw_digits(&mut value[place.clone()], ((copy as u64) << 32) | serial as u64);
+            for location in locations {
+                redraw_digits(&mut value[location.clone()], ((copy as u64) << 32) | serial as u64);
             }
         }
         (key.into(), value.into())
@@ -112,8 +112,8 @@ fn take_pod(rest: &mut &[u8]) -> Option<RecordedPod> {
     let values = take_list(rest).filter(|values| values.len() > FIRST_STATUS)?;
     let locate = |value: &[u8]| RecordedValue {
         bytes: value.to_vec(),
-        names: places_of(name, value),
-        ids: ids.iter().map(|id| places_of(id, value)).collect(),
+        names: locations_of(name, value),
+        ids: ids.iter().map(|id| locations_of(id, value)).collect(),
     };
     Some(RecordedPod { key: key.to_vec(), values: values.into_iter().map(locate).collect() })
 }
@@ -135,7 +135,7 @@ fn take_number(rest: &mut &[u8]) -> Option<usize> {
     Some(u32::from_le_bytes(*number) as usize)
 }
 
-fn places_of(part: &[u8], value: &[u8]) -> Vec<Range<usize>> {
+fn locations_of(part: &[u8], value: &[u8]) -> Vec<Range<usize>> {
     let starts = (0..value.len()).filter(|start| value[*start] == part[0] && value[*start..].starts_with(part));
     starts.map(|start| start..start + part.len()).collect()
 }

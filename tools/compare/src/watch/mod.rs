@@ -30,7 +30,7 @@ use watchers::Watchers;
 
 const KEY: &str = "watched";
 const WRITERS: [usize; 2] = [1, 64];
-/// Room for the writers' connections.
+/// Headroom for the writers' connections.
 const OTHER_CONNECTIONS: u64 = 1000;
 /// The cases with most watchers have few writes each second, so they run this many times as long.
 const LONG_CASE_FACTOR: u64 = 4;
@@ -114,9 +114,9 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     common.check(&["events", "idle", "sets"])?;
     let connections_max = arguments.watchers + OTHER_CONNECTIONS;
     allow_connections(connections_max, "--watchers")?;
-    let programs = common.place.programs()?;
+    let programs = common.environment.programs()?;
     let programs = if common.wants("events") { programs.with_etcd()? } else { programs };
-    let directory = common.place.data_directory()?;
+    let directory = common.environment.data_directory()?;
     let option = format!("--connections-max={connections_max}");
     let settings = format!(
         "3 nodes, raftkv with {option}; loopback; 128-byte values; one connection for each watcher; raftkv's watchers \
@@ -141,7 +141,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         text += &idle_table(arguments.watchers, &rounds.collect::<io::Result<Vec<_>>>()?);
     }
     println!("{text}");
-    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("watch.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("watch.md"), &text))
 }
 
 /// `running` begins with raftkv. Each round starts with another turn.

@@ -20,7 +20,7 @@ const IDLE_WATCHES: usize = 100_000;
 /// The key of the other cases still has their closed watchers on lines, which a node notices only at the next event.
 const KEY: &str = "watched-by-sets";
 const EVENTS: usize = 50;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a table.
 pub fn measure(on: &Running, programs: &Programs, common: &Common) -> io::Result<String> {
@@ -70,8 +70,7 @@ fn event_delays_us(on: &Running) -> io::Result<Vec<f64>> {
     let (mut sets, mut writer) = (open_sets(on, EVENT_WATCHES, |_| Watch::key(KEY))?, on.client());
     let all_have_it = Barrier::new(CONNECTIONS + 1);
     let receive = |set: &mut WatchSet| {
-        let is_whole =
-            (0..set.len()).all(|_| matches!(set.next_within(PATIENCE), Ok(Some(WatchEvent::Changed { .. }))));
+        let is_whole = (0..set.len()).all(|_| matches!(set.next_within(TIMEOUT), Ok(Some(WatchEvent::Changed { .. }))));
         let arrived = Some(Instant::now()).filter(|_| is_whole);
         all_have_it.wait();
         arrived

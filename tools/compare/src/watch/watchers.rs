@@ -18,7 +18,7 @@ use super::trace::Event;
 /// The client library's wait.
 const POLL_WAIT: Duration = Duration::from_secs(5);
 /// The timeout for a first answer, and for the events after the last write.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the thread checks whether the load has ended.
 const TICK: Duration = Duration::from_millis(50);
 const READ_BYTES: usize = 4096;
@@ -57,9 +57,9 @@ impl Watchers {
             polls.receive(&mut stream)?;
             begun.push((stream, polls));
         }
-        let watchers = (1..).zip(begun).map(|(place, (mut stream, mut polls))| {
+        let watchers = (1..).zip(begun).map(|(position, (mut stream, mut polls))| {
             // Equal waits would end in one burst, and a short measurement could miss that burst.
-            polls.send(&mut stream, POLL_WAIT.mul_f64(f64::from(place) / count as f64))?;
+            polls.send(&mut stream, POLL_WAIT.mul_f64(f64::from(position) / count as f64))?;
             Ok((stream, Dialogue::Polls(polls)))
         });
         Watchers::register(watchers)
@@ -103,7 +103,7 @@ impl Watchers {
             }
             load.join().expect("the load does not panic")
         })?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + ANSWER_TIMEOUT;
         while self.watchers.iter().any(|watcher| watcher.events.len() < expected) && Instant::now() < until {
             self.serve(&mut ready, begun)?;
         }
@@ -142,7 +142,7 @@ impl Watcher {
 }
 
 impl Polls {
-    /// Only one small request is in flight, so the socket always has room.
+    /// Only one small request is in flight, so it always fits into the socket's buffer.
     fn send(&mut self, stream: &mut TcpStream, wait: Duration) -> io::Result<()> {
         self.pipeline.queue(&self.cursor.request(wait), IfNotLeading::Read);
         stream.write_all(&self.pipeline.outgoing().split())
@@ -192,7 +192,7 @@ fn receive_lines(stream: &mut TcpStream, unfinished: &mut Vec<u8>) -> io::Result
 fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     Ok(stream)
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use loadgen::grpc::{CallResult, Calls, Responses};
 
-use crate::nodes::PATIENCE;
+use crate::nodes::TIMEOUT;
 
 const READ_BYTES: usize = 64 * 1024;
 
@@ -28,7 +28,7 @@ impl GrpcTalk {
     pub fn open(address: &str, token: Option<&str>) -> io::Result<GrpcTalk> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut talk = GrpcTalk { socket, calls: Calls::new(token, Responses::Keep) };
         talk.flush()?;
         // Wait until the client has queued the acknowledgement of the server's settings. It must precede the first call,
@@ -116,7 +116,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let server = std::thread::spawn(move || {
             let (mut socket, _) = listener.accept().unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             socket.write_all(b"\0\0\0\x04\0\0\0\0\0").unwrap();
             let mut sent = vec![0; sent_bytes];
             socket.read_exact(&mut sent).unwrap();

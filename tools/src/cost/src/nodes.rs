@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::loads::{Kind, Load, Setting};
 
 /// The tool gives up if a node needs longer for anything.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Profiler {
@@ -82,7 +82,7 @@ impl Nodes {
     pub fn ask(&self, program: &Path, arguments: &[&str]) -> io::Result<()> {
         let mut command = self.command(program);
         command.args(arguments).args(["--server", &self.addresses.join(",")]);
-        run(command.args(["--timeout-ms", &PATIENCE.as_millis().to_string()]))
+        run(command.args(["--timeout-ms", &TIMEOUT.as_millis().to_string()]))
     }
 
     fn spawn(&mut self, program: &Path, id: usize) -> io::Result<()> {
@@ -133,7 +133,7 @@ impl Nodes {
     }
 
     fn await_features(&mut self) -> io::Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             let log = fs::read_to_string(self.path("node1.log"))?;
             if log.contains("feature level") {
@@ -147,9 +147,10 @@ impl Nodes {
     }
 
     pub fn leader_address(&self) -> io::Result<String> {
-        let settings = ClientSettings { timeout: PATIENCE, dial_timeout: PATIENCE, ..ClientSettings::default() };
-        let census = Client::with_tls(self.addresses.clone(), settings, self.certificates.clone()).census();
-        census.leader().map(|leader| leader.address.clone()).ok_or_else(|| io::Error::other("no node leads"))
+        let settings = ClientSettings { timeout: TIMEOUT, dial_timeout: TIMEOUT, ..ClientSettings::default() };
+        let cluster_status =
+            Client::with_tls(self.addresses.clone(), settings, self.certificates.clone()).cluster_status();
+        cluster_status.leader().map(|leader| leader.address.clone()).ok_or_else(|| io::Error::other("no node leads"))
     }
 
     /// Sets the count of node 1 to zero.

@@ -12,7 +12,7 @@ use raftkv_tls::{Certificates, TlsSession};
 
 use crate::grpc::GrpcTalk;
 use crate::loads::{DEPTH, Kind, key, put};
-use crate::nodes::PATIENCE;
+use crate::nodes::TIMEOUT;
 use crate::users::CALLER;
 
 pub struct Talk {
@@ -32,7 +32,7 @@ impl Talk {
     pub fn open(address: &str, certificates: Option<&Certificates>) -> io::Result<Talk> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut stream = Stream { socket, tls: certificates.map(|own| own.dial(address)).transpose()? };
         stream.shake_hands()?;
         Ok(Talk {
@@ -177,7 +177,7 @@ fn resp(words: &[String]) -> String {
 impl Stream {
     fn shake_hands(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let mut result = tls.write(&mut self.socket, &[]);
         while tls.is_handshaking() {
             if let Some(error) =
@@ -194,7 +194,7 @@ impl Stream {
 impl Read for Stream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(into) };
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             match tls.read(&mut self.socket, into) {
                 // A part of a record has arrived.
