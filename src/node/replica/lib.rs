@@ -7,11 +7,12 @@
 //! A turn consists of any number of events and one [`Replica::end_turn`]. `end_turn` proposes the collected writes,
 //! applies committed entries, and answers requests.
 //!
-//! The module `replica` orders the steps of a turn, and routes the requests. The logic is in components with private fields. Each
-//! function of a component gets the other components that it needs as arguments.
+//! The module `coordination` defines [`Replica`], orders the steps of a turn, and routes the requests. The logic is in
+//! components with private fields. Each function of a component gets the other components that it needs as arguments.
 //!
 //! | module | content |
 //! |---|---|
+//! | `coordination` | the [`Replica`]: its events, the steps of its turn, and its router |
 //! | `route` | the route of each kind of request |
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
@@ -38,6 +39,7 @@
 mod access;
 mod backups;
 mod cluster;
+mod coordination;
 mod defragmenter;
 mod effects;
 mod forwarding;
@@ -53,7 +55,6 @@ mod node_requests;
 mod notices;
 mod placement;
 mod reads;
-mod replica;
 mod reply;
 mod route;
 mod scripts;
@@ -69,10 +70,10 @@ mod writes;
 
 pub use access::AccessSettings;
 pub use cluster::wrong_cluster::PEERS_AWAITED;
+pub use coordination::{Replica, ReplicaConfig, RequestLocation};
 pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use members::profiles::MemberSettings;
-pub use replica::{Replica, ReplicaConfig, RequestLocation};
 pub use snapshots::catching_up::LogGrowth;
 pub use time::compaction::{AutoCompaction, RetentionPolicy};
 pub use time::trimming::HistoryBudget;

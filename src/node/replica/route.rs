@@ -1,6 +1,6 @@
 //! The route of each request through the replica.
 //!
-//! [`Route::of`] has no wildcard arm, so a new request fails to compile until it has a route. `replica::router` follows the routes.
+//! [`Route::of`] has no wildcard arm, so a new request fails to compile until it has a route. `coordination::router` follows the routes.
 
 use std::sync::Arc;
 

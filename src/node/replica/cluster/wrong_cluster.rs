@@ -164,7 +164,7 @@ mod tests {
     use raftkv_raft::Recovered;
 
     use super::*;
-    use crate::replica::Replica;
+    use crate::coordination::Replica;
     use crate::testing::{Rig, config, members, node, put};
 
     /// A node that starts alone on an empty directory.

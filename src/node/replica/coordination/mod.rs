@@ -1,12 +1,14 @@
-//! Joins the components to a node. Only this module sees the fields of [`Replica`].
+//! Coordinates the components of a node. Only this folder sees the fields of [`Replica`].
 //!
 //! | file | content |
 //! |---|---|
 //! | this one | the start, and the queries of the caller |
-//! | `turn` | the events of a turn, and the order of its steps |
+//! | `events` | passes each event to the component that it concerns |
+//! | `turn` | the steps that end a turn, in their order |
 //! | `router` | passes each request to the component that serves it |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 
+mod events;
 mod leader_change;
 mod router;
 mod turn;

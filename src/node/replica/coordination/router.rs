@@ -19,11 +19,11 @@ use raftkv_interthread::events::{Origin, ReplyAddress};
 use crate::access::ArrivalRefusal;
 use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
+use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{ImageFormat, NodeRequest};
 use crate::members::list::members_reply;
 use crate::members::transfer::choose_successor;
-use crate::replica::Replica;
 use crate::reply;
 use crate::route::{BackupRoute, Decision, MembersRoute, NodeRoute, ReadRoute, Route, StatusRoute, decide};
 use crate::scripts::refuse_script;
@@ -413,7 +413,7 @@ impl Replica {
     }
 
     /// A client asks for a transfer while this leader hands over.
-    pub fn join_transfer(&mut self, now: Moment, recipient: Recipient, to: Option<NodeId>, effects: &mut Effects) {
+    fn join_transfer(&mut self, now: Moment, recipient: Recipient, to: Option<NodeId>, effects: &mut Effects) {
         let deadline = now + self.request_timeout;
         match to.or(self.cluster.raft().hands_over_to()) {
             Some(to) => self.transfers.add(recipient, to, deadline),

@@ -3,10 +3,10 @@
 use raftkv_api::Leader;
 use raftkv_base::{Moment, Role};
 
+use crate::coordination::Replica;
 use crate::effects::Effects;
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notices::notify_of_leader;
-use crate::replica::Replica;
 
 impl Replica {
     #[inline]
@@ -43,7 +43,7 @@ impl Replica {
     }
 
     /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
-    pub fn hold_stale(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn hold_stale(&mut self, now: Moment, effects: &mut Effects) {
         if self.proposer.is_idle() && !self.reads.has_leader_reads() {
             return;
         }
@@ -58,7 +58,7 @@ impl Replica {
 
     /// At the end of each turn: held requests go on if something has changed for them.
     #[inline(always)]
-    pub fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
         self.follow_new_leader(now, effects);
         if self.forwarder.is_release_due() {
             self.admit_released(now, effects);

@@ -1,0 +1,209 @@
+//! Passes each event of a turn to the component that it concerns. The consensus thread calls these functions in any
+//! order, and then [`Replica::end_turn`].
+
+use std::sync::Arc;
+
+use raftkv_api::incident::PeerNote;
+use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
+use raftkv_auth::logins::JobResult;
+use raftkv_base::{EntryId, Moment, NodeId, SpaceShortage};
+use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_interthread::script_jobs::ScriptResult;
+use raftkv_kv::{LoadedState, SnapshotAbout};
+use raftkv_raft::{DiskEvent, Input, StateDigest};
+
+use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
+use crate::coordination::Replica;
+use crate::effects::{Effects, Recipient};
+use crate::jobs::EndedSnapshot;
+use crate::members::on_removed;
+use crate::notices::notify_of_gap;
+use crate::reply;
+use crate::snapshots::catching_up::LogGrowth;
+use crate::time::refilling::history_block_note;
+use crate::writes::budget::MemoryUse;
+
+impl Replica {
+    pub fn on_net(&mut self, now: Moment, event: FromNet, effects: &mut Effects) {
+        match event {
+            FromNet::Request { origin, request, if_not_leading, .. } => {
+                self.on_request(now, origin, request, if_not_leading, effects)
+            }
+            FromNet::PollInTrial { origin, request } => {
+                // The engine passes the poll on if the rules refuse it.
+                let _ = self.access.check_at_arrival(&self.state, &mut self.auditor, now, origin, &request);
+            }
+            FromNet::Certified(requester) => self.auditor.on_certificate(&self.state, requester),
+            FromNet::Raft { message } => {
+                self.cluster.peers_mut().on_heard(now, message.from);
+                self.cluster.raft_mut().step(now, Input::Message(message), &mut effects.raft);
+            }
+            FromNet::Forwarded { from, id, term, caller, request } => {
+                self.on_forwarded(now, Recipient::Peer { from, id, caller }, term, request, effects);
+            }
+            FromNet::ForwardReply { from, id, reply } => self.on_peer_reply(now, (from, id), reply, effects),
+            FromNet::Told { from, note } => self.on_peer_note(now, from, note, effects),
+            FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
+            FromNet::LinkDown { peer, why } => {
+                self.follow_new_leader(now, effects);
+                self.forwarder.on_link_down(&self.cluster, now, peer, effects);
+                self.cluster.on_link_down(now, peer, why, effects);
+            }
+            FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new } => {
+                self.cluster.levels_mut().on_announced(peer, level);
+                self.expiry.on_link_up(&self.cluster, &self.state, &self.time);
+                self.cluster.peers_mut().on_link_up(now, peer, (instance, is_new));
+                self.budget.on_announced(peer, data_bytes_max);
+            }
+            FromNet::HttpUrl { node, url } => self.urls.on_announced(node, url),
+            FromNet::Moved { peer, address, is_announced } => {
+                self.cluster.peers_mut().on_moved(peer, address, is_announced)
+            }
+            FromNet::Removed { at } => on_removed(&mut self.cluster, &self.state, now, at, effects),
+            FromNet::ProtectedCluster(address) => {
+                on_protected_cluster(&mut self.cluster, &self.state, now, &address, effects)
+            }
+            FromNet::OtherCluster(other) => on_other_cluster(&mut self.cluster, &self.state, now, &other, effects),
+            FromNet::DuplicateId { node, text } => self.health.on_duplicate_id(now, node, text),
+            FromNet::InboundUp { peer } => self.cluster.peers_mut().set_connects_back(peer, true),
+            FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
+        }
+    }
+
+    fn on_peer_note(&mut self, now: Moment, from: NodeId, note: PeerNote, effects: &mut Effects) {
+        match note {
+            PeerNote::Snapshot { phase, .. } => self.snapshots.on_peer_phase(&self.cluster, now, from, phase, effects),
+            PeerNote::SpaceAlarm { wanted_bytes, .. } => self.budget.on_alarm_note(&self.cluster, now, wanted_bytes),
+            PeerNote::FitnessReport(report) => {
+                if report.has_light_writers {
+                    self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
+                }
+                self.health.observer().on_fitness_report(now, from);
+                self.placement.on_fitness_report(&self.cluster, now, from, &report)
+            }
+            PeerNote::HistoryReport(report) => self.budget.history_mut().on_report(&self.state, now, from, &report),
+            PeerNote::HistoryWanted { cursor, .. } => {
+                let note = history_block_note(&self.cluster, &self.state, now, cursor);
+                effects.net.push(ToNet::Tell { to: Some(from), note });
+            }
+            PeerNote::HistoryBlock { cursor, block, .. } => {
+                let is_awaited = self.refiller.on_block(from, cursor, block);
+                if is_awaited {
+                    self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
+                }
+            }
+            PeerNote::Profile(profile) => self.membership.on_profile(&self.cluster, from, *profile),
+            _ => {} // the consensus thread reads the other notes, before it calls the replica
+        }
+    }
+
+    pub fn on_disk(&mut self, now: Moment, event: DiskEvent, effects: &mut Effects) {
+        self.cluster.raft_mut().step(now, Input::Disk(event), &mut effects.raft);
+    }
+
+    pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
+        self.cluster.on_shortage(shortage)
+    }
+
+    /// Takes a sample of the free space on the disk.
+    pub fn on_disk_free(&mut self, free_bytes: u64) {
+        self.budget.history_mut().on_disk_free(free_bytes)
+    }
+
+    pub fn on_scrubbed(&mut self, status: ScrubStatus, beyond_repair: Option<String>) {
+        self.health.on_scrubbed(status, beyond_repair)
+    }
+
+    pub fn on_snapshot_damaged(&mut self, is_damaged: bool) {
+        self.health.on_snapshot_damaged(is_damaged)
+    }
+
+    pub fn on_snapshot_refused(&mut self, why: Option<String>) {
+        self.health.on_snapshot_refused(why)
+    }
+
+    pub fn on_log_grown(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
+        self.snapshots.on_log_grown(&self.cluster, &self.state, &self.budget, now, growth, effects)
+    }
+
+    /// Freezes the state for the background thread. If that is impossible, no request gets a snapshot.
+    pub fn on_snapshot_due(&mut self, effects: &mut Effects) {
+        self.snapshots.on_due(&self.cluster, &self.state, effects)
+    }
+
+    pub fn on_writing(&mut self, now: Moment, is_writing: bool, effects: &mut Effects) {
+        self.snapshots.on_writing(now, is_writing, effects)
+    }
+
+    /// Answers the requests that the snapshot satisfies. If the snapshot has failed, the next one would fail too.
+    pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
+        self.snapshots.requests().on_snapshot_ended(&self.cluster, ended, effects)
+    }
+
+    /// Refuses all waiting requests.
+    pub fn refuse_snapshots(&mut self, code: ErrorCode, why: &str, effects: &mut Effects) {
+        self.snapshots.requests().refuse_all(&self.cluster, code, why, effects)
+    }
+
+    pub fn on_state_progress(&mut self, percent: u64) {
+        self.snapshots.on_install_progress(&self.cluster, percent)
+    }
+
+    /// The background thread has answered a request. Its client may have got another answer already.
+    pub fn on_answered(&mut self, number: u64, result: Result<Outcome, Error>, effects: &mut Effects) {
+        self.node_requests.on_answered(&self.cluster, number, result, effects)
+    }
+
+    pub fn on_password_result(&mut self, result: JobResult) {
+        self.access.authenticator().on_password_result(result)
+    }
+
+    /// Takes a periodic sample of the memory of this process.
+    pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
+        self.budget.on_memory(memory.is_short().then_some(memory));
+        self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
+        self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);
+    }
+
+    /// The worker has run the first scripts of its job.
+    pub fn on_script_results(&mut self, now: Moment, results: Vec<ScriptResult>, effects: &mut Effects) {
+        let (proposals, unconfirmed) =
+            self.scripts.on_results(&self.cluster, &self.state, &mut self.forwarder, now, results, effects);
+        self.proposer.add_script_effects(proposals);
+        for (recipient, answer) in unconfirmed {
+            self.reads.add_answer(recipient, answer);
+        }
+    }
+
+    /// The state of an adopted snapshot was loaded. The log after it follows. The snapshot may include entries with
+    /// writes that wait for their answer here, and their results are unknown.
+    pub fn on_state_loaded(&mut self, now: Moment, state: LoadedState, effects: &mut Effects) {
+        let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;
+        effects.members = Some(Arc::clone(&state.about.members.1));
+        self.restore(now, state);
+        notify_of_gap(&self.state, effects);
+        self.snapshots.on_installed(index);
+        for recipient in self.writes.take_included(index) {
+            effects.reply(recipient, reply::write_expired(self.cluster.leader()));
+        }
+        self.cluster.raft_mut().step(now, Input::Disk(DiskEvent::StateLoaded { index }), &mut effects.raft);
+        // Without this, nobody would compare the state before the next write.
+        self.cluster.raft_mut().note_applied(StateDigest { index, digest });
+    }
+
+    /// Takes over the state of a snapshot.
+    pub(crate) fn restore(&mut self, now: Moment, LoadedState { about, store }: LoadedState) {
+        self.state.reset_to(&about, store.view());
+        self.time.restore(now, about.cluster_time_ms);
+        self.membership.learn_cluster_id(about.last.index, &about.members.1);
+        self.cluster.levels_mut().restore(about.level);
+        let mut locked = self.state.shared().served.write();
+        self.state.report_gap(locked.store.view().revision());
+        locked.store = store;
+        self.access.on_rules_changed(&self.state, locked.store.view().access());
+        self.state.shared().watch_index.lock().end_all_waits();
+        drop(locked);
+        self.trimmer.on_state_loaded(&self.state, now);
+        self.refiller.on_state_replaced();
+    }
+}
