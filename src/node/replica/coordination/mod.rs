@@ -51,6 +51,7 @@ use crate::time::refilling::HistoryRefiller;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
 use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
+use crate::writes::lease_budget::LeaseBudget;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposer::Proposer;
 
@@ -116,6 +117,7 @@ pub struct Replica {
     first_revision: Option<FirstRevision>,
     refiller: HistoryRefiller,
     budget: DataBudget,
+    lease_budget: LeaseBudget,
     defragmenter: Defragmenter,
     health: NodeHealth,
 }
@@ -154,6 +156,7 @@ impl Replica {
             first_revision: None,
             refiller: HistoryRefiller::default(),
             budget: DataBudget::default(),
+            lease_budget: LeaseBudget::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
         };

@@ -147,14 +147,24 @@ impl Replica {
         if self.cluster.raft().room(now) > Space::Plenty {
             self.proposer.refuse_growing(&no_space_reply(&self.cluster, now), effects);
         }
-        let growth = self.budget.refuse_growth(&self.cluster, &self.state, &mut self.proposer, now, effects);
+        let puts_bytes = self.budget.refuse_growth(&self.cluster, &self.state, &mut self.proposer, now, effects);
+        let leases_bytes = if self.proposer.has_grants() { self.refuse_grants(now, puts_bytes, effects) } else { 0 };
         let times = self.time.entry_times(&self.cluster, &self.state, now);
         if let Some(last) =
             self.proposer.propose_all(&mut self.cluster, &self.state, &mut self.writes, now, times, effects)
         {
-            self.budget.reserve(last, growth);
+            self.budget.reserve(last, puts_bytes + leases_bytes);
+            self.lease_budget.reserve(last, leases_bytes);
         }
         self.proposer.put_back(postponed);
+    }
+
+    /// Refuses the grants of leases that don't fit beside the puts of this turn. Returns the memory of the other grants.
+    #[inline(never)]
+    fn refuse_grants(&mut self, now: Moment, puts_bytes: u64, effects: &mut Effects) -> u64 {
+        let space = self.budget.free_space(&self.state, puts_bytes);
+        let why_full = || self.budget.why_full(&self.cluster, &self.state, now);
+        self.lease_budget.refuse_grants(&self.cluster, &self.state, space, &mut self.proposer, effects, &why_full)
     }
 
     /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`. After

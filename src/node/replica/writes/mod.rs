@@ -5,12 +5,14 @@
 //! | `proposal` | the commands of one request, and their encoding in an entry |
 //! | `proposer` | collects the proposals of a turn, and appends them to the log |
 //! | `budget` | how far the data and the history may grow |
+//! | `lease_budget` | how many leases the leader grants |
 //! | `copies` | how much the routines in the log may copy |
 //! | `pending` | answers the writes in the log when their entries are applied |
 //! | `lease_ends` | holds the answer to the end of a lease until its keys are gone |
 
 pub(crate) mod budget;
 mod copies;
+pub(crate) mod lease_budget;
 mod lease_ends;
 pub(crate) mod pending;
 pub(crate) mod proposal;

@@ -20,12 +20,10 @@
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 //!
 //! `history` gives the history the room that the data leave. With a `quota`, the history stays, and counts like the data.
-//! `leases` judges the grants of leases.
 
 mod alarm;
 pub(crate) mod growth;
 pub(crate) mod history;
-mod leases;
 mod quota;
 
 use std::collections::BTreeMap;
@@ -47,7 +45,6 @@ use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
 use crate::writes::budget::history::HistoryRoom;
-use crate::writes::budget::leases::{LeaseAdmission, LeaseRoom};
 use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
 use crate::writes::proposer::Proposer;
 
@@ -95,7 +92,6 @@ pub struct DataBudget {
     /// A member has no memory for any put.
     is_exhausted: bool,
     reserved: Reserved,
-    leases: LeaseAdmission,
     alarm: SpaceAlarm,
     history: HistoryRoom,
     /// `None`: the history gives way to the data.
@@ -104,11 +100,12 @@ pub struct DataBudget {
     is_quota_near: bool,
 }
 
-/// The most by which the admitted writes of a turn may enlarge the data.
+/// The limit on the data, and the part of it that is still free.
 #[derive(Clone, Copy, Debug)]
-pub struct AdmittedGrowth {
-    keys_bytes: u64,
-    leases_bytes: u64,
+pub struct FreeSpace {
+    pub limit_bytes: u64,
+    /// The part of the limit that neither the data nor the admitted writes take.
+    pub free_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,52 +237,32 @@ impl DataBudget {
         self.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
     }
 
-    /// Answers `no_space` to the writes of this turn for which there is no memory.
-    pub fn refuse_growth(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        proposer: &mut Proposer,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> AdmittedGrowth {
-        let keys_bytes = self.refuse_puts(cluster, state, proposer, now, effects);
-        let mut admitted = AdmittedGrowth { keys_bytes, leases_bytes: 0 };
-        if proposer.has_grants() {
-            self.reserved.release(state.applied());
-            let room = self.lease_room(state, keys_bytes);
-            let mut leases = std::mem::take(&mut self.leases);
-            let why_full = || self.why_no_lease(cluster, state, now);
-            admitted.leases_bytes = leases.judge(cluster, state, room, proposer, effects, &why_full);
-            self.leases = leases;
-        }
-        admitted
-    }
-
-    /// The room that is left after the puts of this turn have taken `keys_bytes`.
-    fn lease_room(&self, state: &StateMachine, keys_bytes: u64) -> LeaseRoom {
+    /// The space that is left for further writes, after the puts of this turn have taken `puts_bytes`.
+    pub fn free_space(&mut self, state: &StateMachine, puts_bytes: u64) -> FreeSpace {
+        self.reserved.release(state.applied());
         let memory_bytes = self.smallest.map_or(u64::MAX, |smallest| smallest.bytes);
         let room_bytes = if self.has_memory() {
             self.quota_room_bytes(state).unwrap_or_else(|| memory_bytes.saturating_sub(state.data_bytes()))
         } else {
             0
         };
-        LeaseRoom {
+        FreeSpace {
             limit_bytes: memory_bytes.min(self.quota_bytes.unwrap_or(u64::MAX)),
-            free_bytes: room_bytes.saturating_sub(self.reserved.bytes + keys_bytes),
+            free_bytes: room_bytes.saturating_sub(self.reserved.bytes + puts_bytes),
         }
     }
 
-    fn why_no_lease(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
-        let why = match self.quota_balance(state).filter(|_| self.has_memory()) {
+    /// Names the limit that leaves no [`FreeSpace`], and the way out, as a part of a refusal.
+    pub fn why_full(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
+        match self.quota_balance(state).filter(|_| self.has_memory()) {
             Some(balance) => format!("{}; nothing was done; {}", balance.described(), balance.way_out()),
             None => self.why_no_memory(cluster, state, now),
-        };
-        why + "; ending leases makes room too"
+        }
     }
 
-    /// Returns the most by which the puts that are left may enlarge the data.
-    fn refuse_puts(
+    /// Answers `no_space` to the puts of this turn that don't fit. Returns the most by which the other puts may enlarge
+    /// the data.
+    pub fn refuse_growth(
         &mut self,
         cluster: &ClusterState,
         state: &StateMachine,
@@ -326,7 +303,7 @@ impl DataBudget {
         room.reserved - self.reserved.bytes
     }
 
-    /// Like [`DataBudget::refuse_puts`], for the data and the history together.
+    /// Like [`DataBudget::refuse_growth`], for the data and the history together.
     fn refuse_beyond_quota(
         &mut self,
         cluster: &ClusterState,
@@ -365,10 +342,9 @@ impl DataBudget {
         taken_bytes
     }
 
-    /// The entries up to `last` hold the admitted writes.
-    pub fn reserve(&mut self, last: LogIndex, growth: AdmittedGrowth) {
-        self.reserved.add(last, growth.keys_bytes + growth.leases_bytes);
-        self.leases.reserve(last, growth.leases_bytes);
+    /// Counts `bytes` as used until the entry `last`, which holds the last admitted write, is applied.
+    pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
+        self.reserved.add(last, bytes);
     }
 
     fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {

@@ -16,41 +16,25 @@ use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::effects::Effects;
 use crate::limits::LEASES_RESERVE_PERCENT;
 use crate::state_machine::StateMachine;
+use crate::writes::budget::FreeSpace;
 use crate::writes::budget::growth::Reserved;
 use crate::writes::proposer::Proposer;
 
-pub const LEASE_BYTES: u64 = EXPIRY_OVERHEAD_BYTES as u64;
-
-/// The memory that new leases may take.
-#[derive(Clone, Copy, Debug)]
-pub struct LeaseRoom {
-    /// The limit on the data.
-    pub limit_bytes: u64,
-    /// The part of it that neither the data nor the admitted writes take.
-    pub free_bytes: u64,
-}
-
-impl LeaseRoom {
-    /// The number of further leases that fit after the `existing` ones.
-    fn free_leases(self, existing: u64) -> u64 {
-        let assured = (self.limit_bytes / 100 * LEASES_RESERVE_PERCENT / LEASE_BYTES).min(LEASES_MAX as u64);
-        (self.free_bytes / LEASE_BYTES).max(assured.saturating_sub(existing))
-    }
-}
+const LEASE_BYTES: u64 = EXPIRY_OVERHEAD_BYTES as u64;
 
 #[derive(Debug, Default)]
-pub struct LeaseAdmission {
+pub struct LeaseBudget {
     /// The memory of the grants in the log that are not applied yet.
     unapplied: Reserved,
 }
 
-impl LeaseAdmission {
+impl LeaseBudget {
     /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of room.
-    pub fn judge(
+    pub fn refuse_grants(
         &mut self,
         cluster: &ClusterState,
         state: &StateMachine,
-        room: LeaseRoom,
+        space: FreeSpace,
         proposer: &mut Proposer,
         effects: &mut Effects,
         why_full: &dyn Fn() -> String,
@@ -58,7 +42,7 @@ impl LeaseAdmission {
         self.unapplied.release(state.applied());
         let unapplied = self.unapplied.bytes / LEASE_BYTES;
         let existing = state.store().view().lease_count() as u64 + unapplied;
-        let free = room.free_leases(existing);
+        let free = fitting_leases(space, existing);
         let has_fixed_limit = level_in_log(cluster) < MANY_LEASES_LEVEL;
         let mut admitted = 0;
         proposer.judge_grants(&cluster.leader(), effects, |caller, grants| {
@@ -66,7 +50,9 @@ impl LeaseAdmission {
             if has_fixed_limit {
                 check_fixed_limit(cluster, existing + earlier)?;
             } else if earlier >= free {
-                let message = format!("there is no room for more than {} leases: {}", existing + admitted, why_full());
+                let (count, why) = (existing + admitted, why_full());
+                let message =
+                    format!("there is no room for more than {count} leases: {why}; ending leases makes room too");
                 return Err(Error::new(ErrorCode::NoSpace, message));
             } else {
                 let store = state.store();
@@ -85,6 +71,12 @@ impl LeaseAdmission {
     pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
         self.unapplied.add(last, bytes);
     }
+}
+
+/// The number of leases that fit into `space` beside the `existing` ones.
+fn fitting_leases(space: FreeSpace, existing: u64) -> u64 {
+    let assured = (space.limit_bytes / 100 * LEASES_RESERVE_PERCENT / LEASE_BYTES).min(LEASES_MAX as u64);
+    (space.free_bytes / LEASE_BYTES).max(assured.saturating_sub(existing))
 }
 
 /// Names the members that keep the limit low. The state machine enforces the limit in any case.
