@@ -52,6 +52,15 @@ impl Recipient {
         Some(ScriptClient { address: requester.address(), connection })
     }
 
+    /// How a node that does not lead treats the request. A node passes on only the requests of its own clients.
+    #[inline]
+    pub(crate) fn if_not_leading(self) -> IfNotLeading {
+        match self {
+            Recipient::Client(_, rule) => rule,
+            Recipient::Peer { .. } | Recipient::Script { .. } => IfNotLeading::Refuse,
+        }
+    }
+
     /// Whether this client waits for a leader. Others look for it themselves, and get an answer at once.
     pub fn waits_for_leader(self) -> bool {
         matches!(self, Recipient::Client(_, IfNotLeading::Forward | IfNotLeading::Read))

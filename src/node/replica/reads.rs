@@ -317,7 +317,7 @@ fn read(
     permit: &Permit<'_, Request>,
     leader: Option<Leader>,
 ) -> Option<Reply> {
-    let Route::Read(route) = Route::of(permit.read()) else { unreachable!("only reads wait for a confirmation") };
+    let route = Route::of(permit.read()).as_read()?;
     let (view, now_ms) = (permit.view(), time.now_ms());
     let time_left = |left| Ok(Outcome::TimeLeft { revision: view.revision(), left });
     let result = match route {

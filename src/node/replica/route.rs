@@ -15,6 +15,16 @@ use raftkv_base::{LeaseId, LogIndex, NodeId, Role};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Route<'a> {
+    /// The request needs the leader: the leader serves it, or confirms that this node may.
+    Cluster(ClusterRoute<'a>),
+    /// The receiving node answers at once, even while it stops.
+    Status(StatusRoute),
+    /// The receiving node answers after some work, and needs no leader.
+    Node(NodeRoute<'a>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum ClusterRoute<'a> {
     /// The leader appends the request to the log.
     Write,
     /// The leader runs the script, and appends its effects to the log.
@@ -23,10 +33,6 @@ pub enum Route<'a> {
     Read(ReadRoute<'a>),
     /// The leader lists or changes the members.
     Members(MembersRoute<'a>),
-    /// The receiving node answers at once, even while it stops.
-    Status(StatusRoute),
-    /// The receiving node answers after some work, and needs no leader.
-    Node(NodeRoute<'a>),
 }
 
 /// The source of the answer to a confirmed read.
@@ -77,10 +83,10 @@ pub enum NodeRoute<'a> {
     OfMember { node: NodeId, question: MemberQuestion },
 }
 
-impl Route<'_> {
+impl<'a> Route<'a> {
     /// Inlining merges this match with the caller's match on the route.
     #[inline(always)]
-    pub fn of(request: &Request) -> Route<'_> {
+    pub fn of(request: &'a Request) -> Route<'a> {
         match request.view() {
             RequestView::Write(_)
             | RequestView::Writes(_)
@@ -88,36 +94,32 @@ impl Route<'_> {
             | RequestView::Transaction(_)
             | RequestView::Lease(_)
             | RequestView::OpenSession
-            | RequestView::Once { .. } => Route::Write,
-            RequestView::Routine(routine) if routine.demands().writes => Route::Write,
-            RequestView::Script(call) => Route::Script(call),
+            | RequestView::Once { .. } => Route::Cluster(ClusterRoute::Write),
+            RequestView::Routine(routine) if routine.demands().writes => Route::Cluster(ClusterRoute::Write),
+            RequestView::Script(call) => Route::Cluster(ClusterRoute::Script(call)),
 
             RequestView::Get { .. }
             | RequestView::GetAt { .. }
             | RequestView::List { .. }
-            | RequestView::Scan { .. } => Route::Read(ReadRoute::Keys),
-            RequestView::Routine(routine) => Route::Read(ReadRoute::Routine(routine)),
-            RequestView::KeyTimeLeft(key) => Route::Read(ReadRoute::KeyTimeLeft(key)),
-            RequestView::LeaseTimeLeft(&lease) => Route::Read(ReadRoute::LeaseTimeLeft(lease)),
-            RequestView::Changes(_) => Route::Read(ReadRoute::Changes),
-            RequestView::WatchSet(_) => Route::Read(ReadRoute::WatchSet),
-            RequestView::Login(credentials) => Route::Read(ReadRoute::Login(credentials)),
-            RequestView::Image { prefix } => Route::Read(ReadRoute::Backup(BackupRoute::Image { prefix })),
+            | RequestView::Scan { .. } => Route::read(ReadRoute::Keys),
+            RequestView::Routine(routine) => Route::read(ReadRoute::Routine(routine)),
+            RequestView::KeyTimeLeft(key) => Route::read(ReadRoute::KeyTimeLeft(key)),
+            RequestView::LeaseTimeLeft(&lease) => Route::read(ReadRoute::LeaseTimeLeft(lease)),
+            RequestView::Changes(_) => Route::read(ReadRoute::Changes),
+            RequestView::WatchSet(_) => Route::read(ReadRoute::WatchSet),
+            RequestView::Login(credentials) => Route::read(ReadRoute::Login(credentials)),
+            RequestView::Image { prefix } => Route::backup(BackupRoute::Image { prefix }),
             RequestView::EtcdImage { taken_ms, cluster_name, may_be_stale } => {
-                Route::Read(ReadRoute::Backup(BackupRoute::EtcdImage {
-                    taken_ms: *taken_ms,
-                    cluster_name,
-                    may_be_stale: *may_be_stale,
-                }))
+                Route::backup(BackupRoute::EtcdImage { taken_ms: *taken_ms, cluster_name, may_be_stale: *may_be_stale })
             }
-            RequestView::WholeImage => Route::Read(ReadRoute::Backup(BackupRoute::WholeImage)),
-            RequestView::Log(poll) => Route::Read(ReadRoute::Backup(BackupRoute::Log(poll))),
+            RequestView::WholeImage => Route::backup(BackupRoute::WholeImage),
+            RequestView::Log(poll) => Route::backup(BackupRoute::Log(poll)),
 
-            RequestView::Members => Route::Members(MembersRoute::List),
+            RequestView::Members => Route::members(MembersRoute::List),
             RequestView::ChangeMembers { change, force } => {
-                Route::Members(MembersRoute::Change { change, force: *force })
+                Route::members(MembersRoute::Change { change, force: *force })
             }
-            RequestView::Transfer { to } => Route::Members(MembersRoute::Transfer { to: *to }),
+            RequestView::Transfer { to } => Route::members(MembersRoute::Transfer { to: *to }),
 
             RequestView::Status => Route::Status(StatusRoute::Status),
             RequestView::Scrub => Route::Status(StatusRoute::Scrub),
@@ -137,12 +139,34 @@ impl Route<'_> {
         }
     }
 
+    #[inline(always)]
+    fn read(route: ReadRoute<'a>) -> Route<'a> {
+        Route::Cluster(ClusterRoute::Read(route))
+    }
+
+    #[inline(always)]
+    fn backup(route: BackupRoute<'a>) -> Route<'a> {
+        Route::read(ReadRoute::Backup(route))
+    }
+
+    #[inline(always)]
+    fn members(route: MembersRoute<'a>) -> Route<'a> {
+        Route::Cluster(ClusterRoute::Members(route))
+    }
+
+    /// `None`: the request is no read.
+    #[inline(always)]
+    pub fn as_read(self) -> Option<ReadRoute<'a>> {
+        if let Route::Cluster(ClusterRoute::Read(route)) = self { Some(route) } else { None }
+    }
+
     /// Whether this node accepts the request from another node, too.
     #[inline]
     pub fn is_open_to_peers(self) -> bool {
         match self {
-            Route::Write | Route::Script(_) | Route::Members(_) | Route::Status(_) => true,
-            Route::Read(read) => match read {
+            Route::Status(_) => true,
+            Route::Cluster(ClusterRoute::Write | ClusterRoute::Script(_) | ClusterRoute::Members(_)) => true,
+            Route::Cluster(ClusterRoute::Read(read)) => match read {
                 ReadRoute::Keys
                 | ReadRoute::KeyTimeLeft(_)
                 | ReadRoute::LeaseTimeLeft(_)
@@ -164,7 +188,18 @@ impl Route<'_> {
     /// Whether the answer is a part of an image or of the log.
     #[inline]
     pub fn exports_data(self) -> bool {
-        matches!(self, Route::Read(ReadRoute::Backup(_)) | Route::Node(NodeRoute::ImageChunk { .. }))
+        matches!(
+            self,
+            Route::Cluster(ClusterRoute::Read(ReadRoute::Backup(_))) | Route::Node(NodeRoute::ImageChunk { .. })
+        )
+    }
+}
+
+impl<'a> ClusterRoute<'a> {
+    /// The route of a request that has waited for a leader. A route borrows from its request, so no queue can store both.
+    pub fn of_held(request: &'a Request) -> ClusterRoute<'a> {
+        let Route::Cluster(route) = Route::of(request) else { unreachable!("no other request waits for a leader") };
+        route
     }
 }
 
@@ -220,8 +255,8 @@ mod tests {
 
     #[test]
     fn a_routine_takes_the_route_of_a_write_only_if_it_writes() {
-        assert!(matches!(Route::of(&Instruction::Delete("k".into()).into()), Route::Write));
-        assert!(matches!(Route::of(&Instruction::Survey("k".into()).into()), Route::Read(ReadRoute::Routine(_))));
+        assert!(matches!(Route::of(&Instruction::Delete("k".into()).into()), Route::Cluster(ClusterRoute::Write)));
+        assert!(matches!(Route::of(&Instruction::Survey("k".into()).into()).as_read(), Some(ReadRoute::Routine(_))));
     }
 
     #[test]

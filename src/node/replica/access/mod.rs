@@ -190,7 +190,7 @@ impl AccessControl {
         }
         // A watch polls as often as its keys change.
         let is_counted =
-            description.wait().is_none() && !matches!(Route::of(request), Route::Read(ReadRoute::Login(_)));
+            description.wait().is_none() && !matches!(Route::of(request).as_read(), Some(ReadRoute::Login(_)));
         if let Some(rights) = authorizer.rights().filter(|_| is_counted) {
             let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
             let admitted = if is_later_part(request) {

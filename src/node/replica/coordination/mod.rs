@@ -6,11 +6,13 @@
 //! | `events` | passes each event to the component that it concerns |
 //! | `turn` | the steps that end a turn, in their order |
 //! | `router` | passes each request to the component that serves it |
+//! | `serving` | serves the requests whose answers need several components |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 
 mod events;
 mod leader_change;
 mod router;
+mod serving;
 mod turn;
 
 use std::ops::Deref;

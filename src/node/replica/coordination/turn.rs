@@ -119,6 +119,16 @@ impl Replica {
         }
     }
 
+    /// Answers the reads that are confirmed, as far as the applied state is new enough for them.
+    fn answer_reads(&mut self, now: Moment, effects: &mut Effects) {
+        self.reads.take_confirmations(&self.cluster, &mut self.forwarder, now, effects);
+        if self.reads.has_confirmed() && self.state.is_settled() {
+            for (recipient, request) in self.reads.answer_confirmed(&self.cluster, &self.state, &self.time, effects) {
+                self.serve_confirmed(now, recipient, &request, effects);
+            }
+        }
+    }
+
     /// Completes the events of a turn. A refusal is logged by the node of its client, whichever node has decided.
     #[inline]
     pub fn finish_audit(&mut self, effects: &mut Effects) {

@@ -1,0 +1,220 @@
+//! Serves the requests whose answers need several components: the status, requests about a node or the members, logins
+//! and backups. `router` decides when they are served.
+
+use bytes::Bytes;
+use raftkv_api::access::Credentials;
+use raftkv_api::{ErrorCode, Reply, Request};
+use raftkv_base::{Moment, NodeId};
+
+use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
+use crate::coordination::Replica;
+use crate::effects::{Effects, Recipient};
+use crate::jobs::{ImageFormat, NodeRequest};
+use crate::members::list::members_reply;
+use crate::members::transfer::choose_successor;
+use crate::reply;
+use crate::route::{BackupRoute, MembersRoute, NodeRoute, ReadRoute, Route, StatusRoute};
+use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
+
+impl Replica {
+    pub(super) fn serve_status(&self, now: Moment, recipient: Recipient, route: StatusRoute, effects: &mut Effects) {
+        match route {
+            StatusRoute::Status => self.answer_with_status(now, recipient, effects),
+            StatusRoute::Scrub => {
+                effects.scrub |= recipient.origin().is_some();
+                self.answer_with_status(now, recipient, effects);
+            }
+            StatusRoute::Measurements => effects.reply(recipient, reply::not_measured_here(self.cluster.leader())),
+        }
+    }
+
+    pub(super) fn serve_node(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        route: NodeRoute<'_>,
+        effects: &mut Effects,
+    ) {
+        let deadline = now + self.request_timeout;
+        let for_background = match route {
+            NodeRoute::Snapshot { at_least } => {
+                return self.snapshots.requests().add(
+                    &self.cluster,
+                    &self.state,
+                    recipient,
+                    at_least,
+                    deadline,
+                    effects,
+                );
+            }
+            NodeRoute::HashPassword(password) => {
+                return self.access.authenticator().hash_password(now, recipient, password.clone());
+            }
+            NodeRoute::OfMember { node, question } => {
+                return self.node_requests.ask_member(
+                    &self.cluster,
+                    &mut self.forwarder,
+                    now,
+                    recipient,
+                    (node, question),
+                    effects,
+                );
+            }
+            NodeRoute::ImageChunk { image, chunk } => NodeRequest::ImageChunk { image, chunk },
+            NodeRoute::Storage => NodeRequest::Storage(Box::new(self.data_in_memory(now))),
+            NodeRoute::Report => NodeRequest::Report,
+            NodeRoute::Slow(command) => NodeRequest::Slow { command, caller: recipient.caller() },
+        };
+        self.node_requests.ask_background(recipient, for_background, deadline, effects);
+    }
+
+    /// Serves a request about the members. This node leads.
+    pub(super) fn serve_members(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        route: MembersRoute<'_>,
+        request: &Request,
+        effects: &mut Effects,
+    ) {
+        if let Err(refusal) = self.access.check_members_request(&self.cluster, &self.state, recipient, request, route) {
+            return effects.reply(recipient, self.cluster.reply(Err(refusal)));
+        }
+        self.auditor.on_members_request(&self.state, recipient, route);
+        match route {
+            MembersRoute::List => {
+                effects.reply(recipient, members_reply(&self.cluster, &self.state, &self.budget, now))
+            }
+            MembersRoute::Change { change, force } => {
+                match self.membership.begin_change(&mut self.cluster, now, change, force, effects) {
+                    Ok(Some(proposed)) => self.membership.await_change(now, recipient, proposed),
+                    Ok(None) => effects.reply(recipient, members_reply(&self.cluster, &self.state, &self.budget, now)),
+                    Err(refusal) => effects.reply(recipient, refusal),
+                }
+            }
+            MembersRoute::Transfer { to } if to == Some(self.cluster.id()) => {
+                self.placement.suspend_priorities(&self.cluster);
+                self.answer_with_status(now, recipient, effects)
+            }
+            MembersRoute::Transfer { to } => match choose_successor(&self.cluster, now, to) {
+                Ok(to) => {
+                    self.hand_over(now, to, effects);
+                    self.transfers.add(recipient, to, now + self.request_timeout);
+                }
+                Err(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
+            },
+        }
+    }
+
+    /// Takes a request for a transfer that arrives while this leader already hands over. The client waits for that
+    /// hand-over.
+    pub(super) fn join_transfer(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        to: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
+        let deadline = now + self.request_timeout;
+        match to.or(self.cluster.raft().hands_over_to()) {
+            Some(to) => self.transfers.add(recipient, to, deadline),
+            None => self.answer_with_status(now, recipient, effects),
+        }
+    }
+
+    /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the answer
+    /// must include, and the caller has the right for the read.
+    pub(super) fn serve_confirmed(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        request: &Request,
+        effects: &mut Effects,
+    ) {
+        match Route::of(request).as_read() {
+            Some(ReadRoute::Login(credentials)) => self.serve_login(now, recipient, credentials, effects),
+            Some(ReadRoute::Backup(route)) => self.serve_backup(now, recipient, route, effects),
+            _ => unreachable!("the state alone answers the other reads"),
+        }
+    }
+
+    fn serve_login(&mut self, now: Moment, recipient: Recipient, credentials: &Credentials, effects: &mut Effects) {
+        let authenticator = self.access.authenticator();
+        let reply = authenticator.log_in(&self.cluster, &self.state, &mut self.auditor, now, recipient, credentials);
+        if let Some(reply) = reply {
+            effects.reply(recipient, reply);
+        }
+    }
+
+    /// Serves a login for which no leader can confirm that this node's users are current.
+    pub(super) fn serve_unconfirmed_login(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        credentials: &Credentials,
+        effects: &mut Effects,
+    ) {
+        let authenticator = self.access.authenticator();
+        let reply = authenticator.log_in_unconfirmed(
+            &self.cluster,
+            &self.state,
+            &mut self.auditor,
+            now,
+            recipient,
+            credentials,
+        );
+        if let Some(reply) = reply {
+            effects.reply(recipient, reply);
+        }
+    }
+
+    /// Serves an image of the applied state without a leader's confirmation. The rights of other reads are checked
+    /// after their confirmation. So this function checks them itself, by the rules that this node has applied.
+    pub(super) fn serve_stale_image(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        request: &Request,
+        route: BackupRoute<'_>,
+        effects: &mut Effects,
+    ) {
+        if let Some(why) = why_no_stale_image(&self.cluster, &self.state) {
+            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.cluster.leader()));
+        }
+        match self.access.enforce(&self.state, recipient, request) {
+            Ok(()) => self.serve_backup(now, recipient, route, effects),
+            Err(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
+        }
+    }
+
+    pub(super) fn serve_backup(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        route: BackupRoute<'_>,
+        effects: &mut Effects,
+    ) {
+        let mut begin = |format, freeze| {
+            begin_image(&self.cluster, &self.state, &self.budget, &mut self.auditor, recipient, format, freeze)
+        };
+        let step = match route {
+            BackupRoute::Image { prefix } => begin(ImageFormat::Chunks { prefix: prefix.clone() }, freeze_for_image),
+            BackupRoute::WholeImage => begin(ImageFormat::Chunks { prefix: Bytes::new() }, freeze_for_log),
+            BackupRoute::EtcdImage { taken_ms, cluster_name, .. } => {
+                begin(ImageFormat::Etcd { taken_ms, cluster_name: cluster_name.to_string() }, freeze_for_image)
+            }
+            BackupRoute::Log(poll) => {
+                read_log_page(&self.cluster, &self.state, &mut self.time, &mut self.auditor, now, recipient, poll)
+            }
+        };
+        match step {
+            BackupStep::Reply(reply) => effects.reply(recipient, reply),
+            BackupStep::AskBackground(request) => {
+                if matches!(route, BackupRoute::EtcdImage { may_be_stale: true, .. }) {
+                    warn_of_stale_image(&self.cluster, &self.state);
+                }
+                self.node_requests.ask_background(recipient, request, now + self.request_timeout, effects)
+            }
+        }
+    }
+}
