@@ -24,7 +24,7 @@ use raftkv_kv::record_bytes;
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
-use crate::writes::budget::DataBudget;
+use crate::writes::budget::{DataBudget, GrowthCheck};
 
 /// The leader repeats a raised alarm this often, because a note can be lost.
 const NOTE_INTERVAL: Duration = Duration::from_millis(500);
@@ -104,13 +104,16 @@ impl DataBudget {
             let refuses_all = !self.has_memory() || cluster.raft().room(now) > Space::Plenty;
             return self.alarm.refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes));
         }
-        let room_below = |limit: u64| limit.saturating_sub(state.data_bytes());
-        let room_bytes = self.near_limit.map_or(u64::MAX, room_below);
+        let room_bytes = match self.check {
+            GrowthCheck::DataLimit(limit) => limit.saturating_sub(state.data_bytes()),
+            GrowthCheck::Off | GrowthCheck::Quota => u64::MAX,
+        };
         let free_bytes = room_bytes.saturating_sub(self.reserved.bytes);
         let is_roomy = self.has_memory() && !self.is_nearly_full();
+        let refuses_all =
+            room_bytes < smallest_bytes || self.refuses_all_puts() || cluster.raft().room(now) > Space::Plenty;
         let refused = &mut self.alarm.refused;
         refused.take_if(|(bytes, at)| *bytes <= free_bytes || (is_roomy && now.since(*at) >= EVIDENCE_LIFETIME));
-        let refuses_all = room_bytes < smallest_bytes || self.is_exhausted || cluster.raft().room(now) > Space::Plenty;
         refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes))
     }
 

@@ -83,21 +83,36 @@ pub struct DataBudget {
     smallest: Option<SmallestLimit>,
     /// This node's memory, if it is nearly full.
     memory: Option<MemoryUse>,
-    /// The size of the data when this node learned that a member is short of memory.
-    grown_to: Option<u64>,
-    /// The limit on the data while it is near. `None`: no write has to be counted.
-    near_limit: Option<u64>,
-    /// The data have nearly reached the smallest number of all members.
+    /// `None`: no member is short of memory.
+    shortage: Option<MemoryShortage>,
+    check: GrowthCheck,
+    /// The data have nearly reached the smallest limit of all members.
     is_nearly_full: bool,
-    /// A member has no memory for any put.
-    is_exhausted: bool,
     reserved: Reserved,
     alarm: SpaceAlarm,
     history: HistoryRoom,
     /// `None`: the history gives way to the data.
     quota_bytes: Option<u64>,
-    /// Each write has to be counted against the quota.
-    is_quota_near: bool,
+}
+
+/// The limit against which the leader counts each write. Counting costs time, so it begins only near a limit.
+#[derive(Clone, Copy, Debug, Default)]
+enum GrowthCheck {
+    #[default]
+    Off,
+    /// The data must stay within this many bytes.
+    DataLimit(u64),
+    /// The data and the history together must stay within the quota.
+    Quota,
+}
+
+/// The memory of a member is nearly full.
+#[derive(Clone, Copy, Debug)]
+struct MemoryShortage {
+    /// The size of the data when this node learned of the shortage. The data must not grow beyond it.
+    data_bytes: u64,
+    /// A member has no memory for any put, not even for a put that replaces a value.
+    refuses_all_puts: bool,
 }
 
 /// The limit on the data, and the part of it that is still free.
@@ -222,19 +237,23 @@ impl DataBudget {
         };
         cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
         let worst = cluster.raft().short_of_memory(now).map(|(_, memory)| memory).max();
-        self.is_exhausted = worst == Some(Space::Exhausted);
-        self.grown_to = worst.map(|_| self.grown_to.unwrap_or(bytes));
+        let data_bytes = self.shortage.map_or(bytes, |shortage| shortage.data_bytes);
+        self.shortage = worst.map(|worst| MemoryShortage { data_bytes, refuses_all_puts: worst == Space::Exhausted });
         if let Some(balance) = self.quota_balance(state) {
             self.is_nearly_full = balance.is_nearly_full();
-            self.is_quota_near = balance.room_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
+            let is_near = balance.room_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
+            self.check = if is_near { GrowthCheck::Quota } else { GrowthCheck::Off };
             state.shared().status.quota.publish(balance.usage());
             return;
         }
-        let limits = [self.smallest.map(|smallest| smallest.bytes), self.grown_to];
+        let limits = [self.smallest.map(|smallest| smallest.bytes), self.shortage.map(|shortage| shortage.data_bytes)];
         let limit = limits.into_iter().flatten().min();
         let is_nearly_full = |smallest: SmallestLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
         self.is_nearly_full = self.smallest.is_some_and(is_nearly_full);
-        self.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
+        self.check = match limit {
+            Some(limit) if bytes.saturating_add(DATA_NEAR_BYTES) > limit => GrowthCheck::DataLimit(limit),
+            _ => GrowthCheck::Off,
+        };
     }
 
     /// The space that is left for further writes, after the puts of this turn have taken `puts_bytes`.
@@ -270,20 +289,20 @@ impl DataBudget {
         now: Moment,
         effects: &mut Effects,
     ) -> u64 {
-        if self.is_quota_near {
-            return self.refuse_beyond_quota(cluster, state, proposer, now, effects);
-        }
-        let Some(limit) = self.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
+        let limit = match self.check {
+            GrowthCheck::Quota => return self.refuse_beyond_quota(cluster, state, proposer, now, effects),
+            GrowthCheck::DataLimit(limit) if holds(Guard::DataBounded) => limit,
+            GrowthCheck::DataLimit(_) | GrowthCheck::Off => return 0,
+        };
         self.reserved.release(state.applied());
         let store = state.store();
         let most = growth::bytes_max(proposer.commands(), store.view());
         let mut room = Room { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
-        let is_exhausted = self.is_exhausted;
-        if room.has(most) && !is_exhausted {
+        if room.has(most) && !self.refuses_all_puts() {
             return most;
         }
         let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
-        if is_exhausted {
+        if self.refuses_all_puts() {
             proposer.refuse_growing(&refusal, effects);
         } else {
             let mut refused_bytes = None;
@@ -422,8 +441,13 @@ impl DataBudget {
         self.alarm.has_refusal().then(|| format!("the alarm NOSPACE is raised, and {}; {advice}", balance.described()))
     }
 
+    /// Whether no member is short of memory.
     pub fn has_memory(&self) -> bool {
-        self.grown_to.is_none()
+        self.shortage.is_none()
+    }
+
+    fn refuses_all_puts(&self) -> bool {
+        self.shortage.is_some_and(|shortage| shortage.refuses_all_puts)
     }
 
     /// The members that are short of memory.
