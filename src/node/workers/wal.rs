@@ -1,13 +1,16 @@
-//! The wal thread: takes all persists from its inbox, and makes them durable with one write and one fsync. Then it
-//! sends their messages and informs consensus.
+//! The wal thread. A *persist* is a request of consensus to make entries, a term or a vote durable. The thread takes
+//! all persists from its inbox, and makes them durable with one write and one fsync. It then sends the messages that
+//! have waited for them, such as acknowledgements and votes, and informs consensus.
 //!
 //! During an fsync, the next batch collects in the inbox, so group commit needs no timer. The thread makes no
 //! decisions.
 //!
 //! A failed write or fsync ends the node. The thread never retries an fsync, because the state of the disk is unknown
-//! after a failure. A full disk does not end the node. The thread informs consensus before the free space runs out. A
-//! persist without enough space waits in this thread. The full disk can even refuse an overwrite, if the file system
-//! needs new space for it. The thread then repeats this write once a second. Until the write succeeds, it writes and
+//! after a failure.
+//!
+//! A full disk does not end the node. The thread informs consensus before the free space runs out, and a persist
+//! without enough space waits in this thread. A full disk can even refuse an overwrite, if the file system needs new
+//! space for it. The thread then repeats this write once a second. Until the write succeeds, the thread writes and
 //! acknowledges nothing else.
 
 use std::sync::Arc;
@@ -48,30 +51,45 @@ pub enum WalEvent {
 /// The state of the thread without its inbox.
 pub struct WalWork {
     wal: Wal,
+    /// The persists that are not durable yet, in their order.
     persists: Vec<Persist>,
+    /// A buffer for the messages to the peers. It keeps its memory between turns.
     net: Vec<ToNet>,
-    /// The last report to consensus.
+    /// The free space, as last reported to consensus.
     space: Space,
     slots_are_damaged: bool,
-    interrupted: Option<Interrupted>,
-    stopping: bool,
-    /// Shows zero in a node that does not measure.
+    write_state: WriteState,
+    is_stopping: bool,
+    /// Returns zero in a node that does not measure.
     clock: fn() -> Moment,
 }
 
-/// A write that the full disk refused.
-struct Interrupted {
-    /// The number of persists that are durable once the write succeeds.
-    persists: usize,
-    /// Repeat the write in this turn.
-    is_due: bool,
+/// Whether the full disk has refused a write. `persists` is the number of persists that this write makes durable.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `Ready` | the full disk refuses a write | `Refused` |
+/// | `Refused` | `WriteAgain`, `SegmentPrepared` or `Stop` | `RetryDue` |
+/// | `RetryDue` | [`WalWork::persist`] repeats the write | `Ready`, or `Refused` again |
+#[derive(Clone, Copy)]
+enum WriteState {
+    Ready,
+    Refused { persists: usize },
+    RetryDue { persists: usize },
 }
 
 impl WalWork {
     pub fn new(wal: Wal) -> WalWork {
-        let (persists, net, space) = (Vec::new(), Vec::new(), Space::Plenty);
-        let clock = || Moment::ZERO;
-        WalWork { wal, persists, net, space, slots_are_damaged: false, interrupted: None, stopping: false, clock }
+        WalWork {
+            wal,
+            persists: Vec::new(),
+            net: Vec::new(),
+            space: Space::Plenty,
+            slots_are_damaged: false,
+            write_state: WriteState::Ready,
+            is_stopping: false,
+            clock: || Moment::ZERO,
+        }
     }
 
     /// Measures each fsync.
@@ -97,21 +115,21 @@ impl WalWork {
         }
     }
 
-    /// Returns false if the thread must end at once, as if killed.
+    /// Takes an event from the inbox. Returns false if the thread must end at once, as if killed.
     #[must_use]
     pub fn take(&mut self, event: WalEvent) -> bool {
         match event {
             WalEvent::Persist { persists } => self.persists.extend(persists),
             WalEvent::SegmentPrepared { segment } => {
                 self.wal.add_segment(segment);
-                self.write_again(); // the new segment shows that there is space
+                self.schedule_retry(); // the new segment shows that there is space
             }
             WalEvent::NoRoom => {} // `before_sleep` reports it to consensus
-            WalEvent::WriteAgain => self.write_again(),
+            WalEvent::WriteAgain => self.schedule_retry(),
             WalEvent::RewriteSlots => self.slots_are_damaged = true,
             WalEvent::Stop => {
-                self.write_again();
-                self.stopping = true;
+                self.schedule_retry();
+                self.is_stopping = true;
             }
             WalEvent::Abandon => return false,
         }
@@ -125,11 +143,11 @@ impl WalWork {
 
     /// Whether a write waits for free space.
     fn is_interrupted(&self) -> bool {
-        self.interrupted.is_some()
+        !matches!(self.write_state, WriteState::Ready)
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.stopping
+        self.is_stopping
     }
 
     fn report_space(&mut self, exits: &mut impl EventSink) {
@@ -140,20 +158,21 @@ impl WalWork {
         }
     }
 
-    fn write_again(&mut self) {
-        if let Some(interrupted) = &mut self.interrupted {
-            interrupted.is_due = true;
+    fn schedule_retry(&mut self) {
+        if let WriteState::Refused { persists } = self.write_state {
+            self.write_state = WriteState::RetryDue { persists };
         }
     }
 
-    /// Makes the queued persists durable as far as there is space. Then it sends their messages and informs consensus.
-    /// A refused write comes first.
+    /// Step 5: makes the queued persists durable, as far as the disk has space for them. Then it sends their messages
+    /// and informs consensus. If the full disk has refused an earlier write, that write must succeed first.
     pub fn persist(&mut self, exits: &mut impl EventSink) -> Result<(), WalError> {
-        if let Some(Interrupted { persists, .. }) = self.interrupted.take_if(|interrupted| interrupted.is_due) {
+        if let WriteState::RetryDue { persists } = self.write_state {
+            self.write_state = WriteState::Ready;
             let written = self.wal.resume();
-            if self.has_written(written, persists, exits)? {
+            if self.check_write(written, persists, exits)? {
                 exits.to_background(BackgroundEvent::WriteResumed);
-                self.release(persists, exits);
+                self.acknowledge(persists, exits);
             }
         }
         if self.is_interrupted() {
@@ -161,44 +180,49 @@ impl WalWork {
         }
         if std::mem::take(&mut self.slots_are_damaged) {
             let written = self.wal.rewrite_slots();
-            if !self.has_written(written, 0, exits)? {
+            if !self.check_write(written, 0, exits)? {
                 return Ok(());
             }
         }
-        // One pass, unless a persist installs a snapshot.
+        // A persist that installs a snapshot splits the batch. Otherwise the loop writes only once.
         while !self.persists.is_empty() && !self.is_interrupted() {
             let fitting = self.wal.fitting(&self.persists)?;
             if fitting == 0 {
                 break;
             }
             let written = self.wal.persist(&self.persists[..fitting]);
-            if self.has_written(written, fitting, exits)? {
-                self.release(fitting, exits);
+            if self.check_write(written, fitting, exits)? {
+                self.acknowledge(fitting, exits);
             }
         }
         Ok(())
     }
 
-    /// Returns false if the full disk refused the write. The first `persists` persists then wait for it.
-    fn has_written(
+    /// Returns whether a write has succeeded. If the full disk has refused it, the first `persists` of the queue wait
+    /// for the retry. Each other error ends the node.
+    fn check_write(
         &mut self,
         written: Result<(), WalError>,
         persists: usize,
         exits: &mut impl EventSink,
     ) -> Result<bool, WalError> {
-        let Err(WalError::NoRoom(error)) = written else { return written.map(|()| true) };
-        self.interrupted = Some(Interrupted { persists, is_due: false });
+        let error = match written {
+            Ok(()) => return Ok(true),
+            Err(WalError::NoRoom(error)) => error,
+            Err(fatal) => return Err(fatal),
+        };
+        self.write_state = WriteState::Refused { persists };
         self.report_space(exits);
         exits.to_background(BackgroundEvent::WriteInterrupted { error });
         Ok(false)
     }
 
     /// Sends the messages of the first `count` persists, which are durable, and informs consensus.
-    fn release(&mut self, count: usize, exits: &mut impl EventSink) {
+    fn acknowledge(&mut self, count: usize, exits: &mut impl EventSink) {
         let durable = &self.persists[..count];
         let Some(last) = durable.last() else { return };
         let seq: PersistSeq = last.seq;
-        // A persist with only a term or a vote is not a step of a PUT.
+        // The trace shows the steps of a put, so it leaves out a persist with only a term or a vote.
         if let Some(entry) = durable.iter().rev().find_map(|persist| persist.entries.last()) {
             Step::Persisted.pass(format_args!("up to entry {}", entry.index));
         }
@@ -211,7 +235,8 @@ impl WalWork {
         if let Some(snapshot) = self.wal.take_installed() {
             exits.to_background(BackgroundEvent::Installed(snapshot));
         }
-        // Consensus must know the free space before it learns about the durable persists, because it then sends more.
+        // Consensus sends further persists when it learns that these are durable. So it must learn the free space
+        // first.
         self.report_space(exits);
         exits.to_consensus(ConsensusEvent::Persisted { seq, at: (self.clock)() });
         if self.wal.take_given_up() {
@@ -220,6 +245,7 @@ impl WalWork {
     }
 }
 
+/// The thread's struct with its channels.
 pub struct WalLoop {
     pub work: WalWork,
     pub inbox: Inbox<WalEvent>,

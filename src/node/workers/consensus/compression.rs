@@ -1,8 +1,9 @@
 //! Paces the compression of the history. It runs after a turn has passed its effects on, so no answer of that turn waits for it.
 //! Readers on other threads wait only while the store swaps the records.
 //!
-//! In a long history, each written byte adds to a *debt*, which the same turn pays in whole steps. So neither a flood nor the replay
-//! of the log outruns the compression. All other work takes one step for each tick, and asks for an early tick while more is due.
+//! While the history is long, each written byte adds to a *debt* of bytes to compress. The same turn pays the debt, in
+//! whole steps. So neither a flood of writes nor the replay of the log outruns the compression. Without debt, each tick
+//! compresses one step, and asks for an early tick while more versions are due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,8 @@ pub(super) struct CompressionPacer {
     /// The last sample of [`raftkv_kv::Store::written_bytes`].
     written_bytes: u64,
     debt_bytes: u64,
-    /// Versions wait in a long history. Otherwise only ticks look at the store.
+    /// The history is long, and has overdue versions, so each turn pays its debt. Otherwise only ticks look at the
+    /// store.
     follows_writes: bool,
     step_at: Moment,
     has_more_due: bool,
@@ -75,7 +77,7 @@ impl CompressionPacer {
         }
     }
 
-    /// Returns the plain size of the passed versions. `None`: no version is due.
+    /// Compresses one batch. Returns the plain size of the versions that it has covered. `None`: no version is due.
     fn step(&mut self) -> Option<u64> {
         let batch = self.compressor.step(self.shared.served.store().view(), self.shared.status.cluster_second());
         self.has_more_due = batch.as_ref().is_some_and(|batch| batch.is_full);

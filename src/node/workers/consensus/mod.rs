@@ -4,9 +4,9 @@
 //! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
 //! until the next tick. Its sends never block.
 //!
-//! A follower's turn that only replicates passes the entries to the wal, and *defers* applying. A later turn applies the
-//! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
-//! applying the deferred entries, so no read, election or snapshot notices the delay.
+//! If a follower's turn holds only appends and completed fsyncs, it passes the entries to the wal, and *defers*
+//! applying. A later turn applies the entries of many appends together, while the store is in the processor's cache.
+//! Every other kind of turn begins by applying the deferred entries, so no read, election or snapshot sees the delay.
 
 mod compression;
 mod incidents;
@@ -99,6 +99,7 @@ pub enum ConsensusEvent {
 }
 
 impl ConsensusEvent {
+    /// Whether the event is an append or a completed fsync. Neither needs the applied state.
     fn only_replicates(&self) -> bool {
         match self {
             ConsensusEvent::FromNet(FromNet::Raft { message }) => matches!(message.body, Body::Append { .. }),
@@ -107,15 +108,18 @@ impl ConsensusEvent {
     }
 }
 
-/// The state of the thread without its channels and its clock: the replica, waiting requests, and the time of the next
-/// tick.
+/// The state of the consensus thread, without its channels and its clock, so that the simulator can run it.
 pub struct Consensus {
     replica: Replica,
     peer_credit: PeerCredit,
     operator_log: OperatorLog,
+    /// The longest time between two ticks.
     tick: Duration,
+    /// The time of the next tick.
     tick_at: Moment,
+    /// While the node stops: the time at which it gives up on the open requests.
     stop_at: Option<Moment>,
+    /// The requests of clients that the replica has not got yet.
     requests: VecDeque<FromNet>,
     /// The events of this turn, without the requests. The vector keeps its memory between turns.
     taken: Vec<ConsensusEvent>,
@@ -125,8 +129,9 @@ pub struct Consensus {
     observers: Option<(IncidentDetector, Tracer)>,
     /// `None`: the history stays plain.
     compression: Option<CompressionPacer>,
-    /// The last trim of which the snapshot in progress has learnt. `None`: there is no such snapshot.
+    /// The last trim of the history that was reported to the snapshot in progress. `None`: no snapshot is in progress.
     reported_trim: Option<Revision>,
+    /// The node keeps its data only in memory: see [`Consensus::volatile`].
     is_volatile: bool,
 }
 
@@ -161,7 +166,8 @@ impl Consensus {
         }
     }
 
-    /// For a node that keeps nothing, and so has no wal thread. This struct then acknowledges each persist at once.
+    /// A volatile node keeps its data only in memory, and so has no wal thread. This struct then acknowledges each
+    /// persist at once.
     pub fn volatile(self, is_volatile: bool) -> Consensus {
         Consensus { is_volatile, ..self }
     }
@@ -173,7 +179,7 @@ impl Consensus {
 
     /// Measures the stages of requests.
     pub fn measured(self, stages: Option<Arc<Stages>>) -> Consensus {
-        // A node that keeps nothing commits within its turn, and has no port.
+        // A volatile node commits within its turn, and has no port. So it has no slow requests to explain or to trace.
         let observed = stages.clone().filter(|_| !self.is_volatile);
         let observers =
             observed.map(|stages| (IncidentDetector::new(stages.clone()), Tracer::new(stages, self.replica.id())));
@@ -189,49 +195,38 @@ impl Consensus {
         self.requests.is_empty().then_some(self.tick_at)
     }
 
-    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. Most completions of the wal can wait.
+    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. A completed fsync wakes it only if
+    /// the replica waits for the disk. Otherwise the next turn takes that event along.
     fn woken_by(&self) -> WokenBy {
         if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
     }
 
-    /// Whether the last turn has deferred entries. The next append then follows an fsync, which is too late for polling.
-    fn expects_pause(&self) -> bool {
+    /// Whether the last turn has deferred entries. The leader's next append then arrives only after an fsync. That is
+    /// too long to spin for, so the thread sleeps at once.
+    fn has_deferred_entries(&self) -> bool {
         !self.effects.raft.committed.is_empty()
     }
 
-    /// Handles a bounded number of `events`, and passes the effects on. It reads the clock after it has taken the last
-    /// event. Otherwise the promise for a heartbeat could count from a time before the leader sent the heartbeat.
+    /// Runs one turn: handles a bounded number of `events`, and passes the effects on.
+    ///
+    /// The turn reads the clock only after it has taken the last event. A follower's promise to its leader begins at
+    /// this time. With an earlier reading, the promise could begin before the leader sent its heartbeat, and so end
+    /// before the leader's lease.
     pub fn turn(
         &mut self,
         clock: impl Fn() -> Moment,
-        mut events: impl Iterator<Item = ConsensusEvent>,
+        events: impl Iterator<Item = ConsensusEvent>,
         exits: &mut impl EventSink,
     ) -> AfterTurn {
         let mut taken = std::mem::take(&mut self.taken);
         #[cfg(feature = "mutants")]
         let clock = clock_read_early(clock);
-        let mut room = TURN_INBOX_EVENTS_MAX;
-        let requests_left = self.requests.len();
-        while room > 0
-            && let Some(event) = events.next()
-        {
-            let commands = match &event {
-                ConsensusEvent::FromNet(event) => commands_of(event),
-                _ => 1,
-            };
-            room = room.saturating_sub(commands);
-            match event {
-                ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
-                other => taken.push(other),
-            }
-        }
+        let had_waiting_requests = !self.requests.is_empty();
+        self.take_events(events, &mut taken);
         let now = clock();
         let has_tick = now >= self.tick_at;
-        if has_tick && now.since(self.tick_at) >= PAUSE_MIN {
-            self.replica.on_pause(now.since(self.tick_at));
-        }
-        if has_tick && let Some((detector, _)) = &mut self.observers {
-            detector.on_tick(now, self.tick_at, requests_left > 0, &self.replica, &mut self.effects.net);
+        if has_tick {
+            self.check_tick_delay(now, had_waiting_requests);
         }
         let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
@@ -248,7 +243,37 @@ impl Consensus {
         after
     }
 
-    /// `Break`: the thread must end at once.
+    /// Takes a bounded number of events from the inbox. The requests of clients go into their queue, and the rest into `taken`.
+    #[inline(always)]
+    fn take_events(&mut self, mut events: impl Iterator<Item = ConsensusEvent>, taken: &mut Vec<ConsensusEvent>) {
+        let mut budget = TURN_INBOX_EVENTS_MAX;
+        while budget > 0
+            && let Some(event) = events.next()
+        {
+            let share = match &event {
+                ConsensusEvent::FromNet(event) => turn_share_of(event),
+                _ => 1,
+            };
+            budget = budget.saturating_sub(share);
+            match event {
+                ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
+                other => taken.push(other),
+            }
+        }
+    }
+
+    /// A late tick shows that this thread was overloaded, or that the whole process was stopped.
+    fn check_tick_delay(&mut self, now: Moment, had_waiting_requests: bool) {
+        let delay = now.since(self.tick_at);
+        if delay >= PAUSE_MIN {
+            self.replica.on_pause(delay);
+        }
+        if let Some((detector, _)) = &mut self.observers {
+            detector.on_tick(now, self.tick_at, had_waiting_requests, &self.replica, &mut self.effects.net);
+        }
+    }
+
+    /// Passes an event to the replica. Returns `Break` if the thread must end at once.
     fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
         match event {
             ConsensusEvent::FromNet(event) => self.on_peer(now, event),
@@ -290,9 +315,11 @@ impl Consensus {
         ControlFlow::Continue(())
     }
 
+    /// The steps of a turn, after it has taken its `events` and read the clock.
     fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
         let only_replicates =
             now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
+        // Requests and completed fsyncs change none of the conditions that the operator's log reports.
         let only_serves =
             now < self.tick_at && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
         if !only_replicates {
@@ -312,11 +339,7 @@ impl Consensus {
             self.end_turn(now);
         }
         self.measure(now);
-        if self.replica.has_more_work() {
-            self.tick_at = now;
-        } else if let Some(at) = self.replica.wakes_at(now) {
-            self.tick_at = self.tick_at.min(at);
-        }
+        self.schedule_next_turn(now);
         self.operator_log.on_turn(&self.replica, &self.effects);
         if !only_serves {
             self.operator_log.report_conditions(now, &self.replica);
@@ -334,6 +357,17 @@ impl Consensus {
         AfterTurn::Another
     }
 
+    /// Moves the next tick forward if the replica has work left, or has an earlier deadline.
+    #[inline(always)]
+    fn schedule_next_turn(&mut self, now: Moment) {
+        if self.replica.has_more_work() {
+            self.tick_at = now;
+        } else if let Some(at) = self.replica.wakes_at(now) {
+            self.tick_at = self.tick_at.min(at);
+        }
+    }
+
+    /// A volatile node acknowledges its own persists here, so its writes commit within the same turn.
     fn end_turn(&mut self, now: Moment) {
         self.replica.end_turn(now, &mut self.effects);
         while self.is_volatile && self.acknowledge_persists(now) {
@@ -345,7 +379,8 @@ impl Consensus {
         }
     }
 
-    /// Leaves the committed entries to a later turn. With enough entries, that turn follows at once, during the fsync.
+    /// Ends the turn, and leaves the committed entries to a later turn. If enough entries wait, that turn follows at
+    /// once, and applies them while the wal thread waits for its fsync.
     fn end_turn_deferring(&mut self, now: Moment) {
         let deferred = std::mem::take(&mut self.effects.raft.committed);
         self.replica.end_turn(now, &mut self.effects);
@@ -357,11 +392,11 @@ impl Consensus {
 
     /// Passes a bounded number of client requests to the replica.
     fn take_requests(&mut self, now: Moment) {
-        let mut room = TURN_REQUESTS_MAX;
-        while room > 0
+        let mut budget = TURN_REQUESTS_MAX;
+        while budget > 0
             && let Some(request) = self.requests.pop_front()
         {
-            room = room.saturating_sub(commands_of(&request));
+            budget = budget.saturating_sub(turn_share_of(&request));
             if let FromNet::Request { origin, handed_on, .. } = request {
                 self.meter.on_request(now, handed_on, origin.requests);
                 if origin.in_flight.is_traced()
@@ -374,13 +409,13 @@ impl Consensus {
         }
     }
 
-    /// Measures the stages of this turn, and adds the time to its answers.
+    /// Measures the stages of this turn, and writes into each answer the time at which it was ready.
     fn measure(&mut self, now: Moment) {
         let Effects { raft, net, .. } = &mut self.effects;
         self.meter.on_persist(now, &raft.persists);
-        let answers = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
-        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, answers);
-        if answers && at > Moment::ZERO {
+        let has_answers = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
+        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, has_answers);
+        if has_answers && at > Moment::ZERO {
             for event in net {
                 if let ToNet::Reply { ready, .. } = event {
                     *ready = at;
@@ -395,6 +430,7 @@ impl Consensus {
         }
     }
 
+    /// Takes an event of the net thread that is no request of a client.
     fn on_peer(&mut self, now: Moment, event: FromNet) {
         self.operator_log.on_net(now, &event, &self.replica);
         self.peer_credit.give_back(event.credit_bytes());
@@ -411,7 +447,8 @@ impl Consensus {
         }
     }
 
-    /// The replica has just heard from the disk of `node`. So that disk has completed the majority for any new commit.
+    /// The replica has just learned that the disk of `node` holds more entries. If this has committed an entry, that
+    /// disk has completed the majority. The traces and the causes of slow requests name it.
     #[inline]
     fn observe_commit(&mut self, now: Moment, node: NodeId) {
         if let (Some((detector, tracer)), Some(entry)) = (&mut self.observers, self.effects.raft.committed.last()) {
@@ -442,7 +479,7 @@ fn clock_read_early(clock: impl Fn() -> Moment) -> impl Fn() -> Moment {
 }
 
 /// The share of a turn's limit that an event uses.
-fn commands_of(event: &FromNet) -> usize {
+fn turn_share_of(event: &FromNet) -> usize {
     match event {
         FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => request.describe().turn_share(),
         _ => 1,
@@ -473,7 +510,7 @@ impl ConsensusLoop {
 
     fn wait(&mut self) -> Result<(), Gone> {
         let Some(tick_at) = self.consensus.sleeps_until() else { return Ok(()) };
-        if self.consensus.expects_pause() {
+        if self.consensus.has_deferred_entries() {
             self.inbox.skip_spin();
         }
         self.inbox.wait(self.consensus.woken_by(), Some(tick_at))

@@ -9,7 +9,7 @@ use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
 
 impl Consensus {
-    /// A snapshot in progress need not write the versions that are trimmed meanwhile.
+    /// Tells a snapshot in progress about each trim of the history, so that it does not write the trimmed versions.
     pub(super) fn report_trim(&mut self, exits: &mut impl EventSink) {
         if let Some(reported) = &mut self.reported_trim
             && let Some((applied, trimmed)) = self.replica.applied_trim()
@@ -20,7 +20,8 @@ impl Consensus {
         }
     }
 
-    /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
+    /// Passes the effects of a turn on. The wal comes first, because the disk takes longest. The network then works in
+    /// parallel with the disk.
     pub(super) fn pass_on(&mut self, exits: &mut impl EventSink) {
         let effects = &mut self.effects;
         self.replica.finish_audit(effects);
@@ -113,7 +114,8 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
     }
 }
 
-/// These lists are nearly always empty, and even an empty drain has its cost.
+/// Empties `list` into `take`. The lists are nearly always empty, and the check costs less than a drain of an empty
+/// list.
 #[inline(always)]
 fn take_each<T>(list: &mut Vec<T>, take: impl FnMut(T)) {
     if !list.is_empty() {
