@@ -1,5 +1,5 @@
-//! Protobuf messages in frames: typed requests, and the text commands of the original program's clients. The first
-//! frame decides whether the other side is a client or a peer.
+//! Protobuf messages in frames. A frame holds a typed request, or a text command of a legacy client: a client of the
+//! original program. The first frame decides whether the other side is a client or a peer.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
@@ -13,7 +13,7 @@ use crate::{ClientRequest, CompoundRequest, FirstFrame, Style, input};
 pub struct Frames {
     /// The id of this node. Each answer contains it.
     answering: NodeId,
-    /// No client's frame has come yet.
+    /// No frame has been taken yet, so the other side may still be a peer.
     is_first: bool,
     open: PendingAnswers<PendingFrame>,
 }
@@ -27,10 +27,10 @@ struct PendingFrame {
 #[derive(Debug)]
 enum FrameForm {
     Typed,
-    /// As the original program writes it.
-    Original,
-    /// A wrong command from a client of the original program. A leader answers with this error. Other nodes answer that
-    /// they don't lead.
+    /// The answer has the form that legacy clients expect.
+    Legacy,
+    /// A wrong command from a legacy client. Only a leader answers with this error, and other nodes answer that they
+    /// don't lead. So the connection asks for the status in place of the command, to learn which node leads.
     Refused(Box<Error>),
 }
 
@@ -39,7 +39,8 @@ impl Frames {
         Frames { answering, is_first: true, open: PendingAnswers::default() }
     }
 
-    /// The first frame is a client's request or a peer's hello. Its content decides, never its sender.
+    /// Takes the first frame, which is a client's request or a peer's hello. The content decides, never the sender's
+    /// address.
     fn first(&mut self, input: &mut BytesMut) -> Next {
         if crate::looks_wide(input) {
             return lines::too_wide();
@@ -59,7 +60,7 @@ impl Frames {
         let ClientRequest { id, style, if_not_leading, request } = asked;
         let (form, request, if_not_leading) = match (request, style) {
             (Ok(request), Style::Typed) => (FrameForm::Typed, request, if_not_leading),
-            (Ok(request), Style::Legacy) => (FrameForm::Original, request, if_not_leading),
+            (Ok(request), Style::Legacy) => (FrameForm::Legacy, request, if_not_leading),
             (Err(error), Style::Legacy) => (FrameForm::Refused(Box::new(error)), Request::Status, IfNotLeading::Refuse),
             (Err(error), Style::Typed) => return Next::Answer(refusal(self.answering, id, error)),
         };
@@ -107,7 +108,7 @@ impl Protocol for Frames {
         let PendingFrame { id, form } = self.open.oldest();
         match form {
             FrameForm::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
-            FrameForm::Original => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
+            FrameForm::Legacy => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
             FrameForm::Refused(error) => {
                 let reply = refusal_of_leader(error, reply, self.answering);
                 crate::encode_reply(*id, Style::Legacy, &reply, self.answering, out);
@@ -156,7 +157,7 @@ fn refusal(answering: NodeId, id: u64, error: Error) -> Bytes {
     out.freeze()
 }
 
-/// The answer to a wrong command from a client of the original program. `status` names the leader.
+/// The answer to a wrong command from a legacy client: see [`FrameForm::Refused`]. `status` names the leader.
 fn refusal_of_leader(error: &Error, status: &Reply, answering: NodeId) -> Reply {
     let leads = status.leader.as_ref().is_some_and(|leader| leader.id == answering);
     match &status.result {

@@ -16,10 +16,12 @@ use crate::{LineCommand, LineForm, LineReader};
 #[derive(Debug)]
 pub struct Lines {
     page_keys: usize,
-    /// The input has no LF before this place.
-    scanned: usize,
+    /// The input has no LF before this offset. So a line that arrives in parts is searched only once.
+    scanned_bytes: usize,
+    /// No line has been taken yet.
     is_first: bool,
     reader: LineReader,
+    /// The answers that wait for a reply of the node.
     open: PendingAnswers<OpenAnswer>,
     /// Memory of the open listings and watches.
     open_answers_bytes: usize,
@@ -41,7 +43,7 @@ enum TracedLine {
 
 #[derive(Debug)]
 enum OpenAnswer {
-    /// It consists of one reply.
+    /// The answer consists of one reply.
     Whole(LineForm),
     Paged(Box<PagedAnswer>),
     Watch(Box<WatchAnswer>),
@@ -54,7 +56,7 @@ impl Lines {
     pub fn new(page_keys: usize) -> Lines {
         Lines {
             page_keys,
-            scanned: 0,
+            scanned_bytes: 0,
             is_first: true,
             reader: LineReader::default(),
             open: PendingAnswers::default(),
@@ -63,14 +65,14 @@ impl Lines {
         }
     }
 
-    /// `is_ended`: the line ends in LF. Otherwise the client may have died before it wrote the rest.
-    fn on_line(&mut self, line: &[u8], is_ended: bool) -> Next {
+    /// Takes a line. A last line without its LF may be incomplete, because the client may have died before it wrote the
+    /// rest. So such a line must not write.
+    fn on_line(&mut self, line: &[u8], has_line_feed: bool) -> Next {
         let command = self.reader.read(line);
         if !matches!(command, Ok(LineCommand::Empty)) {
             self.end_watch();
         }
-        let is_write = |command: &LineCommand| matches!(command.untraced(), LineCommand::Request { request, .. } if request.is_write());
-        if !is_ended && command.as_ref().is_ok_and(is_write) {
+        if !has_line_feed && command.as_ref().is_ok_and(is_write) {
             let message = "the connection ended within this line, so the line may be incomplete; nothing was done: end \
                            each line with LF";
             return Next::Answer(error(Error::new(ErrorCode::BadArguments, message)));
@@ -90,13 +92,13 @@ impl Lines {
                 Next::Request { request, if_not_leading, length: AnswerLength::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
-                self.begin(PagedAnswer { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
+                self.begin_listing(PagedAnswer { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
             }
             Ok(LineCommand::Scan { scan, read_by }) => {
-                self.begin(PagedAnswer { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })
+                self.begin_listing(PagedAnswer { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })
             }
             Ok(LineCommand::History(versions)) => {
-                self.begin(PagedAnswer { rest: ListingCursor::Versions(versions), read_by: ReadBy::Leader })
+                self.begin_listing(PagedAnswer { rest: ListingCursor::Versions(versions), read_by: ReadBy::Leader })
             }
             Ok(LineCommand::Watch(watch)) => {
                 let mut watch = Box::new(WatchAnswer::new(watch));
@@ -135,11 +137,11 @@ impl Lines {
 
     fn end_watch(&mut self) {
         if let Some(OpenAnswer::Watch(watch)) = self.open.newest_mut() {
-            watch.is_ending = true;
+            watch.end();
         }
     }
 
-    fn begin(&mut self, listing: PagedAnswer) -> Next {
+    fn begin_listing(&mut self, listing: PagedAnswer) -> Next {
         let (request, if_not_leading) = listing.next_page(self.page_keys);
         self.open_answers_bytes += listing.held_bytes();
         self.open.push(OpenAnswer::Paged(Box::new(listing)));
@@ -152,24 +154,26 @@ impl Lines {
 }
 
 impl Protocol for Lines {
-    fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next {
+    fn next(&mut self, input: &mut BytesMut, is_input_ended: bool) -> Next {
         if let Some(traced) = self.traced.take() {
             return self.continue_trace(*traced);
         }
-        let found = memchr::memchr(b'\n', &input[self.scanned..]).map(|place| self.scanned + place);
+        let found = memchr::memchr(b'\n', &input[self.scanned_bytes..]).map(|offset| self.scanned_bytes + offset);
         let length = found.unwrap_or(input.len());
-        // A line may end in CR LF.
+        // The limit does not count the CR of a line that ends in CR LF.
         if length > LINE_BYTES_MAX + 1 {
             self.end_watch();
             return too_long(length);
         }
-        if is_whole && input.is_empty() && self.reader.is_in_transaction() {
+        // The input ends within a transaction, which gets an error.
+        if is_input_ended && input.is_empty() && self.reader.is_in_transaction() {
             return self.finish();
         }
-        if found.is_none() && (!is_whole || length == 0) {
-            self.scanned = length;
+        if found.is_none() && (!is_input_ended || length == 0) {
+            self.scanned_bytes = length;
             return Next::Incomplete;
         }
+        // The whole input has no LF. Its lines may end in CR alone, and would then run as one command.
         if found.is_none()
             && self.is_first
             && let Err(refused) = crate::check_returns(input)
@@ -177,7 +181,7 @@ impl Protocol for Lines {
             return Next::Last { answer: error(refused), reason: CloseReason::Finished };
         }
         let line = input.split_to(found.map_or(length, |length| length + 1));
-        self.scanned = 0;
+        self.scanned_bytes = 0;
         let is_first = std::mem::replace(&mut self.is_first, false);
         let line = &line[..length];
         let line = crate::without_mark(line.strip_suffix(b"\r").unwrap_or(line));
@@ -185,7 +189,8 @@ impl Protocol for Lines {
             self.end_watch();
             return too_long(line.len());
         }
-        // A web page can send an HTTP request to a port on loopback, and it chooses the lines after the first one.
+        // A web page can make a browser send an HTTP request to a port on loopback. The page chooses the body, whose
+        // lines would run as commands.
         if is_first && crate::looks_like_http(line) && holds(Guard::HttpRefused) {
             return Next::Last { answer: http_answer(), reason: CloseReason::Http };
         }
@@ -193,7 +198,7 @@ impl Protocol for Lines {
     }
 
     fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
-        // The first line may be HTTP.
+        // The first line may be the start of an HTTP request, which only `next` detects.
         if self.is_first || self.traced.is_some() || !self.reader.is_between_commands() {
             None
         } else {
@@ -202,13 +207,13 @@ impl Protocol for Lines {
     }
 
     fn open_simple(&mut self, _: u64) {
-        self.scanned = 0;
+        self.scanned_bytes = 0;
         self.end_watch();
         self.open.push(OpenAnswer::Whole(LineForm::Plain));
     }
 
     fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
-        self.scanned = 0;
+        self.scanned_bytes = 0;
         crate::write_found(read.record.map(Record::value), out);
     }
 
@@ -239,7 +244,7 @@ impl Protocol for Lines {
         rest
     }
 
-    /// One line, however many lines the client has sent.
+    /// The refusal is one line, however many lines the client has sent.
     fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
         let mut out = BytesMut::new();
         crate::write_reply(refusal, &mut out);
@@ -256,12 +261,12 @@ impl Protocol for Lines {
     }
 
     fn is_watching(&self) -> bool {
-        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending)
+        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending())
     }
 
     fn cut_watch(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
         match self.open.newest()? {
-            OpenAnswer::Watch(watch) if !watch.is_ending => watch.cut(unsent, kept_bytes_min),
+            OpenAnswer::Watch(watch) if !watch.is_ending() => watch.cut(unsent, kept_bytes_min),
             _ => None,
         }
     }
@@ -277,6 +282,10 @@ impl Protocol for Lines {
     fn release_drained(&mut self) {
         self.open.release_drained();
     }
+}
+
+fn is_write(command: &LineCommand) -> bool {
+    matches!(command.untraced(), LineCommand::Request { request, .. } if request.is_write())
 }
 
 /// Explains the refusal to a user of a browser or curl, and to a user whose first line looks like HTTP by chance.

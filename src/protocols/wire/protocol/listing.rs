@@ -13,17 +13,12 @@ pub struct PagedAnswer {
 /// The keys that a listing has not reached yet.
 #[derive(Debug)]
 pub enum ListingCursor {
-    /// A plain `LIST`. Each page is atomic; the whole listing is not. `left`: how many keys the client still wants.
-    Keys {
-        prefix: Bytes,
-        after: Option<Bytes>,
-        left: Option<usize>,
-    },
-    /// All pages have one revision. `counted`: the keys of the earlier pages.
-    Scan {
-        scan: PagedScan,
-        counted: u64,
-    },
+    /// A plain `LIST`. Each page is atomic, but the whole listing is not. `left` is the number of keys that the client
+    /// still wants.
+    Keys { prefix: Bytes, after: Option<Bytes>, left: Option<usize> },
+    /// `SCAN` or `COUNT`. All pages are read at one revision. `counted` is the number of keys in the earlier pages.
+    Scan { scan: PagedScan, counted: u64 },
+    /// `HISTORY`.
     Versions(PagedVersions),
 }
 
@@ -55,34 +50,37 @@ impl PagedAnswer {
         if let (ListingCursor::Versions(versions), Ok(outcome)) = (&mut self.rest, &reply.result) {
             return write_versions(versions, outcome, out);
         }
-        let goes_on = self.advance(reply);
+        let has_more = self.advance(reply);
         match &self.rest {
             _ if reply.result.is_err() => crate::write_reply(reply, out),
             ListingCursor::Scan { scan, counted } if scan.scan.content == ScanContent::Count => {
-                if !goes_on {
+                if !has_more {
                     out.extend_from_slice(format!("{counted}\n").as_bytes());
                 }
             }
             _ => {
                 crate::write_reply(reply, out);
-                if !goes_on {
+                if !has_more {
                     out.extend_from_slice(b"END\n");
                 }
             }
         }
-        goes_on
+        has_more
     }
 
     /// Moves past the page in `reply`. Returns whether keys are left.
     fn advance(&mut self, reply: &Reply) -> bool {
         match (&mut self.rest, &reply.result) {
             (ListingCursor::Keys { after, left, .. }, Ok(Outcome::Keys { keys, more, .. })) => {
-                (*after, *left) = (keys.last().cloned(), left.map(|left| left.saturating_sub(keys.len())));
+                *after = keys.last().cloned();
+                *left = left.map(|left| left.saturating_sub(keys.len()));
                 *more && after.is_some() && *left != Some(0)
             }
             (ListingCursor::Scan { scan, counted }, Ok(Outcome::Scanned { revision, page })) => {
                 *counted = counted.saturating_add(page.count);
-                scan.rest(*revision, page).map(|rest| *scan = rest).is_some()
+                let Some(rest) = scan.rest(*revision, page) else { return false };
+                *scan = rest;
+                true
             }
             _ => false,
         }

@@ -1,12 +1,12 @@
 //! The interface between a client's connection and its protocol: bytes become requests, and answers become bytes.
 //!
-//! The connection (`net::Conversation`) keeps the order of requests and all bounds, for all protocols alike. To add a
+//! The connection, in the crate `net`, keeps the order of requests and all bounds, for all protocols alike. To add a
 //! protocol, write one type that implements [`Protocol`], and let `Detection` recognize its first byte.
 //!
 //! ```text
 //!              input                                        a request, to the node
-//! socket ----------------> Protocol::next ----> Conversation ---------------------------->
-//!        <---------------- Protocol::answer <-- Conversation <----------------------------
+//! socket ----------------> Protocol::next ---->  connection  ---------------------------->
+//!        <---------------- Protocol::answer <--  connection  <----------------------------
 //!              output                                       its answer
 //! ```
 //!
@@ -44,11 +44,17 @@ use raftkv_api::{CloseReason, IfNotLeading, Reply, Request, SimpleRead, SimpleRe
 
 use super::{CompoundRequest, Hello, input};
 
-/// One protocol on one connection.
+/// One protocol on one connection. A *unit* is the piece of input that holds one request: a line, a frame or a command.
 ///
-/// The connection calls [`Protocol::answer`] once for each [`Next::Request`], in the same order, and again after each
-/// [`AnswerRemainder::Part`]. A request that the connection refuses gets an answer in the same way. So an implementation keeps the
-/// data for its open answers in a queue.
+/// The connection calls the methods in this order:
+///
+/// 1. It offers the input to [`Protocol::simple`] and [`Protocol::compound`]. If it takes their request, it calls
+///    [`Protocol::open_simple`], or answers a read at once with [`Protocol::answer_simple`].
+/// 2. Otherwise it calls [`Protocol::next`], unless [`Protocol::is_paused`].
+/// 3. It calls [`Protocol::answer`] once for each opened request and each [`Next::Request`], in their order, and again
+///    after each [`AnswerRemainder::Part`]. A request that the connection refuses gets its answer in the same way.
+///
+/// So an implementation keeps the data for its open answers in a queue, [`PendingAnswers`].
 ///
 /// The connection limits the number of open requests and the size of the output. The implementation has these duties:
 ///
@@ -58,13 +64,14 @@ use super::{CompoundRequest, Hello, input};
 /// - It must limit the size of each part of an answer.
 /// - It must include all memory of its open answers in [`Protocol::held_bytes`].
 pub trait Protocol: fmt::Debug + Send {
-    /// Takes the next request from the front of `input`, after [`Protocol::simple`] has declined it. `is_whole`: the client
-    /// has ended its output, and no more bytes follow. If this function then returns [`Next::Incomplete`], the rest of `input`
-    /// gets no answer.
-    fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next;
+    /// Takes the next request from the front of `input`, after [`Protocol::simple`] has declined it. With
+    /// `is_input_ended`, the client has closed its side, and no more bytes follow. If this function then returns
+    /// [`Next::Incomplete`], the rest of `input` gets no answer.
+    fn next(&mut self, input: &mut BytesMut, is_input_ended: bool) -> Next;
 
-    /// The request at the front of `input`, if it is complete and simple. It must mean the same as its other spellings. The
-    /// connection takes its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
+    /// The request at the front of `input`, if it is complete and simple. The request must mean the same as it would in
+    /// [`Protocol::next`]. The connection removes its bytes from the input, and then calls [`Protocol::open_simple`] or
+    /// [`Protocol::answer_simple`].
     fn simple<'a>(&self, _input: &'a [u8]) -> Option<SimpleRequest<'a>> {
         None
     }
@@ -84,8 +91,8 @@ pub trait Protocol: fmt::Debug + Send {
         unreachable!("this protocol finds no simple request")
     }
 
-    /// Answers the simple read with this `id` while no other answer is open. The connection may withdraw the output, and find the
-    /// same request again.
+    /// Answers the simple read with this `id`, while no other answer is open. If the leader lease has ended during the
+    /// read, the connection withdraws the output, and parses the same request again.
     fn answer_simple(&mut self, _id: u64, _read: &SimpleRead<'_>, _out: &mut BytesMut) {
         unreachable!("this protocol finds no simple request")
     }
@@ -94,18 +101,20 @@ pub trait Protocol: fmt::Debug + Send {
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder;
 
     /// The user of the connection has changed, or the cluster's rules have.
-    fn on_user_state(&mut self, _standing: &UserState) {}
+    fn on_user_state(&mut self, _user: &UserState) {}
 
     /// The node has begun to stop, so the stop may be the cause of later errors.
     fn on_node_stopping(&mut self) {}
 
-    /// Whether the clients repeat a request only after a closed connection. A stopping node then refuses nothing: it sends the
-    /// answers that it has, and closes. A removed node, or a node that stays without a leader, also closes these connections.
+    /// Whether the protocol's clients repeat a request only after a closed connection, and never after an error. A
+    /// stopping node then refuses nothing: it sends the answers that it has, and closes. A removed node, or a node that
+    /// stays without a leader, also closes these connections.
     fn closes_at_stop(&self) -> bool {
         false
     }
 
-    /// The only answer to a client for which no connection is left. With `None`, each open request gets `refusal`.
+    /// The single answer to a client whose connection the node refuses, for example at the limit on connections. With
+    /// `None`, each request of the client gets `refusal` as its answer.
     fn refuse(&self, _refusal: &Reply) -> Option<BytesMut> {
         None
     }
@@ -136,6 +145,7 @@ pub trait Protocol: fmt::Debug + Send {
         false
     }
 
+    /// Ends the wait of [`Protocol::awaits_detection`]: the input so far decides the protocol.
     fn decide(&mut self) {}
 
     /// Writes a message for a subscriber.
@@ -157,7 +167,8 @@ pub trait Protocol: fmt::Debug + Send {
         Pacing::Eager
     }
 
-    /// Replaces the `unsent` output of a watcher with a short end, which tells the watcher where to resume.
+    /// Shortens the `unsent` output of a watcher that reads too slowly. The result keeps at least the first
+    /// `kept_bytes_min` bytes, and ends with an error that tells the watcher where to resume.
     fn cut_watch(&self, _unsent: &[u8], _kept_bytes_min: usize) -> Option<BytesMut> {
         None
     }
@@ -169,7 +180,8 @@ pub trait Protocol: fmt::Debug + Send {
     fn release_drained(&mut self) {}
 }
 
-/// The connection's user, and the cluster's rules for logins. The node checks all requests, so only the protocol's own answers need this.
+/// The connection's user, and the cluster's rules for logins. The node checks the rights of all requests. So a protocol
+/// needs this state only for the commands that it answers itself.
 #[derive(Clone, Debug, Default)]
 pub struct UserState {
     pub identity: Arc<Identity>,
@@ -179,7 +191,7 @@ pub struct UserState {
     pub is_enforced: bool,
     /// Whether the client has a verified certificate with a name.
     pub has_certificate: bool,
-    /// Confines a client of Redis that has no home.
+    /// The key prefix of each client of Redis whose user has no home.
     pub redis_prefix: Bytes,
 }
 
@@ -205,10 +217,10 @@ pub enum Next {
 /// How a connection treats a long pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pacing {
-    /// The connection dispatches as many requests as probably fit.
+    /// The connection dispatches as many requests as its output buffer can probably hold the answers for.
     Eager,
-    /// For clients that retry nothing, and that write a whole pipeline before they read. The connection buffers more input, reserves
-    /// room for the largest answer to each read, and keeps few bytes of writes in flight.
+    /// For clients that retry nothing, and that write a whole pipeline before they read. The connection buffers more
+    /// input, reserves capacity for the largest answer to each read, and keeps few bytes of writes in flight.
     Strict,
 }
 
