@@ -58,7 +58,8 @@ pub struct NodeFigures {
     pub requests_total: u64,
 }
 
-/// The node's services for the user of one connection. A cursor tells the place of a key, so it serves only its own user.
+/// The node's services for the user of one connection. A cursor reveals the position of a key, so only its own user may
+/// use it.
 #[derive(Debug)]
 pub struct UserHost {
     pub node: Arc<dyn RespHost>,
@@ -71,7 +72,7 @@ impl UserHost {
         self.user.is_enforced && (caller.is_anonymous() || caller == Caller::FAILED)
     }
 
-    /// The base of `scope`, after the user's home.
+    /// The client's whole key prefix: the user's home, and then the key prefix of `scope`.
     pub fn whole_base(&self, scope: &Scope) -> Bytes {
         let mut base = scope.base.0.clone();
         self.user.identity.home.enter_key(&mut base);

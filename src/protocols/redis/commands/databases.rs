@@ -1,16 +1,18 @@
 //! Redis's databases, and the prefix that confines its clients.
 //!
 //! ```text
-//! database 0        | base | key |
-//! the mark                 | FF x 12 | 00 redis |
-//! database 1 to 15  | base | FF x 12 | redis/ | number | / | key |
+//! database 0        | key prefix | key |
+//! the mark                       | FF x 12 | 00 redis |
+//! database 1 to 15  | key prefix | FF x 12 | redis/ | number | / | key |
 //! ```
 //!
-//! The *base* is the user's home, the prefix of Redis's clients, or empty. The reserved bytes sort after all other keys, so database 0
-//! is one range. It ends before the *mark*.
+//! A client's *key prefix* is its user's home, the cluster's prefix for Redis's clients, or empty. The twelve reserved
+//! bytes sort after all other keys, so database 0 is one range. It ends before the *mark*, a key that says that the
+//! other databases exist.
 //!
-//! Without a base, a program of an older version may have its own keys there. So the first `SELECT` puts the mark as a key, unless it
-//! finds such keys. Until then, database 0 has all keys. The mark is an ordinary key, so backups and exports keep it.
+//! For a client without a key prefix, a program may already have stored its own keys after the reserved bytes, with an
+//! older version. So the first `SELECT` of another database puts the mark, unless it finds such keys. Until then,
+//! database 0 has all keys. The mark is an ordinary key, so backups and exports keep it.
 
 use bytes::Bytes;
 use raftkv_api::access::Home;
@@ -30,7 +32,8 @@ pub const OCCUPIED: &str =
 /// The keys that a client's commands name.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
-    /// On a connection, the base lacks the user's home. The net thread adds the home to each request.
+    /// The client's key prefix. On a connection, it lacks the user's home, because the net thread adds the home to each
+    /// request.
     pub base: Home,
     pub has_home: bool,
     pub database: u8,
@@ -47,12 +50,12 @@ fn prefix_of(database: u8) -> Home {
 }
 
 impl Scope {
-    /// Whether there is a base. The databases then need no mark.
+    /// Whether the client has a key prefix. Its databases then need no mark.
     pub fn is_confined(&self) -> bool {
         self.has_home || !self.base.is_none()
     }
 
-    /// Comes before each key of the database.
+    /// The whole prefix of the keys in the client's present database.
     pub fn prefix(&self) -> Home {
         let mut prefix = prefix_of(self.database);
         self.base.enter_key(&mut prefix.0);
@@ -69,14 +72,14 @@ impl Scope {
         plan
     }
 
-    /// The keys of a database below the base. `has_mark`: the other databases exist.
+    /// The keys of a database, without the client's key prefix. With `has_mark`, the other databases exist.
     pub fn range_of(database: u8, has_mark: bool) -> KeyRange {
         let all = KeyRange::prefix(prefix_of(database).0);
         if database == 0 && has_mark { all.before(&MARK, Order::Ascending) } else { all }
     }
 }
 
-/// The database of a key below the base, and its name there. `None`: it is the mark.
+/// The database of a key that lacks the client's key prefix, and the key's name there. `None`: the key is the mark.
 pub fn database_of(key: &[u8]) -> Option<(u8, &[u8])> {
     if !key.starts_with(&RESERVED) {
         return Some((0, key));
@@ -95,7 +98,8 @@ pub fn require_level(level: u32) -> Result<(), RespValue> {
     if level >= REDIS_LEVEL { Ok(()) } else { Err((&Error::new(ErrorCode::UpgradeNeeded, message)).into()) }
 }
 
-/// The plan of a command that works on a `range` of the database.
+/// The plan of a command that works on a `range` of the database. In database 0, the range must end before the mark if
+/// the other databases exist. For a client without a key prefix, only the store knows that, so the plan has a branch.
 pub fn over_range(
     call: RespCall,
     range: KeyRange,
@@ -117,7 +121,7 @@ pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruc
     Instruction::If { conditions: vec![RoutineCondition::Exists(MARK)], then, otherwise }
 }
 
-/// Puts the mark, unless it exists or its place is taken.
+/// Puts the mark, unless it exists. If other keys begin with the reserved bytes, it runs `if_taken` instead.
 pub fn claim(if_taken: Instruction) -> Instruction {
     let put = Instruction::If {
         conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
@@ -161,7 +165,7 @@ pub fn dbsize(call: RespCall) -> PlanResult {
     over_range(call, KeyRange::default(), AnswerShape::Plain, Instruction::Count)
 }
 
-/// The mark stays, because other connections go on in their databases.
+/// `FLUSHDB` and `FLUSHALL`. The mark stays, because other connections go on in their databases.
 pub fn flush(call: RespCall) -> PlanResult {
     if call.arguments.len() > 1 || call.arguments.iter().any(|mode| !matches!(keyword(mode).as_str(), "sync" | "async"))
     {
@@ -188,7 +192,8 @@ pub fn flush(call: RespCall) -> PlanResult {
     } else {
         Instruction::Clear(Scope::range_of(call.scope.database, true))
     };
-    // A node that lags must not flush by an old prefix.
+    // This node may lag, and know only an old key prefix. It would then delete the wrong keys, so the store checks the
+    // prefix.
     let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.base.0.clone()));
     let outdated = RespValue::error("the prefix of Redis's clients has just changed; nothing was deleted; try again");
     let instruction = Instruction::when(Vec::from_iter(is_current), vec![clear]);

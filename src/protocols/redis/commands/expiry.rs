@@ -38,7 +38,8 @@ impl TimeForm {
         matches!(self, TimeForm::DateSeconds | TimeForm::DateMillis)
     }
 
-    /// A stored date has moved by the time that its write took. So a date this near to it counts as equal.
+    /// The store keeps a TTL, so a stored date has moved by the time that its write took. `GT` and `LT` therefore take
+    /// two dates this close together as equal.
     fn tolerance_ms(self) -> i64 {
         match self {
             TimeForm::Seconds | TimeForm::Millis => 0,
@@ -49,7 +50,8 @@ impl TimeForm {
 
     /// Returns the ms from now until the time in `word`.
     fn parse(self, word: &[u8], call: RespCall) -> Result<i64, RespValue> {
-        let (ms, now_ms) = (integer(word)?.checked_mul(self.unit_ms()), call.host.unix_ms());
+        let ms = integer(word)?.checked_mul(self.unit_ms());
+        let now_ms = call.host.unix_ms();
         let date_ms = if self.is_date() { ms } else { ms.and_then(|ms| ms.checked_add(now_ms)) };
         date_ms.map(|date_ms| date_ms.saturating_sub(now_ms)).ok_or_else(|| invalid_time(call))
     }
@@ -58,9 +60,10 @@ impl TimeForm {
         if integer(word)? > 0 { self.parse(word, call) } else { Err(invalid_time(call)) }
     }
 
-    /// Rounds to the nearest unit.
+    /// Converts a TTL into this form, rounded to the nearest unit.
     pub fn show(self, left_ms: i64, host: &dyn PlanHost) -> i64 {
-        left_ms.saturating_add(if self.is_date() { host.unix_ms() } else { 0 } + self.unit_ms() / 2) / self.unit_ms()
+        let start_ms = if self.is_date() { host.unix_ms() } else { 0 };
+        left_ms.saturating_add(start_ms + self.unit_ms() / 2) / self.unit_ms()
     }
 }
 
@@ -68,33 +71,61 @@ fn invalid_time(call: RespCall) -> RespValue {
     RespValue::error(format_args!("invalid expire time in '{}' command", call.name))
 }
 
-pub fn end_after(key: Bytes, ms: i64) -> Instruction {
+/// Gives the key a TTL of `ms`, or deletes it if that time has passed.
+pub fn expire_after(key: Bytes, ms: i64) -> Instruction {
     if ms > 0 { Instruction::Retime { key, end: Expiry::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
 }
 
-pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
-    let mut given = [false; 4];
-    for word in &call.arguments[2..] {
-        let option = keyword(word);
-        let at = ["nx", "xx", "gt", "lt"].iter().position(|known| *known == option);
-        given[at.ok_or_else(|| RespValue::error(format_args!("Unsupported option {}", shown(word))))?] = true;
+/// The options of `EXPIRE`. Each is a condition on the key's present TTL.
+#[derive(Default)]
+struct ExpireOptions {
+    /// The key has no TTL.
+    nx: bool,
+    /// The key has a TTL.
+    xx: bool,
+    /// The new TTL is greater than the present one.
+    gt: bool,
+    /// The new TTL is less than the present one.
+    lt: bool,
+}
+
+impl ExpireOptions {
+    fn parse(words: &[Bytes]) -> Result<ExpireOptions, RespValue> {
+        let mut options = ExpireOptions::default();
+        for word in words {
+            match keyword(word).as_str() {
+                "nx" => options.nx = true,
+                "xx" => options.xx = true,
+                "gt" => options.gt = true,
+                "lt" => options.lt = true,
+                _ => return Err(RespValue::error(format_args!("Unsupported option {}", shown(word)))),
+            }
+        }
+        let incompatible =
+            |names| RespValue::error(format_args!("{names} options at the same time are not compatible"));
+        if options.nx && (options.xx || options.gt || options.lt) {
+            return Err(incompatible("NX and XX, GT or LT"));
+        }
+        if options.gt && options.lt {
+            return Err(incompatible("GT and LT"));
+        }
+        Ok(options)
     }
-    let incompatible =
-        |options| Err(RespValue::error(format_args!("{options} options at the same time are not compatible")));
-    let ms = match given {
-        [true, others @ ..] if others.contains(&true) => return incompatible("NX and XX, GT or LT"),
-        [.., true, true] => return incompatible("GT and LT"),
-        _ => form.parse(&call.word(1), call)?,
-    };
+}
+
+pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
+    let options = ExpireOptions::parse(&call.arguments[2..])?;
+    let ms = form.parse(&call.word(1), call)?;
+    // Each row compares the present TTL with a time. `None` stands for a key that never expires.
     let comparisons = [
-        (Comparison::Equal, None),
-        (Comparison::NotEqual, None),
-        (Comparison::Less, Some(ms.saturating_sub(form.tolerance_ms()))),
-        (Comparison::Greater, Some(ms.saturating_add(form.tolerance_ms()))),
+        (options.nx, Comparison::Equal, None),
+        (options.xx, Comparison::NotEqual, None),
+        (options.gt, Comparison::Less, Some(ms.saturating_sub(form.tolerance_ms()))),
+        (options.lt, Comparison::Greater, Some(ms.saturating_add(form.tolerance_ms()))),
     ];
-    let conditions = comparisons.into_iter().zip(given).filter(|(_, is_given)| *is_given);
-    let conditions = conditions.map(|((how, ms), _)| RoutineCondition::Life { key: call.key(), how, ms }).collect();
-    AnswerShape::Count.of(Instruction::when(conditions, vec![end_after(call.key(), ms)]))
+    let conditions = comparisons.into_iter().filter(|(is_given, ..)| *is_given);
+    let conditions = conditions.map(|(_, how, ms)| RoutineCondition::Life { key: call.key(), how, ms }).collect();
+    AnswerShape::Count.of(Instruction::when(conditions, vec![expire_after(call.key(), ms)]))
 }
 
 pub fn persist(call: RespCall) -> PlanResult {

@@ -35,6 +35,7 @@ pub fn del(call: RespCall) -> PlanResult {
     }
 }
 
+/// Moves the first key to the second. The list is empty if both are the same key.
 fn moving(call: RespCall) -> Vec<Instruction> {
     let (from, to) = (call.key(), call.word(1));
     if from == to { Vec::new() } else { vec![Instruction::Move { from, to }] }
@@ -51,7 +52,9 @@ pub fn renamenx(call: RespCall) -> PlanResult {
 }
 
 pub fn copy(call: RespCall) -> PlanResult {
-    let (mut options, mut target, mut replaces) = (call.arguments[2..].iter(), call.scope.database, false);
+    let mut target = call.scope.database;
+    let mut replaces = false;
+    let mut options = call.arguments[2..].iter();
     while let Some(option) = options.next() {
         match keyword(option).as_str() {
             "replace" => replaces = true,
@@ -78,7 +81,9 @@ pub fn keys(call: RespCall) -> PlanResult {
 
 pub fn scan(call: RespCall) -> PlanResult {
     let cursor = Cursor(shown(&call.key()).parse().map_err(|_| RespValue::error("invalid cursor"))?);
-    let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], SCAN_KEYS, true);
+    let mut pattern = &b"*"[..];
+    let mut count = SCAN_KEYS;
+    let mut wants_strings = true;
     for option in call.arguments[1..].chunks(2) {
         match (keyword(&option[0]).as_str(), option.get(1)) {
             ("match", Some(word)) => pattern = word,
@@ -89,7 +94,9 @@ pub fn scan(call: RespCall) -> PlanResult {
             _ => return Err(RespValue::syntax_error()),
         }
     }
-    let (glob, known) = (Glob::new(pattern)?, call.host.key_of_cursor(cursor));
+    let glob = Glob::new(pattern)?;
+    // The node remembers the key of each recent cursor that it has given out.
+    let known = call.host.key_of_cursor(cursor);
     let range = glob.range();
     let shape = AnswerShape::Scanned { cursor, glob: wants_strings.then_some(glob) };
     if call.host.level() >= REDIS_LEVEL {
@@ -98,6 +105,7 @@ pub fn scan(call: RespCall) -> PlanResult {
             |range| Instruction::ScanOn { scan: Box::new(Scan::keys(range).limit(count)), from: from.clone() };
         return over_range(call, range, shape, scan_on);
     }
+    // Older members can't find the key of a cursor in the store, so only the remembered cursors work.
     if known.is_none() && cursor != Cursor::ZERO {
         return Err(RespValue::error(
             "invalid cursor: this node has not given it, or has forgotten it; begin again with 0",

@@ -11,6 +11,7 @@ use crate::glob::Glob;
 use crate::host::PlanHost;
 use crate::resp::value::RespValue;
 
+/// The work of a command: an instruction for the store, and the way from its result to the answer.
 pub struct CommandPlan {
     pub instruction: Instruction,
     pub shape: AnswerShape,
@@ -38,7 +39,8 @@ impl CommandPlan {
     }
 }
 
-/// How a [`InstructionResult`] becomes an answer.
+/// How an [`InstructionResult`] becomes an answer. The result of a *branch* says whether its conditions held, and lists
+/// the results of its instructions.
 #[derive(Debug)]
 pub enum AnswerShape {
     Fixed(RespValue),
@@ -54,11 +56,13 @@ pub enum AnswerShape {
     Length,
     /// A part of the value, with the indexes of `GETRANGE`.
     Slice(i64, i64),
+    /// The TTL of a key, in this form.
     Time(TimeForm),
     /// Like `Count`, but an absent key is an error.
     Renamed,
+    /// The keys of a page that match the pattern.
     Keys(Glob),
-    /// With `None`, no key matches.
+    /// The next cursor of `SCAN`, and the matching keys of its page. Without a `glob`, no key matches.
     Scanned {
         cursor: Cursor,
         glob: Option<Glob>,
@@ -153,14 +157,9 @@ impl AnswerShape {
             }
             (AnswerShape::First, InstructionResult::Branch { results, .. }) => results.first().map_or(Nil, plain),
             (AnswerShape::Renamed, InstructionResult::Branch { held: false, .. }) => RespValue::error("no such key"),
-            (AnswerShape::Count | AnswerShape::Renamed, InstructionResult::Branch { results, .. }) => Integer(
-                results
-                    .iter()
-                    .filter(|inner| {
-                        matches!(inner, InstructionResult::Number(1) | InstructionResult::Branch { held: true, .. })
-                    })
-                    .count() as i64,
-            ),
+            (AnswerShape::Count | AnswerShape::Renamed, InstructionResult::Branch { results, .. }) => {
+                Integer(results.iter().filter(|result| is_success(result)).count() as i64)
+            }
             (AnswerShape::Length, InstructionResult::Nothing) => Integer(0),
             (AnswerShape::Slice(..), InstructionResult::Nothing) => RespValue::bulk(""),
             (AnswerShape::Slice(start, end), InstructionResult::Value(value)) => {
@@ -170,10 +169,7 @@ impl AnswerShape {
             (AnswerShape::Time(form), InstructionResult::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
             (AnswerShape::Keys(glob), InstructionResult::Page { page, .. }) => matching(page, Some(glob)),
             (AnswerShape::Scanned { cursor, glob }, _) => scanned(returned, *cursor, glob.as_ref(), host),
-            (AnswerShape::RandomKey, InstructionResult::Page { page, .. }) => page
-                .pairs
-                .get(host.random_below(page.pairs.len().max(1)))
-                .map_or(Nil, |(key, _)| RespValue::bulk(key.clone())),
+            (AnswerShape::RandomKey, InstructionResult::Page { page, .. }) => random_key(page, host),
             (AnswerShape::Exec(_), InstructionResult::Branch { held: false, .. }) => RespValue::NilArray,
             (AnswerShape::Exec(shapes), InstructionResult::Branch { results, .. }) => {
                 Array(shapes.iter().zip(results).map(|(shape, inner)| shape.answer(inner, host)).collect())
@@ -181,6 +177,15 @@ impl AnswerShape {
             _ => plain(returned),
         }
     }
+}
+
+fn is_success(result: &InstructionResult) -> bool {
+    matches!(result, InstructionResult::Number(1) | InstructionResult::Branch { held: true, .. })
+}
+
+fn random_key(page: &ScanPage, host: &dyn PlanHost) -> RespValue {
+    let position = host.random_below(page.pairs.len().max(1));
+    page.pairs.get(position).map_or(RespValue::Nil, |(key, _)| RespValue::bulk(key.clone()))
 }
 
 fn plain(returned: &InstructionResult) -> RespValue {
@@ -207,7 +212,8 @@ fn plain(returned: &InstructionResult) -> RespValue {
     }
 }
 
-/// A cluster with older members gives only the page. Its cursor then holds only at this node.
+/// The answer to `SCAN`. The store returns a page and the next cursor. In a cluster with older members, it returns only
+/// the page. The cursor is then made here, and is valid only at this node.
 fn scanned(returned: &InstructionResult, previous: Cursor, glob: Option<&Glob>, host: &dyn PlanHost) -> RespValue {
     use InstructionResult::{Branch, Number, Page};
     let parts = if let Branch { results, .. } = returned { &results[..] } else { std::slice::from_ref(returned) };

@@ -11,7 +11,8 @@ use crate::resp::words::{RespCall, integer, keyword};
 /// The version of Redis whose answers the node gives.
 pub const REDIS_VERSION: &str = "7.0.15";
 
-/// A node always has the notices of keys for those who subscribe to them. So a client's change of this setting needs no effect.
+/// A node always sends keyspace notifications to their subscribers. So a client's change of this setting needs no
+/// effect.
 const EVENTS_SETTING: &str = "notify-keyspace-events";
 
 /// The settings of a Redis that behaves like a node.

@@ -28,16 +28,20 @@ pub fn getrange(call: RespCall) -> PlanResult {
 /// The options of `SET` and `GETEX`. An option may repeat, but excludes the others of its group.
 #[derive(Default)]
 struct StringOptions<'a> {
+    /// `NX` or `XX`.
     condition: Option<String>,
+    /// The option about the TTL: one with a time, `KEEPTTL` or `PERSIST`.
     lifetime: Option<String>,
     time: Option<(TimeForm, &'a Bytes)>,
+    /// `GET`: the command answers with the old value.
     gets: bool,
 }
 
 impl<'a> StringOptions<'a> {
     /// `flags` are the command's options without a value.
     fn parse(words: &'a [Bytes], flags: &[&str]) -> Result<StringOptions<'a>, RespValue> {
-        let (mut options, mut words) = (StringOptions::default(), words.iter());
+        let mut options = StringOptions::default();
+        let mut words = words.iter();
         while let Some(option) = words.next().map(|word| keyword(word)) {
             match TimeForm::of_option(&option) {
                 Some(form) => options.time = Some((form, words.next().ok_or_else(RespValue::syntax_error)?)),
@@ -54,7 +58,7 @@ impl<'a> StringOptions<'a> {
         Ok(options)
     }
 
-    fn life_ms(&self, call: RespCall) -> Result<Option<i64>, RespValue> {
+    fn ttl_ms(&self, call: RespCall) -> Result<Option<i64>, RespValue> {
         self.time.map(|(form, word)| form.parse_positive(word, call)).transpose()
     }
 }
@@ -63,13 +67,15 @@ fn put(pair: &[Bytes], end: Expiry) -> Instruction {
     Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), end }
 }
 
+/// The plan of a command that answers with the value before its `change`.
 fn after_get(call: RespCall, change: Instruction) -> PlanResult {
     AnswerShape::First.of(Instruction::all(vec![Instruction::Get(call.key()), change]))
 }
 
 pub fn set(call: RespCall) -> PlanResult {
     let options = StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl"])?;
-    let write = match options.life_ms(call)? {
+    let write = match options.ttl_ms(call)? {
+        // The date of expiry has passed.
         Some(..=0) => Instruction::Delete(call.key()),
         Some(ms) => put(call.arguments, Expiry::AfterMs(ms.unsigned_abs())),
         None => put(call.arguments, if options.lifetime.is_some() { Expiry::Kept } else { Expiry::Never }),
@@ -99,8 +105,8 @@ pub fn getdel(call: RespCall) -> PlanResult {
 
 pub fn getex(call: RespCall) -> PlanResult {
     let options = StringOptions::parse(&call.arguments[1..], &["persist"])?;
-    match options.life_ms(call) {
-        Ok(Some(ms)) => after_get(call, expiry::end_after(call.key(), ms)),
+    match options.ttl_ms(call) {
+        Ok(Some(ms)) => after_get(call, expiry::expire_after(call.key(), ms)),
         Ok(None) if options.lifetime.is_some() => after_get(call, expiry::persist(call)?.instruction),
         Ok(None) => get(call),
         // Redis looks at the time only if the key exists.
@@ -109,10 +115,10 @@ pub fn getex(call: RespCall) -> PlanResult {
 }
 
 fn puts(call: RespCall) -> Result<Vec<Instruction>, RespValue> {
-    match call.arguments.len() % 2 {
-        0 => Ok(call.arguments.chunks(2).map(|pair| put(pair, Expiry::Never)).collect()),
-        _ => Err(RespValue::wrong_arity(call.name)),
+    if !call.arguments.len().is_multiple_of(2) {
+        return Err(RespValue::wrong_arity(call.name));
     }
+    Ok(call.arguments.chunks(2).map(|pair| put(pair, Expiry::Never)).collect())
 }
 
 pub fn mset(call: RespCall) -> PlanResult {
@@ -138,7 +144,7 @@ pub fn setrange(call: RespCall) -> PlanResult {
     }
 }
 
-/// Adds the second argument, or 1, times `sign`.
+/// `INCR`, `DECR` and their relatives. The amount is the second argument, or 1. `sign` is -1 for a decrement.
 pub fn count(call: RespCall, sign: i64) -> PlanResult {
     let amount = call.arguments.get(1).map_or(Ok(1), |word| integer(word))?.checked_mul(sign);
     AnswerShape::Plain.of(Instruction::Add {

@@ -38,7 +38,7 @@ pub struct ReportInput<'a> {
     pub leader: Option<&'a Leader>,
 }
 
-/// A transaction can queue only the first four kinds, and a script can call only the first three.
+/// How a command runs. A transaction can queue only the first four kinds, and a script can call only the first three.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler {
     Read(Planner),
@@ -50,8 +50,10 @@ pub enum Handler {
     Subscription(fn(&mut Resp, TopicKind, &[Bytes]) -> HandlerResult, TopicKind),
     /// Works without a user.
     Login(fn(&mut Resp, &[Bytes]) -> HandlerResult),
+    /// Reads or changes a setting of the connection, and needs no request.
     Setting(fn(&mut Resp, &[Bytes]) -> Result<RespValue, RespValue>),
-    /// Answers after a request to consensus. So a pipeline gets only one such answer in each turn of the net thread.
+    /// Reports about the node, after a request to consensus. The request pauses the connection, so a pipeline of such
+    /// commands can't keep the net thread busy.
     Reporting(fn(&[Bytes]) -> Request, ReportWriter),
 }
 
@@ -62,15 +64,17 @@ impl RespCommand {
         let planned = match self.handler {
             Read(planner) | Write(planner) => planner(call).map(|plan| (plan, scope.database)),
             Select => databases::plan_select(call),
-            // `EXEC` has forgotten the keys before.
+            // A queued `UNWATCH` has nothing to do, because `EXEC` has already taken the watched keys.
             Control(_) if self.name == "unwatch" => Ok((CommandPlan::fixed(RespValue::OK), scope.database)),
             Scripting | Control(_) | Subscription(..) | Login(_) | Setting(_) | Reporting(..) => return None,
         };
-        Some(planned.map_or_else(CommandPlan::fixed, |(plan, database)| {
-            let placed = scope.place(plan);
-            scope.database = database;
-            placed
-        }))
+        let (plan, next_database) = match planned {
+            Ok(planned) => planned,
+            Err(error) => return Some(CommandPlan::fixed(error)),
+        };
+        let plan = scope.place(plan);
+        scope.database = next_database;
+        Some(plan)
     }
 }
 
@@ -296,7 +300,8 @@ pub fn named(name: &[u8]) -> Option<(&'static str, &'static RespCommand)> {
 pub fn find(words: &[Bytes]) -> Result<&'static RespCommand, RespValue> {
     let (_, command) = named(&words[0]).ok_or_else(|| unknown(words))?;
     let count = words.len() as i64;
-    if count == command.arity || (1..=count).contains(&-command.arity) {
+    let is_minimum = command.arity < 0;
+    if count == command.arity || (is_minimum && count >= -command.arity) {
         Ok(command)
     } else {
         Err(RespValue::wrong_arity(command.name))
@@ -318,8 +323,8 @@ fn unknown(words: &[Bytes]) -> RespValue {
     }
     let mut arguments = String::new();
     for word in &words[1..] {
-        let room @ 1.. = 128_usize.saturating_sub(arguments.len()) else { break };
-        arguments += &format!("'{:.room$}' ", shown(word));
+        let width @ 1.. = 128_usize.saturating_sub(arguments.len()) else { break };
+        arguments += &format!("'{:.width$}' ", shown(word));
     }
     RespValue::error(format_args!("unknown command '{}', with args beginning with: {arguments}", shown(&words[0])))
 }

@@ -24,14 +24,16 @@ pub const DELETION_WORDS_MAX: usize = 256 * 1024;
 const FEW_KEYS: usize = TRANSACTION_REPLACED_BYTES_MAX / VALUE_BYTES_MAX;
 const PART_KEYS_MAX: usize = 8192;
 const PART_BYTES_MAX: usize = 1024 * 1024;
-/// How often a command begins again because the cluster has dropped its parts. Reached: `busy`.
+/// The most times that a command begins again because the cluster has dropped its parts. After that, the client gets
+/// `busy`.
 const RESTARTS_MAX: u32 = 3;
 
 pub fn is_deletion(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"del") || name.eq_ignore_ascii_case(b"unlink")
 }
 
-/// Whether the command needs [`run`]. A cluster with older members deletes as many keys as their version does.
+/// Whether the command must send its keys in parts, with [`run`]. A cluster with older members can't take parts. It
+/// gets the keys in one routine, as long as they fit into one.
 #[inline]
 pub fn needs_list(name: &str, keys: usize, node: &dyn RespHost) -> bool {
     if keys <= FEW_KEYS || !is_deletion(name.as_bytes()) {
@@ -75,7 +77,7 @@ pub struct Deletion {
     keys: Vec<Bytes>,
     held_bytes: usize,
     prefix: Home,
-    /// With the user's home, which the connection adds later.
+    /// The length of `prefix` and of the user's home, which the connection adds later.
     prefix_bytes: usize,
     attempt: DeletionAttempt,
     restarts: u32,
@@ -83,6 +85,7 @@ pub struct Deletion {
 
 #[derive(Debug)]
 struct DeletionAttempt {
+    /// A random number that joins the parts of this attempt in the store.
     list: u64,
     sent_parts: u64,
     sent_keys: usize,
@@ -133,7 +136,8 @@ impl Deletion {
                 _ => self.restart(resp)?,
             },
             Ok(_) => return Err(RespValue::unexpected()),
-            // Only the last part deletes keys.
+            // Only the last part deletes keys, so it is safe to begin again after an earlier part with an unknown
+            // outcome.
             Err(error) if error.code == ErrorCode::OutcomeUnknown && !self.is_sent() => self.restart(resp)?,
             Err(error) => return Err(error.into()),
         }

@@ -1,11 +1,13 @@
 //! The commands that begin or end a login, and the user of the connection.
 //!
-//! While the cluster has never had a user, the node answers like a Redis without a password. Only consensus can know that, so it sees
-//! each login. Clients recognize the sentences here.
+//! While the cluster has never had a user, the node answers like a Redis without a password. Only consensus knows
+//! whether that is the case, so each login goes to consensus. Clients recognize the error messages here, so keep their
+//! words.
 
 use bytes::Bytes;
 use raftkv_api::{Credentials, Outcome, Request};
 
+use super::multi::Multi;
 use super::settings::check_name;
 use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::server::REDIS_VERSION;
@@ -25,7 +27,11 @@ pub struct PendingLogin {
 #[derive(Debug)]
 enum AfterLogin {
     Answer(RespValue),
-    Hello { version: RespVersion, name: Option<Option<Bytes>> },
+    /// `name` is `None` without the option `SETNAME`, and `Some(None)` if that option removes the name.
+    Hello {
+        version: RespVersion,
+        name: Option<Option<Bytes>>,
+    },
 }
 
 impl PendingLogin {
@@ -72,13 +78,14 @@ fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: AfterLo
         )),
         Some(user) => (user != DEFAULT_USER).then(RespValue::wrong_password),
     };
-    // An empty name would end the login.
+    // Consensus takes an empty name for a logout, so it stands for the default user here.
     let user = user.filter(|user| !user.is_empty()).map_or(DEFAULT_USER.into(), |user| String::from_utf8_lossy(user));
     let request = Request::Login(Box::new(Credentials::password(user, password)));
     resp.ask(request, PendingCommand::Login(Box::new(PendingLogin { if_ignored, then })))
 }
 
-/// Refuses a client that needs a login. The node may only lack the user of a certificate, so consensus decides for such a client.
+/// Refuses a client that needs a login. A client with a certificate may have a user that this node has not applied yet.
+/// So such a client's refusal first waits for a request to consensus.
 pub fn refuse_unauthenticated(resp: &mut Resp, refusal: RespValue) -> HandlerResult {
     if !resp.host.user.has_certificate {
         return Err(refusal);
@@ -105,7 +112,9 @@ pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> HandlerResult {
         Some(Ok(_)) => return Err(RespValue::Error("NOPROTO unsupported protocol version".into())),
         Some(Err(_)) => return Err(RespValue::error("Protocol version is not an integer or out of range")),
     };
-    let (mut options, mut login, mut name) = (arguments.get(1..).unwrap_or_default(), None, None);
+    let mut options = arguments.get(1..).unwrap_or_default();
+    let mut login = None;
+    let mut name = None;
     while let [option, values @ ..] = options {
         options = match (keyword(option).as_str(), values) {
             ("auth", [user, password, rest @ ..]) => {
@@ -131,13 +140,16 @@ pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> HandlerResult {
 }
 
 pub fn reset(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
-    (resp.name, resp.version, resp.multi) = Default::default();
+    resp.name = None;
+    resp.version = RespVersion::default();
+    resp.multi = Multi::default();
     resp.unsubscribe_all();
     resp.use_database(0);
     let then = AfterLogin::Answer(RespValue::Simple("RESET"));
     if resp.host.user.identity.caller.is_anonymous() {
         return finish_now(resp, then);
     }
+    // A login with an empty token logs out.
     let request = Request::Login(Box::new(Credentials::token("")));
     resp.ask(request, PendingCommand::Login(Box::new(PendingLogin { if_ignored: None, then })))
 }

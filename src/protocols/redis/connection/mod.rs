@@ -1,6 +1,7 @@
 //! The state of one client connection, and the commands that depend on this state. A net thread calls it through [`Protocol`].
 //!
-//! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
+//! Some commands *pause* the connection: it takes no further command until they have their answer. Either a later
+//! command needs the result, or the answer is costly.
 //!
 //! Redis's clients pass each error on to their program, but connect again after a closed connection. So a command that fails
 //! because a node stops gets no answer, and ends the connection.
@@ -55,22 +56,26 @@ use crate::resp::{inline, simple};
 #[derive(Debug)]
 pub struct Resp {
     host: UserHost,
+    /// The id that `CLIENT ID` shows.
     id: i64,
+    /// The number of this connection in the node's subscriptions.
     connection: u64,
     scope: Scope,
     subscribed: Subscribed,
-    /// The connection has no prefix and no subscription, so it can take simple requests.
+    /// The connection uses database 0, and has no key prefix and no subscription. Only then can it take simple
+    /// requests.
     is_plain: bool,
-    /// The connection has lost its base in a database above 0. The mark may be absent, so the client must connect again.
+    /// The client has lost its key prefix while it used a database above 0. Without a prefix, that database needs the
+    /// mark, which only a `SELECT` puts. So the connection closes, and the client connects and selects again.
     must_reconnect: bool,
     name: Option<Bytes>,
     version: RespVersion,
     reader: WordReader,
     multi: Multi,
-    /// Each answer keeps the version that its command saw.
+    /// The commands that wait for an answer. Each keeps its version of RESP, because a later `HELLO` may change that.
     open: PendingAnswers<(PendingCommand, RespVersion)>,
-    /// Memory of the shapes in `open`.
-    shapes_bytes: usize,
+    /// The memory of the commands in `open`.
+    pending_bytes: usize,
     /// The next request of a command that needs several.
     follow_up: Option<(Request, PendingCommand)>,
     is_node_stopping: bool,
@@ -79,8 +84,9 @@ pub struct Resp {
 /// A command that waits for the answer to its request.
 #[derive(Debug)]
 enum PendingCommand {
+    /// An ordinary command. The shape turns its result into the answer.
     Shaped(AnswerShape),
-    // The following kinds pause the connection.
+    // The kinds from here to `Subscription` pause the connection.
     Watch(Vec<Bytes>),
     Paged(Box<PagedCommand>),
     Deletion(Box<Deletion>),
@@ -90,7 +96,7 @@ enum PendingCommand {
     ExecWithSelect(Box<AnswerShape>, u8),
     Script(Box<PendingCall>),
     Subscription(TopicKind, Vec<Bytes>),
-    // The connection itself takes no request while a login is open.
+    // A login needs no pause here, because the net thread takes no request while a login is open.
     Login(Box<PendingLogin>),
 }
 
@@ -113,16 +119,17 @@ impl Resp {
             reader: WordReader::default(),
             multi: Multi::default(),
             open: PendingAnswers::default(),
-            shapes_bytes: 0,
+            pending_bytes: 0,
             follow_up: None,
             is_node_stopping: false,
         }
     }
 
-    fn update_plainness(&mut self) {
+    fn update_is_plain(&mut self) {
         self.is_plain = self.scope.database == 0 && self.scope.base.is_none() && self.subscribed.is_empty();
     }
 
+    /// Looks the command up in the table, and calls its handler. The order of the arms matters.
     fn on_command(&mut self, words: &[Bytes]) -> HandlerResult {
         let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
         let arguments = &words[1..];
@@ -133,6 +140,7 @@ impl Resp {
             return Ok(self.answer_now(&answer));
         }
         match command.handler {
+            // This node may answer these commands itself, so consensus would not refuse a client without a login.
             Handler::Control(_)
             | Handler::Setting(_)
             | Handler::Select
@@ -165,6 +173,8 @@ impl Resp {
         }
     }
 
+    /// Sends the request for a plan. A plain get, put or delete needs no routine, and becomes the cheaper request of
+    /// its own.
     fn run(&mut self, CommandPlan { instruction, shape, .. }: CommandPlan) -> HandlerResult {
         if let AnswerShape::Keys(glob) = shape.innermost() {
             let (request, paged) = PagedCommand::listing(glob.clone(), &self.scope);
@@ -187,7 +197,7 @@ impl Resp {
             (instruction, AnswerShape::Flushed) => {
                 self.ask(instruction.into(), PendingCommand::Paged(PagedCommand::flushing()))
             }
-            // A page has a limit on its bytes too.
+            // Unlike a scan, a page also ends at a limit on its bytes.
             (Instruction::Scan { scan, at }, shape) => {
                 self.ask(Instruction::Page { scan, at }.into(), PendingCommand::Shaped(shape))
             }
@@ -199,21 +209,24 @@ impl Resp {
         Next::Answer(answer.encoded(self.version).freeze())
     }
 
+    /// Sends `request` to the node. `awaited` turns the reply into the command's answer.
     fn ask(&mut self, request: Request, awaited: PendingCommand) -> HandlerResult {
         request.check().map_err(|error| RespValue::from(&error))?;
-        self.shapes_bytes += awaited.held_bytes();
+        self.pending_bytes += awaited.held_bytes();
         self.open.push((awaited, self.version));
         Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: AnswerLength::Whole })
     }
 
-    /// A write with an unknown outcome keeps its error, because a repetition could apply it twice.
+    /// Whether the error comes from a stopping node, so that the connection closes in place of an answer.
+    /// `outcome_unknown` never counts: the client would repeat its write after a closed connection, and the write could
+    /// apply twice.
     fn is_caused_by_stop(&self, code: ErrorCode) -> bool {
         code == ErrorCode::ShuttingDown
             || (self.is_node_stopping
                 && matches!(code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::Timeout))
     }
 
-    /// `None`: the command is incomplete.
+    /// Takes the words of the next command, which is an array or an inline command. `None`: the command is incomplete.
     #[inline]
     fn take_words(&mut self, input: &mut BytesMut) -> Result<Option<SmallVec<[Bytes; 4]>>, String> {
         if input.first().is_some_and(|first| !b"*\r\n".contains(first)) {
@@ -241,27 +254,20 @@ impl Resp {
         }
     }
 
-    /// Answers a command that has paused the connection, or a login.
+    /// Answers a command that has paused the connection, or a login. An arm returns `Ok(None)` if another request
+    /// follows, or if it has written the answer itself.
     #[inline(never)]
     fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
             PendingCommand::Shaped(_) => unreachable!("it pauses nothing"),
             PendingCommand::Watch(keys) => self.multi.on_watched(keys, outcome).map(Some),
-            PendingCommand::Report(report, arguments) => {
+            PendingCommand::Report(report, arguments) => outcome.and_then(|outcome| {
                 let leader = reply.leader.as_ref();
-                outcome
-                    .and_then(|outcome| {
-                        report(ReportInput {
-                            host: &self.host,
-                            scope: &self.scope,
-                            arguments: &arguments,
-                            outcome,
-                            leader,
-                        })
-                    })
-                    .map(Some)
-            }
+                let input =
+                    ReportInput { host: &self.host, scope: &self.scope, arguments: &arguments, outcome, leader };
+                report(input).map(Some)
+            }),
             PendingCommand::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
             PendingCommand::Deletion(deletion) => deletion.advance(self, &reply.result),
             PendingCommand::Paged(mut paged) => match paged.advance(&reply.result) {
@@ -271,18 +277,15 @@ impl Resp {
                     Ok(None)
                 }
             },
-            // Some clients go on in their old database after an error. They connect again after a closed connection.
-            PendingCommand::Selection(_) if reply.result.as_ref().is_err_and(|error| is_transient(error.code)) => {
-                return AnswerRemainder::Close;
-            }
-            PendingCommand::Selection(_)
-                if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied) =>
-            {
-                Err(RespValue::Error(
+            PendingCommand::Selection(selection) => match &reply.result {
+                // After an error, some clients go on in their old database, and would write there. After a closed connection,
+                // they connect and select again.
+                Err(error) if is_transient(error.code) => return AnswerRemainder::Close,
+                Err(error) if error.code == ErrorCode::PermissionDenied => Err(RespValue::Error(
                     "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),
-                ))
-            }
-            PendingCommand::Selection(selection) => outcome.and_then(|outcome| selection.advance(self, outcome)),
+                )),
+                _ => outcome.and_then(|outcome| selection.advance(self, outcome)),
+            },
             PendingCommand::ExecWithSelect(shape, database) => outcome.map(|outcome| {
                 let answer = shape.of_outcome(outcome, &self.host);
                 if answer != RespValue::NilArray {
@@ -365,13 +368,13 @@ impl Protocol for Resp {
             return AnswerRemainder::Close;
         }
         let (awaited, version) = self.open.take_oldest();
-        self.shapes_bytes -= awaited.held_bytes();
+        self.pending_bytes -= awaited.held_bytes();
         let PendingCommand::Shaped(shape) = awaited else { return self.answer_paused(awaited, reply, out) };
-        reply
-            .result
-            .as_ref()
-            .map_or_else(RespValue::from, |outcome| shape.of_outcome(outcome, &self.host))
-            .write(version, out);
+        let answer = match &reply.result {
+            Ok(outcome) => shape.of_outcome(outcome, &self.host),
+            Err(error) => RespValue::from(error),
+        };
+        answer.write(version, out);
         AnswerRemainder::Nothing
     }
 
@@ -385,7 +388,7 @@ impl Protocol for Resp {
         self.scope.base = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
         self.must_reconnect |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
         self.host.user = user.clone();
-        self.update_plainness();
+        self.update_is_plain();
     }
 
     fn on_node_stopping(&mut self) {
@@ -399,7 +402,7 @@ impl Protocol for Resp {
     fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
         let error = refusal.result.as_ref().err()?;
         let answer = match error.code {
-            // Clients know this sentence.
+            // Clients recognize this message of Redis.
             ErrorCode::Busy => RespValue::error("max number of clients reached"),
             ErrorCode::TlsRequired => RespValue::error(format!(
                 "tls_required: {}. Redis's clients use options such as redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
@@ -420,7 +423,7 @@ impl Protocol for Resp {
 
     fn held_bytes(&self) -> usize {
         self.open.held_bytes()
-            + self.shapes_bytes
+            + self.pending_bytes
             + self.multi.held_bytes()
             + self.subscribed.bytes
             + self.reader.held_bytes()

@@ -3,7 +3,7 @@
 //! | state | command | next state |
 //! |---|---|---|
 //! | closed | `MULTI` | open |
-//! | open | a command for the store | open, with the command in the queue |
+//! | open, aborted | a command for the store | the same, with the command in the queue |
 //! | open | an unknown command, wrong arity, or a full queue | aborted |
 //! | open, aborted | `EXEC`, `DISCARD`, `RESET` | closed, without watched keys; only an open queue runs |
 
@@ -24,12 +24,24 @@ use crate::resp::words::held_bytes;
 /// A command with its arguments.
 pub type Queued = (&'static RespCommand, Vec<Bytes>);
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum MultiState {
+    #[default]
+    Closed,
+    Open,
+    /// Further commands are still queued, as in Redis, but `EXEC` runs none of them.
+    Aborted,
+}
+
+/// The transaction of one connection, and its watched keys.
 #[derive(Debug, Default)]
 pub struct Multi {
-    queue: Option<Vec<Queued>>,
-    is_aborted: bool,
+    state: MultiState,
+    queue: Vec<Queued>,
+    /// Each key with the revision at which its `WATCH` ran.
     watched: BTreeMap<Bytes, Revision>,
-    /// A client may ignore the error of a `WATCH` in a pipeline. Its transaction must not run unguarded.
+    /// A `WATCH` has failed. A client that pipelines may not look at that error, and its transaction would run without
+    /// the check. So `EXEC` fails too.
     has_failed_watch: bool,
     /// Memory of the queue and of the watched keys.
     bytes: usize,
@@ -37,7 +49,7 @@ pub struct Multi {
 
 impl Multi {
     pub fn is_open(&self) -> bool {
-        self.queue.is_some()
+        self.state != MultiState::Closed
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -47,7 +59,7 @@ impl Multi {
     /// Returns the answer to a command that the table has refused with `error`.
     pub fn on_wrong_command(&mut self, name: &[u8], error: RespValue) -> RespValue {
         if name.eq_ignore_ascii_case(b"exec") {
-            take(self);
+            *self = Multi::default();
             return RespValue::Error(
                 "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command".into(),
             );
@@ -56,7 +68,9 @@ impl Multi {
     }
 
     fn abort(&mut self, error: RespValue) -> RespValue {
-        self.is_aborted |= self.is_open();
+        if self.is_open() {
+            self.state = MultiState::Aborted;
+        }
         error
     }
 
@@ -70,16 +84,17 @@ impl Multi {
     }
 
     fn push(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
-        let count = self.queue.as_ref().map_or(0, Vec::len) + 1;
-        self.check_room(count, "commands", arguments, "split it, or send a pipeline without MULTI")
+        let count = self.queue.len() + 1;
+        self.check_capacity(count, "commands", arguments, "split it, or send a pipeline without MULTI")
             .map_err(|error| self.abort(error))?;
         self.bytes += held_bytes(arguments);
-        self.queue.get_or_insert_default().push((command, arguments.to_vec()));
+        self.queue.push((command, arguments.to_vec()));
         Ok(RespValue::Simple("QUEUED"))
     }
 
-    /// `EXEC` checks the exact size. This check only bounds the memory until then.
-    fn check_room(&self, count: usize, counted: &str, words: &[Bytes], way_out: &str) -> Result<(), RespValue> {
+    /// Bounds the memory of the transaction until `EXEC`, which checks the exact size. `counted` names the things of
+    /// which there would be `count`.
+    fn check_capacity(&self, count: usize, counted: &str, words: &[Bytes], way_out: &str) -> Result<(), RespValue> {
         let message = if count > TRANSACTION_KEYS_MAX {
             format!("a transaction has at most {TRANSACTION_KEYS_MAX} {counted}; {way_out}")
         } else if self.bytes + held_bytes(words) > 2 * TRANSACTION_BYTES_MAX {
@@ -90,19 +105,22 @@ impl Multi {
         Err((&Error::new(ErrorCode::TransactionTooLarge, message)).into())
     }
 
+    /// Takes the answer to the read of a `WATCH`, which names the present revision.
     pub fn on_watched(
         &mut self,
         keys: Vec<Bytes>,
         outcome: Result<&Outcome, RespValue>,
     ) -> Result<RespValue, RespValue> {
-        self.add_watched(keys, outcome).map(|()| RespValue::OK).inspect_err(|_| self.has_failed_watch = true)
+        let added = self.add_watched(keys, outcome);
+        self.has_failed_watch |= added.is_err();
+        added.map(|()| RespValue::OK)
     }
 
     fn add_watched(&mut self, mut keys: Vec<Bytes>, outcome: Result<&Outcome, RespValue>) -> Result<(), RespValue> {
         let Outcome::Routine(result) = outcome? else { return Err(RespValue::unexpected()) };
         keys.iter().try_for_each(|key| check_key(key)).map_err(|error| RespValue::from(&error))?;
         keys.retain(|key| !self.watched.contains_key(key));
-        self.check_room(self.watched.len() + keys.len(), "watched keys", &keys, "watch fewer keys")?;
+        self.check_capacity(self.watched.len() + keys.len(), "watched keys", &keys, "watch fewer keys")?;
         self.bytes += held_bytes(&keys);
         self.watched.extend(keys.into_iter().map(|key| (key, result.revision)));
         Ok(())
@@ -113,13 +131,16 @@ pub fn begin(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     if resp.multi.is_open() {
         return Err(RespValue::error("MULTI calls can not be nested"));
     }
-    resp.multi.queue = Some(Vec::new());
+    resp.multi.state = MultiState::Open;
     Ok(resp.answer_now(&RespValue::OK))
 }
 
 pub fn discard(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
-    resp.multi.queue.take().ok_or_else(|| RespValue::error("DISCARD without MULTI"))?;
-    unwatch(resp, &[])
+    if !resp.multi.is_open() {
+        return Err(RespValue::error("DISCARD without MULTI"));
+    }
+    resp.multi = Multi::default();
+    Ok(resp.answer_now(&RespValue::OK))
 }
 
 pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
@@ -128,6 +149,7 @@ pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
     }
     let (prefix, mut keys) = (resp.scope.prefix(), keys.to_vec());
     keys.iter_mut().for_each(|key| prefix.enter_key(key));
+    // The empty routine only reads the present revision.
     resp.ask(Instruction::nothing().into(), PendingCommand::Watch(keys))
 }
 
@@ -140,10 +162,13 @@ pub fn unwatch(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     Ok(resp.answer_now(&RespValue::OK))
 }
 
+/// Joins the queued commands into one routine, whose conditions are the watched keys.
 pub fn exec(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
-    let queue = resp.multi.queue.take().ok_or_else(|| RespValue::error("EXEC without MULTI"))?;
-    let Multi { is_aborted, watched, has_failed_watch, .. } = take(&mut resp.multi);
-    if is_aborted || has_failed_watch {
+    if !resp.multi.is_open() {
+        return Err(RespValue::error("EXEC without MULTI"));
+    }
+    let Multi { state, queue, watched, has_failed_watch, .. } = take(&mut resp.multi);
+    if state == MultiState::Aborted || has_failed_watch {
         return Err(RespValue::Error("EXECABORT Transaction discarded because of previous errors.".into()));
     }
     if queue.iter().any(|(command, _)| matches!(command.handler, Handler::Scripting)) {

@@ -1,4 +1,5 @@
-//! `KEYS` outside a transaction, in pages. In a cluster with older members, `FLUSHDB` works so too, after it has tried one step.
+//! Runs `KEYS` in pages, outside a transaction. In a cluster with older members, `FLUSHDB` uses pages too, if the keys
+//! are too many for one atomic delete.
 //!
 //! | command | each page | atomic |
 //! |---|---|---|
@@ -18,15 +19,32 @@ use crate::glob::Glob;
 use crate::resp::value::{RespValue, write_bulk};
 
 #[derive(Debug, Default)]
+enum Task {
+    /// `KEYS` with this pattern.
+    List(Glob),
+    /// The open request tries to delete all keys at once.
+    #[default]
+    FlushAtOnce,
+    FlushInPages,
+}
+
+/// Where the pages end. The keys of the databases 1 to 15 follow those of database 0, after the mark.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastKey {
+    /// The pages cover all keys with the prefix.
+    #[default]
+    OfPrefix,
+    /// A listing of database 0 for a client with a key prefix. Such a client always has the other databases.
+    BeforeMark,
+    /// A listing of database 0 for another client. The other databases exist only if a page contains the mark.
+    BeforeMarkIfFound,
+}
+
+#[derive(Debug, Default)]
 pub struct PagedCommand {
-    /// The keys to list. `None`: it deletes all keys.
-    glob: Option<Glob>,
+    task: Task,
     prefix: Home,
-    /// The listing ends before the other databases: always, or if it meets their mark.
-    ends_before_mark: bool,
-    is_database_0: bool,
-    /// The open request is the atomic delete.
-    tries_one_step: bool,
+    last_key: LastKey,
     /// The first key of the next page. `None`: the last page is read.
     next: Option<Bytes>,
     /// The keys that are listed or deleted so far.
@@ -42,46 +60,64 @@ fn fail(code: ErrorCode, message: String) -> PagingStep {
 }
 
 impl PagedCommand {
-    /// Returns the first request too.
+    /// Begins a `KEYS`. Returns its first request too.
     pub fn listing(glob: Glob, scope: &Scope) -> (Request, Box<PagedCommand>) {
+        let last_key = match scope.database {
+            0 if scope.is_confined() => LastKey::BeforeMark,
+            0 => LastKey::BeforeMarkIfFound,
+            _ => LastKey::OfPrefix,
+        };
         let paged = Box::new(PagedCommand {
-            ends_before_mark: scope.database == 0 && scope.is_confined(),
-            glob: Some(glob),
+            task: Task::List(glob),
             prefix: scope.prefix(),
-            is_database_0: scope.database == 0,
+            last_key,
             ..PagedCommand::default()
         });
         (paged.page_from(&[], None), paged)
     }
 
     pub fn flushing() -> Box<PagedCommand> {
-        Box::new(PagedCommand { tries_one_step: true, ..PagedCommand::default() })
+        Box::new(PagedCommand { task: Task::FlushAtOnce, ..PagedCommand::default() })
+    }
+
+    /// The pattern of a listing. `None`: the command is a flush.
+    fn glob(&self) -> Option<&Glob> {
+        if let Task::List(glob) = &self.task { Some(glob) } else { None }
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.glob.as_ref().map_or(0, Glob::held_bytes) + self.listed.capacity()
+        self.glob().map_or(0, Glob::held_bytes) + self.listed.capacity()
     }
 
     /// Returns the next request, or the answer.
     pub fn advance(&mut self, result: &Result<Outcome, Error>) -> PagingStep {
         use ErrorCode::{OutcomeUnknown, RevisionCompacted, TooManyKeys, TransactionTooLarge};
-        match (std::mem::take(&mut self.tries_one_step), result) {
-            (true, Ok(_)) => Break(RespValue::OK),
-            (true, Err(Error { code: TooManyKeys | TransactionTooLarge, .. })) => Continue(self.page_from(&[], None)),
-            (_, Ok(Outcome::Scanned { revision, page })) => self.on_page(*revision, &self.visible(page)),
-            (_, Ok(Outcome::Writes { written, .. })) => {
+        if matches!(self.task, Task::FlushAtOnce) {
+            self.task = Task::FlushInPages;
+            match result {
+                Ok(_) => return Break(RespValue::OK),
+                Err(Error { code: TooManyKeys | TransactionTooLarge, .. }) => {
+                    return Continue(self.page_from(&[], None));
+                }
+                Err(_) => {}
+            }
+        }
+        match result {
+            Ok(Outcome::Scanned { revision, page }) => self.on_page(*revision, &self.visible(page)),
+            Ok(Outcome::Writes { written, .. }) => {
                 self.count += written.len();
                 self.next_page(None)
             }
-            (_, Ok(_)) => Break(RespValue::unexpected()),
-            (_, Err(Error { message, .. })) if self.count > 0 && self.glob.is_none() => {
+            Ok(_) => Break(RespValue::unexpected()),
+            Err(Error { message, .. }) if self.count > 0 && self.glob().is_none() => {
                 fail(OutcomeUnknown, format!("{} keys are deleted; the next step has failed: {message}", self.count))
             }
-            (_, Err(Error { code: RevisionCompacted, .. })) => self.restart(),
-            (_, Err(error)) => Break(error.into()),
+            Err(Error { code: RevisionCompacted, .. }) => self.restart(),
+            Err(error) => Break(error.into()),
         }
     }
 
+    /// The history no longer has the revision of the first page, so the listing begins again.
     fn restart(&mut self) -> PagingStep {
         if let Err(error) = self.restarts.try_another() {
             return Break((&error).into());
@@ -91,11 +127,14 @@ impl PagedCommand {
         Continue(self.page_from(&[], None))
     }
 
+    /// The part of `page` that belongs to the client's database, without the prefix.
     fn visible(&self, page: &ScanPage) -> ScanPage {
         let mut page = page.clone();
         self.prefix.leave_page(&mut page);
-        if let Some(end) = page.pairs.iter().position(|(key, _)| *key == MARK).filter(|_| self.is_database_0) {
-            page.pairs.truncate(end);
+        if self.last_key != LastKey::OfPrefix
+            && let Some(mark) = page.pairs.iter().position(|(key, _)| *key == MARK)
+        {
+            page.pairs.truncate(mark);
             page.next = None;
         }
         page
@@ -103,7 +142,7 @@ impl PagedCommand {
 
     fn on_page(&mut self, revision: Revision, page: &ScanPage) -> PagingStep {
         self.next = page.next.clone();
-        let Some(glob) = &self.glob else {
+        let Task::List(glob) = &self.task else {
             let deletes: Vec<_> = page.pairs.iter().map(|(key, _)| Operation::Delete { key: key.clone() }).collect();
             return if deletes.is_empty() { self.next_page(None) } else { Continue(Request::Writes(deletes)) };
         };
@@ -121,7 +160,7 @@ impl PagedCommand {
     }
 
     fn next_page(&mut self, revision: Option<Revision>) -> PagingStep {
-        match (&self.next, &self.glob) {
+        match (&self.next, self.glob()) {
             (Some(next), _) => Continue(self.page_from(next, revision)),
             (None, Some(_)) => Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() }),
             (None, None) => Break(RespValue::OK),
@@ -129,8 +168,8 @@ impl PagedCommand {
     }
 
     fn page_from(&self, key: &[u8], revision: Option<Revision>) -> Request {
-        let mut range = self.glob.as_ref().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
-        if self.ends_before_mark {
+        let mut range = self.glob().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
+        if self.last_key == LastKey::BeforeMark {
             range = range.before(&MARK, Order::Ascending);
         }
         self.prefix.enter_range(&mut range);

@@ -21,13 +21,14 @@ use crate::scripting::runner::FIXED;
 
 const COMPILE_ERROR: &[u8] = b"-ERR Error compiling";
 
-/// The change that a call makes at the connection's node, after it has run.
+/// A call that waits for the leader. It holds the changes to this node and connection that take effect after the call.
 #[derive(Debug, Default)]
 pub struct PendingCall {
     is_transaction: bool,
     forgets_scripts: bool,
     /// The scripts to keep, with their names.
     loaded: Vec<(String, Bytes)>,
+    /// The connection's database after the call. A transaction may contain a `SELECT`.
     database: u8,
 }
 
@@ -46,8 +47,10 @@ impl PendingCall {
         self.loaded.push((sha1_hex(source), source.clone()));
     }
 
-    /// The words for the leader. The error is the answer of a command that needs no leader.
+    /// Returns the words that the leader runs for the command. `Err` holds the answer of a command that needs no
+    /// leader, which need not be an error.
     fn prepare(&mut self, resp: &Resp, command: &RespCommand, arguments: &[Bytes]) -> Result<Vec<Bytes>, RespValue> {
+        // The leader gets the command's arguments, with `first` in place of the first one.
         let words = |name: &'static str, first: Option<&Bytes>| {
             [name.into()].into_iter().chain(first.cloned()).chain(arguments.iter().skip(1).cloned()).collect()
         };
@@ -67,7 +70,8 @@ impl PendingCall {
         Ok(words(command.name, arguments.first()))
     }
 
-    /// The leader checks the source of `LOAD`, and the right for `LOAD` and `FLUSH`.
+    /// Prepares `SCRIPT`. `LOAD` and `FLUSH` go on to the leader, which checks the right for them, and compiles the
+    /// source.
     fn prepare_subcommand(&mut self, resp: &Resp, arguments: &[Bytes]) -> Result<(), RespValue> {
         let subcommand = keyword(&arguments[0]);
         match (subcommand.as_str(), &arguments[1..]) {
@@ -83,7 +87,7 @@ impl PendingCall {
                 let flag = |name: &Bytes| RespValue::Integer(self.source_of(name, resp).is_some().into());
                 return Err(RespValue::Array(names.iter().map(flag).collect()));
             }
-            // Each script ends by itself.
+            // Each script has a time limit, so none needs to be killed.
             ("kill", []) => return Err(RespValue::Error("NOTBUSY No scripts in execution right now.".into())),
             ("load" | "exists" | "kill", _) => return Err(RespValue::wrong_arity(&format!("script|{subcommand}"))),
             _ => return Err(unknown_subcommand(&arguments[0])),
@@ -91,6 +95,7 @@ impl PendingCall {
         Ok(())
     }
 
+    /// Writes the leader's answer, which is already encoded, and applies the call's changes unless it has failed.
     pub fn finish(self, resp: &mut Resp, outcome: &Outcome, out: &mut BytesMut) -> Result<(), RespValue> {
         let Outcome::Script(answer) = outcome else { return Err(RespValue::unexpected()) };
         out.extend_from_slice(answer);

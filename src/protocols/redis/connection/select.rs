@@ -15,25 +15,35 @@ const NAMED_KEYS_MAX: u64 = 3;
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSelect {
     database: u8,
-    is_claiming: bool,
+    step: SelectStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SelectStep {
+    /// The open request reads whether the mark exists.
+    ReadMark,
+    /// The open request puts the mark, or lists the keys that are in its way.
+    PutMark,
 }
 
 pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
     let database = parse_number(word)?;
+    // The `SELECT` counts as refused until `use_database` completes it.
     resp.scope.has_refused_select = true;
-    // A node that has just started doesn't know the level yet. It does after a read.
+    // Only the other databases need a check. Even a client with a key prefix takes the read below if the level seems
+    // too low, because a node that has just started knows the level only after a read.
     if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
         resp.use_database(database);
         return Ok(resp.answer_now(&RespValue::OK));
     }
     resp.ask(
         if_marked(Vec::new(), Vec::new()).into(),
-        PendingCommand::Selection(PendingSelect { database, is_claiming: false }),
+        PendingCommand::Selection(PendingSelect { database, step: SelectStep::ReadMark }),
     )
 }
 
 impl PendingSelect {
-    /// `None`: the connection has the next step as its follow-up.
+    /// Takes the result of a step. Returns the command's answer, or `None` if another step follows.
     pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
         let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
         let InstructionResult::Branch { held: has_mark, results } = &result.returned else {
@@ -41,12 +51,14 @@ impl PendingSelect {
         };
         if resp.scope.is_confined() {
             require_level(resp.host.level())?;
-        } else if !has_mark && !self.is_claiming {
+        } else if !has_mark && self.step == SelectStep::ReadMark {
             let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
             let request = claim(Instruction::Scan { scan, at: None }).into();
-            resp.follow_up = Some((request, PendingCommand::Selection(PendingSelect { is_claiming: true, ..self })));
+            resp.follow_up =
+                Some((request, PendingCommand::Selection(PendingSelect { step: SelectStep::PutMark, ..self })));
             return Ok(None);
         }
+        // The result holds a page only if other keys were in the way of the mark.
         if let [InstructionResult::Branch { results, .. }] = &results[..]
             && let [InstructionResult::Page { page, .. }] = &results[..]
         {
@@ -66,9 +78,10 @@ impl Resp {
     pub(super) fn use_database(&mut self, database: u8) {
         self.scope.database = database;
         self.scope.has_refused_select = false;
-        self.update_plainness();
+        self.update_is_plain();
     }
 
+    /// The request for `instruction`, whose keys get the client's key prefix.
     pub(super) fn below_base(&self, mut instruction: Instruction) -> Request {
         if !self.scope.base.is_none() {
             self.scope.base.enter_instruction(&mut instruction);

@@ -1,7 +1,8 @@
 //! The commands of Pub/Sub, and the subscriptions of one connection. `pubsub` has those of the node.
 //!
-//! A message passes through the log, so all nodes have the messages in one order. A subscription first waits like a read. So it gets no
-//! message that was acknowledged before, and its right is judged by the latest rules. A channel needs the rights of the key with its name.
+//! A message passes through the log, so all nodes have the messages in one order. A new subscription first waits for a
+//! confirmed read. So it gets no message that was acknowledged before it, and the latest rules decide about its right.
+//! A channel needs the same rights as the key with its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,13 +30,13 @@ const SUBSCRIBED_BYTES_MAX: usize = SUBSCRIPTIONS_MAX * OVERHEAD_BYTES;
 
 #[derive(Debug, Default)]
 pub struct Subscribed {
-    places: BTreeMap<(TopicKind, Bytes), Arc<Subscriber>>,
+    topics: BTreeMap<(TopicKind, Bytes), Arc<Subscriber>>,
     pub bytes: usize,
 }
 
 impl Subscribed {
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.topics.is_empty()
     }
 }
 
@@ -57,10 +58,11 @@ fn too_many_patterns() -> RespValue {
 }
 
 pub fn subscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerResult {
-    // Each pattern below needs a matcher, which is slow to build.
+    // This check comes first, because the loop below builds a matcher for each pattern, which is slow.
     if kind == TopicKind::Pattern && names.len() > PATTERNS_MAX {
         return Err(too_many_patterns());
     }
+    // The client needs the right to read these ranges of keys.
     let mut ranges = Vec::new();
     for name in names {
         if name.len() > KEY_BYTES_MAX {
@@ -83,20 +85,21 @@ pub fn subscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerRe
 }
 
 pub fn unsubscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerResult {
-    let all = resp.subscribed.places.keys().filter(|(own, _)| *own == kind).map(|(_, name)| name.clone());
+    let all = resp.subscribed.topics.keys().filter(|(own, _)| *own == kind).map(|(_, name)| name.clone());
     let names = if names.is_empty() { all.collect() } else { names.to_vec() };
     let mut answers = Vec::new();
     for name in &names {
         resp.remove_subscription(kind, name);
-        answers.push(confirmation("unsubscribe", kind, Some(name), resp.subscribed.places.len()));
+        answers.push(confirmation("unsubscribe", kind, Some(name), resp.subscribed.topics.len()));
     }
     if answers.is_empty() {
-        answers.push(confirmation("unsubscribe", kind, None, resp.subscribed.places.len()));
+        answers.push(confirmation("unsubscribe", kind, None, resp.subscribed.topics.len()));
     }
     Ok(resp.answer_now(&RespValue::Several(answers)))
 }
 
-/// `PUBSUB` tells of the subscriptions of all nodes below the client's base. So it needs the right to read all of them.
+/// `PUBSUB` reports the subscriptions with the client's key prefix, at all nodes. So it needs the right to read all
+/// keys with that prefix.
 pub fn ask(resp: &mut Resp, _: TopicKind, arguments: &[Bytes]) -> HandlerResult {
     let request = resp.below_base(Instruction::RequireRead(KeyRange::default()));
     resp.ask(request, PendingCommand::Report(describe, arguments.to_vec()))
@@ -107,19 +110,7 @@ fn describe(ReportInput { host, scope, arguments, .. }: ReportInput) -> Result<R
     match (subcommand.as_str(), &arguments[1..]) {
         ("channels", pattern @ ([] | [_])) => {
             let matcher = Glob::new(pattern.first().map_or(b"*", |pattern| pattern))?.matcher();
-            let list = |all: &mut Channels| {
-                let (mut names, mut bytes) = (Vec::new(), 0);
-                let mut seen = BTreeSet::new();
-                for name in all.channels_of(&base).filter(|name| seen.insert(*name)) {
-                    bytes += name.len() + size_of::<RespValue>();
-                    if bytes > LISTED_BYTES_MAX {
-                        return None;
-                    }
-                    names.extend(matcher.matches(name).then(|| RespValue::bulk(name.clone())));
-                }
-                Some(RespValue::Array(names))
-            };
-            host.with_channels(list).ok_or_else(|| {
+            host.with_channels(|all| list_channels(all, &base, |name| matcher.matches(name))).ok_or_else(|| {
                 RespValue::error(format_args!(
                     "the channels take more than {LISTED_BYTES_MAX} bytes, which is the limit of a list; use NUMSUB"
                 ))
@@ -134,6 +125,23 @@ fn describe(ReportInput { host, scope, arguments, .. }: ReportInput) -> Result<R
         ("channels" | "numpat", _) => Err(RespValue::wrong_arity(&format!("pubsub|{subcommand}"))),
         _ => Err(unknown_subcommand(&arguments[0])),
     }
+}
+
+/// The answer to `PUBSUB CHANNELS`. `None`: the channels with this prefix are too many to look at in one step.
+fn list_channels(all: &Channels, base: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Option<RespValue> {
+    let mut names = Vec::new();
+    let mut bytes = 0;
+    let mut seen = BTreeSet::new();
+    for name in all.channels_of(base).filter(|name| seen.insert(*name)) {
+        bytes += name.len() + size_of::<RespValue>();
+        if bytes > LISTED_BYTES_MAX {
+            return None;
+        }
+        if is_wanted(name) {
+            names.push(RespValue::bulk(name.clone()));
+        }
+    }
+    Some(RespValue::Array(names))
 }
 
 /// In RESP 2, a subscriber can't tell an answer from a message. So it may use only a few commands. `None`: the command runs as usual.
@@ -181,36 +189,36 @@ impl Resp {
                  its name; use a pattern"
             )));
         }
-        let place = Arc::new(Subscriber {
+        let subscriber = Arc::new(Subscriber {
             user: self.host.user.identity.user.clone(),
             base: self.host.whole_base(&self.scope),
         });
         if kind == TopicKind::Pattern
-            && !self.host.with_channels(|all| all.has_room_for(&place.user, &place.base, names))
+            && !self.host.with_channels(|all| all.has_room_for(&subscriber.user, &subscriber.base, names))
         {
             return Err(too_many_patterns());
         }
         let mut answers = Vec::new();
         for name in names {
             self.remove_subscription(kind, name);
-            self.host.with_channels(|all| all.add(self.connection, &place, kind, name));
-            self.subscribed.places.insert((kind, name.clone()), Arc::clone(&place));
+            self.host.with_channels(|all| all.add(self.connection, &subscriber, kind, name));
+            self.subscribed.topics.insert((kind, name.clone()), Arc::clone(&subscriber));
             self.subscribed.bytes += name.len() + OVERHEAD_BYTES;
-            answers.push(confirmation("subscribe", kind, Some(name), self.subscribed.places.len()));
+            answers.push(confirmation("subscribe", kind, Some(name), self.subscribed.topics.len()));
         }
-        self.update_plainness();
+        self.update_is_plain();
         Ok(RespValue::Several(answers))
     }
 
     fn remove_subscription(&mut self, kind: TopicKind, name: &Bytes) {
-        let Some(place) = self.subscribed.places.remove(&(kind, name.clone())) else { return };
+        let Some(subscriber) = self.subscribed.topics.remove(&(kind, name.clone())) else { return };
         self.subscribed.bytes -= name.len() + OVERHEAD_BYTES;
-        self.host.with_channels(|all| all.remove(self.connection, &place, kind, name));
-        self.update_plainness();
+        self.host.with_channels(|all| all.remove(self.connection, &subscriber, kind, name));
+        self.update_is_plain();
     }
 
     pub(super) fn unsubscribe_all(&mut self) {
-        while let Some((kind, name)) = self.subscribed.places.keys().next().cloned() {
+        while let Some((kind, name)) = self.subscribed.topics.keys().next().cloned() {
             self.remove_subscription(kind, &name);
         }
     }
