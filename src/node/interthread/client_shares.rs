@@ -78,8 +78,8 @@ impl ClientShares {
 
 impl CostPeriod {
     fn entry(&mut self, requester: Requester) -> &mut ClientCost {
-        if let Some(place) = self.clients.iter().position(|client| client.requester == requester) {
-            return &mut self.clients[place];
+        if let Some(position) = self.clients.iter().position(|client| client.requester == requester) {
+            return &mut self.clients[position];
         }
         if self.clients.len() < CLIENTS_MAX {
             self.clients.push(ClientCost { requester, bytes: 0, bytes_max: 0 });

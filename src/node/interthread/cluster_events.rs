@@ -59,8 +59,8 @@ impl ClusterEvents {
         if recent.events.len() == EVENTS_MAX {
             recent.events.pop_front();
         }
-        let place = recent.events.partition_point(|event| event.at <= at);
-        recent.events.insert(place, ClusterEvent { at, node, kind });
+        let position = recent.events.partition_point(|event| event.at <= at);
+        recent.events.insert(position, ClusterEvent { at, node, kind });
     }
 
     /// The node is reachable again, or is no longer a member.

@@ -107,8 +107,8 @@ impl InFlightId {
     /// The loop does not watch the request. This is the least id.
     pub const NONE: InFlightId = InFlightId(0);
 
-    pub fn new(place: u32, is_traced: bool) -> InFlightId {
-        InFlightId((place + 1) << 1 | u32::from(is_traced))
+    pub fn new(slot: u32, is_traced: bool) -> InFlightId {
+        InFlightId((slot + 1) << 1 | u32::from(is_traced))
     }
 
     pub fn place(self) -> Option<u32> {
@@ -513,7 +513,7 @@ mod tests {
     /// Otherwise, a client that does not read its answers could exceed its limit by far, with long keys and short
     /// values.
     #[test]
-    fn an_answer_costs_what_it_keeps_in_memory_the_key_included() {
+    fn an_answer_costs_all_its_memory_including_the_key() {
         let revision = Revision(1);
         let value = RecordMaker::default().create(&[b'k'; 4096], b"v", revision).into();
         let found = Some(Found { value, create_revision: revision, mod_revision: revision, version: 1 });

@@ -5,7 +5,7 @@
 //! | [`events`], `charge` | the events between consensus and the event loops; a request's part of an admission window |
 //! | [`reads`] | the applied state, as other threads read it |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
-//! | [`subscribers`], [`script_jobs`] | the notices for the subscribers of channels; the jobs of the script worker |
+//! | [`subscribers`], [`script_jobs`] | the notifications for the subscribers of channels; the jobs of the script worker |
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |

@@ -126,8 +126,8 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
     pub fn add_times(&mut self, range: &KeyRange, id: Id, times: u32) {
         let stem = stem(range);
         let filed = match self.stems.entry(stem.clone()) {
-            Entry::Vacant(place) if times == 1 => {
-                place.insert(Filed::of(&stem, range, id));
+            Entry::Vacant(vacant) if times == 1 => {
+                vacant.insert(Filed::of(&stem, range, id));
                 return;
             }
             entry => entry.or_insert_with(|| Filed::Many(Box::default())),

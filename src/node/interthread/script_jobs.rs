@@ -8,8 +8,8 @@ use raftkv_api::access::Caller;
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Error, Routine};
 
-/// After this time, a job reports its results, and leaves its other scripts to the next job.
-/// Jobs of 0.1 ms lower the rate of short scripts. Each job costs two hand-overs between threads.
+/// After this time, a job reports its results, and leaves its other scripts to the next job. Each job costs two
+/// hand-overs between threads, so shorter jobs would lower the rate of short scripts.
 pub const JOB_TIME: Duration = Duration::from_millis(2);
 /// This much time of the worker counts as one byte of cost.
 const COST_BYTE_NS: u64 = 4;

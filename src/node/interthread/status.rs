@@ -62,7 +62,7 @@ impl NodeStatus {
     #[inline]
     pub fn publish_cluster_time(&self, time_ms: u64) {
         let second = time_ms / 1000;
-        // Each stamp sets a follower's clock back a little. That must not begin the same second twice.
+        // Each timestamp sets a follower's clock back a little. That must not begin the same second twice.
         if !(second..=second + 1).contains(&self.cluster_second()) {
             self.cluster_second.store(second, Ordering::Relaxed);
         }

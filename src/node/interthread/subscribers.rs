@@ -1,7 +1,7 @@
-//! The notices that consensus sends to the subscribers of channels, and the summary of the subscriptions that it reads.
+//! The notifications that consensus sends to the subscribers of channels, and the summary of the subscriptions that it reads.
 //!
 //! The protocol owns the subscriptions (`raftkv_redis::SharedRedis`), and publishes their summary here. Consensus reads the
-//! summary without a lock, and builds only the notices that a subscriber wants.
+//! summary without a lock, and builds only the notifications that a subscriber wants.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub enum Notice {
         event: &'static str,
     },
     Leader(Box<LeaderChange>),
-    /// This node has missed notices, or can't expect further ones. Its subscribers must connect again.
+    /// This node has missed notifications, or can't expect further ones. Its subscribers must connect again.
     Gap,
     /// This node has missed changes of keys. Only their subscribers must connect again.
     GapInKeys,

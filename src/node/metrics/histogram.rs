@@ -13,7 +13,7 @@
 //!
 //! The histogram shows the durations since the start, and separately those of the last two periods. Two sets of
 //! counters take turns. When a new period begins, its set still has the counts of an earlier period. These first move
-//! to a third set, which has all older counts. So each duration is counted in one place only. This takes a load and a
+//! to a third set, which has all older counts. So each duration is counted in one set only. This takes a load and a
 //! store, since a single writer needs no atomic addition. The memory is fixed at about 12 KB. While counts move to the
 //! third set, a reader may see some of them twice or not at all. The next reader sees the right counts.
 //!
@@ -215,10 +215,10 @@ fn range_of(nanos: u64) -> usize {
 
 /// The first duration after `range`, in nanoseconds.
 fn end_of(range: usize) -> u64 {
-    let (doubling, place) = (range >> CUT_BITS, range as u64 & ((1 << CUT_BITS) - 1));
+    let (doubling, position) = (range >> CUT_BITS, range as u64 & ((1 << CUT_BITS) - 1));
     let units = match doubling.checked_sub(1) {
-        None => place + 1,
-        Some(shift) => ((1 << CUT_BITS) + place + 1) << shift,
+        None => position + 1,
+        Some(shift) => ((1 << CUT_BITS) + position + 1) << shift,
     };
     units << UNIT_BITS
 }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_in_its_range_and_what_is_said_is_at_most_a_sixteenth_more() {
+    fn a_duration_is_in_its_range_and_is_reported_at_most_a_sixteenth_too_high() {
         let mut random = Random::new(16);
         let edges = (0..TOP_BITS).flat_map(|bits| [(1_u64 << bits) - 1, 1 << bits, (1 << bits) + 1]);
         let anywhere = (0..100_000).map(|_| random.next() >> (64 - TOP_BITS + random.below(36) as u32));
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_beyond_what_the_longest_was() {
+    fn no_percentile_exceeds_the_longest_duration() {
         let histogram = Histogram::default();
         assert_eq!(histogram.alone().total(), Percentiles::default());
         histogram.record(START, Duration::from_nanos(1_000_001), 5);

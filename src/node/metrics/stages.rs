@@ -63,7 +63,7 @@ pub struct Stages {
 
 #[derive(Debug, Default)]
 struct PeerAcks {
-    /// The id of the follower, or 0 while the place is free.
+    /// The id of the follower, or 0 while the slot is free.
     peer: AtomicU32,
     /// The time of its last acknowledgement.
     last_ns: AtomicU64,
@@ -96,14 +96,14 @@ impl Stages {
     /// Records that `times` requests, entries or batches took this long. Only the thread that measures the stage may
     /// call this.
     pub fn record(&self, stage: Stage, now: Moment, took: Duration, times: u64) {
-        self.own[place(stage)].record(now, took, times);
+        self.own[slot_of(stage)].record(now, took, times);
     }
 
     /// The histograms for one more event loop, which alone writes them.
     pub fn add_loop(&self) -> LoopHistograms {
         OF_LOOPS.map(|stage| {
             let histogram = Arc::<Histogram>::default();
-            self.of_loops.lock()[place(stage)].push(Arc::clone(&histogram));
+            self.of_loops.lock()[slot_of(stage)].push(Arc::clone(&histogram));
             histogram
         })
     }
@@ -112,14 +112,14 @@ impl Stages {
     /// [`CLUSTER_MEMBERS_MAX`] peers at a time.
     pub fn record_ack(&self, peer: NodeId, now: Moment, took: Duration) {
         let known = self.acks.iter().find(|acks| acks.peer.load(Relaxed) == peer.get());
-        if let Some(acks) = known.or_else(|| self.make_place(peer, now)) {
+        if let Some(acks) = known.or_else(|| self.take_slot(peer, now)) {
             acks.last_ns.store(now.0, Relaxed);
             acks.histogram.record(now, took, 1);
         }
     }
 
-    /// Takes a free place, or that of the follower that has been silent longest. So removed members keep no place.
-    fn make_place(&self, peer: NodeId, now: Moment) -> Option<&PeerAcks> {
+    /// Takes a free slot, or that of the follower that has been silent longest. So removed members keep no slot.
+    fn take_slot(&self, peer: NodeId, now: Moment) -> Option<&PeerAcks> {
         let is_available = |acks: &&PeerAcks| {
             acks.peer.load(Relaxed) == 0 || now.since(Moment(acks.last_ns.load(Relaxed))) >= LATENCY_PERIOD
         };
@@ -157,7 +157,7 @@ impl Stages {
         let own = Stage::ALL
             .into_iter()
             .filter(|stage| *stage != Stage::SendToAck)
-            .map(|stage| (stage, None, Summed(&self.own[place(stage)], &of_loops[place(stage)])));
+            .map(|stage| (stage, None, Summed(&self.own[slot_of(stage)], &of_loops[slot_of(stage)])));
         let acks = self.acks.iter().filter_map(|acks| {
             Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), acks.histogram.alone()))
         });
@@ -172,7 +172,7 @@ pub(super) fn is_current(peer: Option<NodeId>, members: &Members) -> bool {
     peer.is_none_or(|peer| members.get(peer).is_some())
 }
 
-fn place(stage: Stage) -> usize {
+fn slot_of(stage: Stage) -> usize {
     stage as usize - 1
 }
 
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_follower_takes_the_place_of_a_silent_one_without_its_figures() {
+    fn a_new_follower_takes_the_slot_of_a_silent_follower_without_its_figures() {
         let stages = Stages::new(|| Moment(1));
         let most = CLUSTER_MEMBERS_MAX as u32;
         (1..=most).for_each(|peer| stages.record_ack(node(peer), Moment(1), Duration::from_millis(1)));

@@ -116,7 +116,7 @@ pub fn read_log_page(
             blank_signing_keys(&mut page.entries);
         }
         if after < held {
-            // The disk may still have replaced entries at the places of those in memory.
+            // The disk may still have replaced entries at the indexes of those in memory.
             let read = LogRead { page, after, hi: state.applied().min(held.prev()) };
             return BackupStep::AskBackground(NodeRequest::Log(read));
         }

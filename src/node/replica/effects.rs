@@ -35,7 +35,7 @@ impl Recipient {
         }
     }
 
-    /// The place of the request on its connection, if the connection is one of this node.
+    /// The position of the request on its connection, if the connection is one of this node.
     pub fn origin(self) -> Option<Origin> {
         match self {
             Recipient::Client(origin, _) => Some(origin),

@@ -23,7 +23,7 @@
 //! | `node_requests`, `backups` | requests about one node; images and pages of the log |
 //! | `watches` | the signals for the watch engines |
 //! | `access` | the checks of permissions, logins, and the audit |
-//! | `scripts`, `notices` | Redis's scripts; the notices for its subscribers |
+//! | `scripts`, `notifications` | Redis's scripts; the notifications for its subscribers |
 //! | `time` | cluster time, expiry, and trims of the history |
 //! | `members` | changes of the members, and leadership transfers |
 //! | `placement` | when the leader gives way to a faster or preferred member |
@@ -52,7 +52,7 @@ mod members;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod node_requests;
-mod notices;
+mod notifications;
 mod placement;
 mod reads;
 mod reply;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// Most trims that one tick proposes. Reached: the next tick goes on.
 pub const TICK_TRIMS_MAX: usize = 4;
-/// The bounds for the time between two stamps in the log, while anything can expire. A restart loses the time since the
-/// last stamp. Within the bounds, the interval is an eighth of the time until the next expiry.
+/// The bounds for the time between two timestamps in the log, while anything can expire. A restart loses the time since the
+/// last timestamp. Within the bounds, the interval is an eighth of the time until the next expiry.
 pub const STAMP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 pub const STAMP_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The memory of all sets of watches in one node. Reached: a request that adds more gets `busy`.
@@ -23,7 +23,7 @@ pub const DATA_WARNING_PERCENT: u64 = 80;
 pub const MEMORY_TIGHT_PERCENT: u64 = 80;
 /// From this share of its memory limit on, a node lets the data grow no more, in percent.
 pub const MEMORY_SHORT_PERCENT: u64 = 90;
-/// From this share of its memory limit on, a node lets nobody put anything, in percent.
+/// From this share of its memory limit on, a node refuses all puts, in percent.
 pub const MEMORY_FULL_PERCENT: u64 = 95;
 /// Smaller holes in a node's memory are worth no defragmentation, unless the memory is tight.
 pub const HOLES_BYTES_MIN: u64 = 64 * 1024 * 1024;

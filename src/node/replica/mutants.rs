@@ -34,7 +34,7 @@ pub fn trim_without_entry(state: &StateMachine, oldest: Revision) -> bool {
     true
 }
 
-pub fn late_stamp_ms(state: &StateMachine, deadline_ms: u64) -> Option<u64> {
+pub fn late_timestamp_ms(state: &StateMachine, deadline_ms: u64) -> Option<u64> {
     if !holds(Guard::TimeInLog) {
         return Some(deadline_ms);
     }

@@ -110,7 +110,7 @@ impl PendingReads {
             let reads = std::mem::take(&mut self.leader_reads);
             if let Some(why) = why_term_uncommitted(cluster, now) {
                 for (recipient, _) in reads {
-                    effects.reply(recipient, reply::read_without_room(&why, cluster.leader()));
+                    effects.reply(recipient, reply::read_without_space(&why, cluster.leader()));
                 }
             } else {
                 self.request_confirmation(cluster, now, reads, Vec::new(), ConfirmedBy::Majority, &mut effects.raft);

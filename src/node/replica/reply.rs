@@ -44,11 +44,11 @@ pub fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
         CommandResult::Denied(denial) => Err(*denial),
-        CommandResult::SessionRefusal { session, number, why } => Err(of_barred(session, number, why)),
+        CommandResult::SessionRefusal { session, number, why } => Err(of_session_refusal(session, number, why)),
     }
 }
 
-fn of_barred(session: SessionId, number: u64, why: SessionRefusal) -> Error {
+fn of_session_refusal(session: SessionId, number: u64, why: SessionRefusal) -> Error {
     const UNCERTAIN: &str = "nothing was done now, but an earlier copy of the write may have been applied";
     let (code, message) = match why {
         SessionRefusal::UnknownSession => (
@@ -101,7 +101,7 @@ pub fn read_expired(why: Option<&str>, leader: Option<Leader>) -> Reply {
 }
 
 /// The disks are too full for the first entry of the leader's term, and reads must wait for this entry.
-pub fn read_without_room(why: &str, leader: Option<Leader>) -> Reply {
+pub fn read_without_space(why: &str, leader: Option<Leader>) -> Reply {
     Reply::refused(ErrorCode::NoSpace, format!("{why}, and send it again"), leader)
 }
 
@@ -158,9 +158,9 @@ pub fn leader_unreachable(id: NodeId, leader: Leader) -> Reply {
 
 /// The write needs space on the disks of `short`, which are the leader's disk or those of a majority. `own` is the
 /// reason for this node's disk.
-pub fn no_space(room: Space, short: Vec<NodeId>, own: Option<&SpaceShortage>, leader: Option<Leader>) -> Reply {
+pub fn no_space(space: Space, short: Vec<NodeId>, own: Option<&SpaceShortage>, leader: Option<Leader>) -> Reply {
     let ids: Vec<String> = short.iter().map(NodeId::to_string).collect();
-    let (how, what) = match room {
+    let (how, what) = match space {
         Space::Exhausted => ("full", "no write is accepted"),
         _ => ("nearly full", "only deletes are accepted"),
     };

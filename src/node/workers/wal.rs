@@ -37,7 +37,7 @@ pub enum WalEvent {
     /// A new segment that is already filled with zeros.
     SegmentPrepared { segment: PreparedSegment },
     /// The background thread can't create a segment at the moment.
-    NoRoom,
+    NoSpace,
     /// Repeat the write that the full disk refused.
     WriteAgain,
     /// Write both term slots again, because one of them is damaged on the disk.
@@ -124,7 +124,7 @@ impl WalWork {
                 self.wal.add_segment(segment);
                 self.schedule_retry(); // the new segment shows that there is space
             }
-            WalEvent::NoRoom => {} // `before_sleep` reports it to consensus
+            WalEvent::NoSpace => {} // `before_sleep` reports it to consensus
             WalEvent::WriteAgain => self.schedule_retry(),
             WalEvent::RewriteSlots => self.slots_are_damaged = true,
             WalEvent::Stop => {
@@ -343,7 +343,7 @@ mod tests {
             let message = Message { from: node(1), to: node(2), instance: instance(1), term: Term(term), body };
             work.persists.last_mut().unwrap().messages.push(message);
         }
-        assert_eq!(turn(&mut work, WalEvent::NoRoom), ["accepted 2 in term 1", "accepted 4 in term 2", "persisted 4"]);
+        assert_eq!(turn(&mut work, WalEvent::NoSpace), ["accepted 2 in term 1", "accepted 4 in term 2", "persisted 4"]);
     }
 
     #[test]

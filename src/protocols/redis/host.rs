@@ -73,10 +73,10 @@ impl UserHost {
     }
 
     /// The client's whole key prefix: the user's home, and then the key prefix of `scope`.
-    pub fn whole_base(&self, scope: &Scope) -> Bytes {
-        let mut base = scope.base.0.clone();
-        self.user.identity.home.enter_key(&mut base);
-        base
+    pub fn whole_key_prefix(&self, scope: &Scope) -> Bytes {
+        let mut key_prefix = scope.key_prefix.0.clone();
+        self.user.identity.home.enter_key(&mut key_prefix);
+        key_prefix
     }
 
     pub fn with_channels<T: Default>(&self, mut work: impl FnMut(&mut Channels) -> T) -> T {

@@ -13,7 +13,7 @@ use crate::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES};
 const KEPT_BUFFER_BYTES: usize = 4 * 1024;
 /// Up to this size, an emptied buffer keeps its capacity, which counts against the budget for buffers.
 const REWOUND_BUFFER_BYTES: usize = 256;
-const KEPT_PLACES: usize = 32;
+const KEPT_CAPACITY: usize = 32;
 
 /// The announced size of the first frame in `input`, with its header. Returns 0 while the header is incomplete.
 pub fn announced_bytes(input: &[u8], frame_bytes_max: usize) -> usize {
@@ -53,7 +53,7 @@ pub fn take_with<T>(input: &mut BytesMut, take: impl FnOnce(&mut BytesMut) -> T)
     taken
 }
 
-/// Drops the first `bytes` of `buffer`. After a single small request or answer, the next one need not reclaim the room.
+/// Drops the first `bytes` of `buffer`. After a single small request or answer, the next one need not reclaim the capacity.
 #[inline]
 pub fn consume(buffer: &mut BytesMut, bytes: usize) {
     if bytes == buffer.len() && buffer.capacity() <= REWOUND_BUFFER_BYTES {
@@ -71,9 +71,9 @@ pub fn release_drained(buffer: &mut BytesMut) {
     }
 }
 
-/// Frees an empty queue with room for more than `KEPT_PLACES` elements.
+/// Frees an empty queue with capacity for more than `KEPT_CAPACITY` elements.
 pub fn release_drained_queue<T>(queue: &mut VecDeque<T>) {
-    if queue.is_empty() && queue.capacity() > KEPT_PLACES {
+    if queue.is_empty() && queue.capacity() > KEPT_CAPACITY {
         *queue = VecDeque::new();
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_follows_what_arrives_and_never_what_is_announced() {
+    fn memory_follows_the_arrived_bytes_and_never_the_announced_size() {
         let max = 16 * 1024 * 1024;
         let mut input = BytesMut::new();
         append(&mut input, &u32::to_be_bytes(16 * 1024 * 1024), 0);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_taken_whole_and_what_follows_stays() {
+    fn a_frame_is_taken_whole_and_the_following_bytes_stay() {
         for length in [1, SMALL_FRAME_BYTES, SMALL_FRAME_BYTES + 1, 100_000] {
             let mut input = BytesMut::new();
             let content = vec![9; length];
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_drained_bit_by_bit_is_given_back_too() {
+    fn a_buffer_that_was_drained_bit_by_bit_is_freed_too() {
         for (length, is_kept) in [(KEPT_BUFFER_BYTES, true), (KEPT_BUFFER_BYTES + 1, false), (1 << 20, false)] {
             let mut buffer = BytesMut::with_capacity(length);
             buffer.extend_from_slice(&vec![7; length]);

@@ -1,7 +1,7 @@
 //! The frame in which a node tells a peer its numbers of Redis's subscribers. The crate `redis` counts them.
 //!
 //! ```text
-//! report  | is the first one, one byte | list of: base, is a pattern (one byte), name, subscribers |
+//! report  | is the first one, one byte | list of: key prefix, is a pattern (one byte), name, subscribers |
 //! ```
 
 use bytes::Bytes;
@@ -21,17 +21,17 @@ pub enum TopicKind {
     Pattern,
 }
 
-/// A channel or a pattern below a base.
+/// A channel or a pattern with a key prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic {
-    pub base: Bytes,
+    pub key_prefix: Bytes,
     pub kind: TopicKind,
     pub name: Bytes,
 }
 
 impl Topic {
     pub fn bytes(&self) -> usize {
-        self.base.len() + self.name.len() + TOPIC_OVERHEAD_BYTES
+        self.key_prefix.len() + self.name.len() + TOPIC_OVERHEAD_BYTES
     }
 }
 
@@ -45,8 +45,8 @@ pub struct CountReport {
 impl CountReport {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
-        out.tag(self.is_first.into()).list(&self.counts, |out, (Topic { base, kind, name }, count)| {
-            out.sized(base).tag((*kind == TopicKind::Pattern).into()).sized(name).number((*count).into())
+        out.tag(self.is_first.into()).list(&self.counts, |out, (Topic { key_prefix, kind, name }, count)| {
+            out.sized(key_prefix).tag((*kind == TopicKind::Pattern).into()).sized(name).number((*count).into())
         });
         out.into()
     }
@@ -55,9 +55,9 @@ impl CountReport {
         let mut from = Unpacker(code);
         let is_first = from.flag()?;
         let counts = from.list(REPORT_TOPICS_MAX, |from| {
-            let base = from.bytes()?;
+            let key_prefix = from.bytes()?;
             let kind = if from.flag()? { TopicKind::Pattern } else { TopicKind::Channel };
-            Some((Topic { base, kind, name: from.bytes()? }, from.number()?.try_into().ok()?))
+            Some((Topic { key_prefix, kind, name: from.bytes()? }, from.number()?.try_into().ok()?))
         })?;
         from.end(CountReport { is_first, counts })
     }

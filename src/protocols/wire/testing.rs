@@ -50,8 +50,8 @@ pub fn hello_reply(random: &mut Random) -> HelloReply {
 fn count_report(random: &mut Random) -> CountReport {
     let topics = several(random, |random| (text(random), flag(random), text(random), random.below(1000)));
     let mut code = Vec::new();
-    code.tag(flag(random).into()).list(&topics, |out, (base, is_pattern, name, count)| {
-        out.sized(base.as_bytes()).tag((*is_pattern).into()).sized(name.as_bytes()).number(*count)
+    code.tag(flag(random).into()).list(&topics, |out, (key_prefix, is_pattern, name, count)| {
+        out.sized(key_prefix.as_bytes()).tag((*is_pattern).into()).sized(name.as_bytes()).number(*count)
     });
     CountReport::decode(&code).expect("this is the format of a report")
 }

@@ -98,13 +98,13 @@ impl<T> FairQueue<T> {
 
     /// The flow pays `cost` when the item is served. It may be an estimate: see [`FairQueue::charge`].
     pub fn push(&mut self, flow: Flow, cost: u64, item: T) -> QueuePosition {
-        let place = self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.items.push(None);
             self.items.len() - 1
         });
-        self.items[place] = Some(item);
+        self.items[slot] = Some(item);
         self.arrivals += 1;
-        let item = QueuedItem { cost: cost.max(1), place };
+        let item = QueuedItem { cost: cost.max(1), slot };
         QueuePosition { flow, rank: self.root.push(flow, self.arrivals, item, self.quantum) }
     }
 
@@ -143,15 +143,15 @@ impl<T> FairQueue<T> {
     }
 
     fn take(&mut self, item: QueuedItem) -> T {
-        self.free.push(item.place);
-        self.items[item.place].take().expect("the tree names each place once")
+        self.free.push(item.slot);
+        self.items[item.slot].take().expect("the tree names each slot once")
     }
 }
 
 #[derive(Clone, Copy, Debug)]
 struct QueuedItem {
     cost: u64,
-    place: usize,
+    slot: usize,
 }
 
 /// The next batch below a node.
@@ -170,8 +170,8 @@ struct NextBatch {
 
 impl NextBatch {
     fn try_add(&mut self, cost: u64, quantum: u64) -> bool {
-        let room = quantum.saturating_sub(self.cost).min(BATCH_GROWTH_MAX * self.cost);
-        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && cost <= room);
+        let capacity = quantum.saturating_sub(self.cost).min(BATCH_GROWTH_MAX * self.cost);
+        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && cost <= capacity);
         if fits {
             self.items += 1;
             self.cost += cost;

@@ -8,7 +8,7 @@ use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 use super::Permit;
 use super::refusals::{of_routine, revision_error};
 
-/// Room in a frame for everything except the keys of a listing.
+/// Space in a frame for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
 
 pub fn answer(permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {

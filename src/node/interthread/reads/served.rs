@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_before_the_lease_was_taken_back_is_not_answered() {
+    fn a_value_read_before_the_lease_was_withdrawn_is_not_answered() {
         let served = served();
         served.publish(Some(Moment(100)));
         let value = read(&served).unwrap();
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_under_a_lease_that_is_over_is_not_answered_under_the_next() {
+    fn a_value_read_under_an_expired_lease_is_not_answered_under_the_next_lease() {
         let served = served();
         served.publish(Some(Moment(100)));
         let old = [read(&served).unwrap(), read(&served).unwrap()];
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_soon_read_is_read_here() {
+    fn only_short_reads_are_answered_by_lease() {
         let served = served();
         served.publish(Some(Moment(100)));
         let list = |limit| Request::List { prefix: "".into(), after: None, limit, revision: None };

@@ -55,16 +55,16 @@ impl<T> ShardedLock<T> {
     pub fn add_shard(&self) -> ShardKey {
         let first = self.first.0.write();
         let further = self.further.get_or_init(|| (0..SHARDS_MAX).map(|_| Shard(RwLock::new(None))).collect());
-        let place = self.used.fetch_add(1, Ordering::Relaxed);
-        further[place].0.write().clone_from(&first);
-        ShardKey(u8::try_from(place).expect("there are fewer than 256 shards"))
+        let index = self.used.fetch_add(1, Ordering::Relaxed);
+        further[index].0.write().clone_from(&first);
+        ShardKey(u8::try_from(index).expect("there are fewer than 256 shards"))
     }
 
     #[inline(always)]
     pub fn read(&self) -> MappedRwLockReadGuard<'_, T> {
         let shard = match OWN_SHARD.get() {
             None => &self.first,
-            Some(place) => &self.further.get().expect("the key comes from this lock")[usize::from(place)],
+            Some(index) => &self.further.get().expect("the key comes from this lock")[usize::from(index)],
         };
         RwLockReadGuard::map(shard.0.read(), |value| &**value.as_ref().expect("the writer has put it back"))
     }

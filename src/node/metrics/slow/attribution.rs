@@ -6,17 +6,17 @@
 //! |---|---|---|
 //! | 1 | large entries | if their size can explain the time, and no single pause, election or snapshot does |
 //! | 2 | a pause of this node | always, because it also stretches each fsync and each wait |
-//! | 3 | the client | while its answer waited for room in the socket |
+//! | 3 | the client | while its answer waited for space in the socket |
 //! | 4 | an election, then a pause of the leader | while this node knew no leader; if that leader has answered |
 //! | 5 | a pause of the node that completed the majority, or a snapshot that it installed | while the leader waited for it |
 //! | 6 | a long command on the leader | always |
 //! | 7 | an fsync of the node that completed the majority | while the leader waited for it |
-//! | 8 | a full admission window | while the request waited for its turn |
+//! | 8 | a full admission window | while the request waited in the fair queue |
 //! | 9 | a backlog of any of these nodes | for a large entry, if there is one. Otherwise as unknown: it only rules out the links |
 //! | 10 | the link to that node, then the link to the leader | if the far node reports incidents, and has reported none |
 //!
 //! A candidate is the main cause only with half of the request's time. A processor quota or a snapshot on the candidate's node
-//! then takes its place, because both cause pauses and long fsyncs.
+//! then replaces it, because both cause pauses and long fsyncs.
 //!
 //! Bulk work spreads its delay over many short waits, none of which is a main cause. So it is the cause of a request that has no other.
 

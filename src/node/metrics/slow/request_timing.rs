@@ -86,7 +86,7 @@ pub struct RequestTiming {
     pub ended: Moment,
     /// The leader that has given a result. `None`: the answer was an error.
     pub leader: Option<NodeId>,
-    /// The sighting covers only the time in which the answer waited for room in the socket.
+    /// The sighting covers only the time in which the answer waited for space in the socket.
     pub is_unread: bool,
 }
 

@@ -106,7 +106,7 @@ fn a_pause_comes_before_the_waits_that_it_stretches() {
 }
 
 #[test]
-fn a_quota_takes_the_place_of_a_pause_that_it_explains() {
+fn a_quota_replaces_a_pause_that_it_explains() {
     let pause = (1, Pause, 1010, 1095, 0);
     assert_eq!(blamed(&write(), &[pause, (1, Throttled, 1050, 1150, 80 * MS)]), (Cause::ProcessorQuota, Some(1)));
     assert_eq!(blamed(&write(), &[pause, (1, Throttled, 1050, 1150, 5 * MS)]), (Cause::Pause, Some(1)));
@@ -225,7 +225,7 @@ fn the_queued_requests_of_a_flood_are_counted_and_hide_no_other_request() {
     assert_eq!(recorder.take_last_write(), Some(Duration::from_millis(20)), "the threshold ignores the wait");
     recorder.on_ended(&write());
     let kept = recorder.take_unsettled(SETTLED);
-    let first = [0, 1, 2].map(|place| (kept[place].weight, kept[place].timing.took().as_millis()));
+    let first = [0, 1, 2].map(|position| (kept[position].weight, kept[position].timing.took().as_millis()));
     assert_eq!((first, kept.len()), ([(1, 100), (500, 599), (1, 100)], 33));
     assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>() + recorder.counted(Cause::Admission), 1001);
 }

@@ -390,7 +390,7 @@ impl AccessControl {
         let key = Secret::new(secrets::keyed_hash(&self.secret, &[b"signing key"]));
         let routine = Routine::new(AccessChange::SetSigningKey(key).into());
         if let Ok(proposed) =
-            time.stamp_and_propose(cluster, state, now, CommandKind::Routine(Arc::new(routine)), effects)
+            time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(Arc::new(routine)), effects)
         {
             self.key_proposed = (proposed.term, proposed.index);
         }

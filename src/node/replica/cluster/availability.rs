@@ -181,11 +181,11 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
 }
 
 pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
-    let room = cluster.raft().room(now);
-    let short = cluster.raft().short_of_room().filter(|(_, space)| *space >= room);
+    let space = cluster.raft().room(now);
+    let short = cluster.raft().short_of_room().filter(|(_, of_node)| *of_node >= space);
     let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
     let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));
-    reply::no_space(room, short, own, cluster.leader())
+    reply::no_space(space, short, own, cluster.leader())
 }
 
 /// Formats ids as `node 1` or `nodes 1 and 2`. Returns `None` for an empty list.

@@ -111,7 +111,7 @@ pub fn why_below_level(cluster: &ClusterState, level: u32) -> Option<String> {
     (!why.is_empty()).then(|| why.join(", and "))
 }
 
-/// Appends an entry with a new level if this node leads and all members can read the level. Without room for the
+/// Appends an entry with a new level if this node leads and all members can read the level. Without space for the
 /// entry, the next tick tries again.
 pub fn maybe_raise_level(cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
     if !state.has_applied_own_entry(cluster) {

@@ -17,7 +17,7 @@ use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::EndedSnapshot;
 use crate::members::on_removed;
-use crate::notices::notify_of_gap;
+use crate::notifications::notify_of_gap;
 use crate::reply;
 use crate::snapshots::catching_up::LogGrowth;
 use crate::time::refilling::history_block_note;

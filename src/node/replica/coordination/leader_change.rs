@@ -6,7 +6,7 @@ use raftkv_base::{Moment, Role};
 use crate::coordination::Replica;
 use crate::effects::Effects;
 use crate::forwarding::queue::{HeldForward, HeldRequest};
-use crate::notices::notify_of_leader;
+use crate::notifications::notify_of_leader;
 
 impl Replica {
     #[inline]

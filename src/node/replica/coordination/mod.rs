@@ -77,7 +77,7 @@ pub struct ReplicaConfig {
     pub shared: Arc<SharedState>,
 }
 
-/// The place at which a request waits.
+/// Where a request waits.
 #[derive(Clone, Copy, Debug)]
 pub enum RequestLocation {
     /// `writes`: the number of all writes of clients in this entry.

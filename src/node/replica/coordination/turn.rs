@@ -18,7 +18,7 @@ use crate::coordination::Replica;
 use crate::effects::Effects;
 use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::members::transfer::any_successor;
-use crate::notices::{notify_of_entry, notify_of_gap, tick_subscribers};
+use crate::notifications::{notify_of_entry, notify_of_gap, tick_subscribers};
 use crate::reply;
 use crate::state_machine::UnsettledEntry;
 use crate::watches::signal_watch_engines;
@@ -51,7 +51,7 @@ impl Replica {
         self.access.tick(&mut self.cluster, &self.state, &mut self.time, &self.proposer, now, effects);
         self.cluster.update_leaderless_since(now);
         self.time.track_outage(&self.cluster, now);
-        self.health.maybe_dismiss_clients(&self.cluster, &self.state, now, effects);
+        self.health.maybe_drain_clients(&self.cluster, &self.state, now, effects);
         self.forwarder.tick(&self.cluster, now, effects);
         signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         self.state.shared().read_samples.tick(now);
@@ -250,8 +250,8 @@ impl Replica {
         self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
         let digest = self.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
         self.cluster.raft_mut().note_applied(digest);
-        if let Some(stamp_ms) = applied.cluster_time_ms {
-            self.time.on_stamp(&self.cluster, &self.state, now, id.term, stamp_ms);
+        if let Some(timestamp_ms) = applied.cluster_time_ms {
+            self.time.on_timestamp(&self.cluster, &self.state, now, id.term, timestamp_ms);
         }
         if self.access.is_behind(store.view().access()) {
             // The subscriptions lie below the old prefix.

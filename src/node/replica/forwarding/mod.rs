@@ -127,7 +127,7 @@ impl Forwarder {
         request: Request,
         effects: &mut Effects,
     ) {
-        if self.held.has_room(&request) {
+        if self.held.has_capacity(&request) {
             self.held.add_forward(HeldForward { recipient, term, request });
         } else {
             state.shared().refusals.count(CapacityLimit::Queues);
@@ -317,7 +317,7 @@ impl Forwarder {
         is_next
     }
 
-    /// Sends a forwarded request again, in its place among those that are held. If this node knows no other leader yet, the
+    /// Sends a forwarded request again, at its position among those that are held. If this node knows no other leader yet, the
     /// request waits for the next tick.
     fn repeat(&mut self, cluster: &ClusterState, now: Moment, forward: PendingForward, effects: &mut Effects) {
         let PendingForward { recipient, to, term, request, deadline, is_write } = forward;

@@ -57,7 +57,7 @@ pub struct LeaderlessQueue {
     /// In the order of their arrival.
     forwards: VecDeque<HeldForward>,
     forwards_bytes: usize,
-    /// The writes that are with a node that may lead no more, as places among the requests of their connection.
+    /// The writes that are with a node that may lead no more, as positions among the requests of their connection.
     at_old_leader: BTreeMap<ReplyAddress, BTreeSet<u64>>,
     old_leader_deadline: Moment,
 }
@@ -72,8 +72,8 @@ impl LeaderlessQueue {
         self.requests.insert(origin, held);
     }
 
-    /// Whether there is room for another request of other nodes.
-    pub fn has_room(&self, request: &Request) -> bool {
+    /// Whether the queue has capacity for another request of other nodes.
+    pub fn has_capacity(&self, request: &Request) -> bool {
         self.forwards_bytes + request.describe().memory_bytes() <= UNCOMMITTED_BYTES_MAX
     }
 
@@ -223,16 +223,16 @@ mod tests {
         let mut waiting = LeaderlessQueue::default();
         let write = || Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
         let forward = || HeldForward { recipient: client(1, 1), term: Term(1), request: write() };
-        while waiting.has_room(&write()) {
+        while waiting.has_capacity(&write()) {
             waiting.add_forward(forward());
         }
         let taken = waiting.take_forwards().len();
         assert!((1..=UNCOMMITTED_BYTES_MAX >> 20).contains(&taken), "{taken}");
-        assert!(waiting.has_room(&write()));
+        assert!(waiting.has_capacity(&write()));
     }
 
     #[test]
-    fn a_write_waits_while_another_node_may_give_back_an_earlier_one() {
+    fn a_write_waits_while_another_node_may_give_back_an_earlier_write() {
         let mut waiting = LeaderlessQueue::default();
         waiting.on_new_leader(Moment(0), [origin(1, 7), origin(1, 8)].into_iter());
         assert!(!waiting.is_overtaking(client(1, 7), &delete()), "it comes back, and is the first");

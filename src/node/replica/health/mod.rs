@@ -5,9 +5,9 @@
 //! | `problems` | the problems that the Raft state shows |
 //! | `refusal_report` | the refusals at this node's limits |
 //! | `observer` | the events of the cluster, for the live page |
-//! | `dismissal` | when a node that can't serve closes the connections of its clients |
+//! | `draining` | when a node that can't serve closes the connections of its clients |
 
-mod dismissal;
+mod draining;
 mod observer;
 pub(crate) mod problems;
 mod refusal_report;
@@ -23,7 +23,7 @@ use crate::access::AccessControl;
 use crate::cluster::ClusterState;
 use crate::cluster::availability::why_term_uncommitted;
 use crate::effects::Effects;
-use crate::health::dismissal::update_dismissal;
+use crate::health::draining::update_drain_cause;
 use crate::health::observer::ClusterObserver;
 use crate::health::problems::{
     data_loss_problem, describe_lost_vote, describe_silence, disk_space_problem, is_intact, log_problems,
@@ -48,7 +48,7 @@ pub struct NodeHealth {
     refusal_report: RefusalReport,
     observer: ClusterObserver,
     /// The time of the last [`ToNet::Dismiss`].
-    dismissed_at: Moment,
+    drained_at: Moment,
 }
 
 impl NodeHealth {
@@ -61,7 +61,7 @@ impl NodeHealth {
             duplicate_ids: BTreeMap::new(),
             refusal_report: RefusalReport::default(),
             observer: ClusterObserver::default(),
-            dismissed_at: now,
+            drained_at: now,
         }
     }
 
@@ -90,18 +90,18 @@ impl NodeHealth {
         self.refusal_report.warn(now, &state.shared().refusals, state.shared().option_names);
     }
 
-    pub fn maybe_dismiss_clients(
+    pub fn maybe_drain_clients(
         &mut self,
         cluster: &ClusterState,
         state: &StateMachine,
         now: Moment,
         effects: &mut Effects,
     ) {
-        if let Some((dismissal, interval)) = update_dismissal(cluster, state, now)
-            && now.since(self.dismissed_at) >= interval
+        if let Some((cause, interval)) = update_drain_cause(cluster, state, now)
+            && now.since(self.drained_at) >= interval
         {
-            self.dismissed_at = now;
-            effects.net.push(ToNet::Dismiss(dismissal));
+            self.drained_at = now;
+            effects.net.push(ToNet::Dismiss(cause));
         }
     }
 

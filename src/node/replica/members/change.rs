@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn an_addition_replaces_nobody_even_after_an_earlier_replacement() {
+    fn an_addition_replaces_no_member_even_after_an_earlier_replacement() {
         let add = || MemberChange::Add { id: node(9), address: "h:9".into() };
         let replace = MemberChange::Replace { old: node(2), new: node(9), address: Some("h:9".into()) };
         let corrected = done(&done(&members(), replace), add());

@@ -230,7 +230,7 @@ impl MembershipManager {
         if let Some(wanted) = next_step(cluster, state, budget, now).or_else(|| self.publisher.next_step(cluster, now))
             && older_members(cluster, &wanted, false).is_none()
         {
-            // Without room for the entry, the next tick tries again.
+            // Without space for the entry, the next tick tries again.
             let _ = self.propose_members(cluster, now, wanted, effects);
         }
     }
@@ -302,7 +302,7 @@ fn follow_own_entry(cluster: &mut ClusterState, state: &StateMachine) {
     }
 }
 
-/// A member says that the committed entry at `at` lacks this node. After a snapshot, only this notice proves the removal.
+/// A member says that the committed entry at `at` lacks this node. After a snapshot, only this message proves the removal.
 pub fn on_removed(cluster: &mut ClusterState, state: &StateMachine, now: Moment, at: LogIndex, effects: &mut Effects) {
     cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft);
     if at >= cluster.raft().members_index() {

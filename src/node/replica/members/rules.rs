@@ -121,7 +121,7 @@ pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudg
 }
 
 /// The members that don't answer at their address in the log, so that another node may have it. Otherwise two nodes could
-/// never swap their addresses, and no node could take the place of a dead one.
+/// never swap their addresses, and no node could replace a dead node.
 pub fn vacated(cluster: &ClusterState, now: Moment) -> Vec<NodeId> {
     let has_left = |id: NodeId, peer: &PeerLink| {
         peer.has_moved() || cluster.peers().is_down(id) || cluster.silence_of(id, now).is_some()

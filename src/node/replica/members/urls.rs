@@ -37,7 +37,7 @@ impl MemberUrls {
         now: Moment,
         effects: &mut Effects,
     ) {
-        if self.announced.is_empty() || cluster.level() < ETCD_LEVEL || !time.may_stamp(cluster, state) {
+        if self.announced.is_empty() || cluster.level() < ETCD_LEVEL || !time.may_timestamp(cluster, state) {
             return;
         }
         if self.proposed > (cluster.raft().term_and_leader().0, state.applied()) {
@@ -56,7 +56,7 @@ impl MemberUrls {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::all(notes)));
-        if let Ok(proposed) = time.stamp_and_propose(cluster, state, now, CommandKind::Routine(routine), effects) {
+        if let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects) {
             self.proposed = (proposed.term, proposed.index);
         }
     }

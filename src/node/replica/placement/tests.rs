@@ -83,7 +83,7 @@ struct Model {
 }
 
 impl Model {
-    /// The member at place 0 leads.
+    /// The member at position 0 leads.
     fn new(priorities: [u32; 3]) -> Model {
         let ids = [1, 2, 3].map(node);
         let members = std::array::from_fn(|at| Member {

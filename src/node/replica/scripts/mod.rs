@@ -2,7 +2,7 @@
 //!
 //! | script | event | next state |
 //! |---|---|---|
-//! | queued | the worker is free, `queue` gives it a turn, and the entries that were committed at its arrival are applied | running, with other queued scripts |
+//! | queued | the worker is free, the fair order of `queue` chooses it, and the entries that were committed at its arrival are applied | running, with other queued scripts |
 //! | running | it has effects, or has seen pending ones | proposed |
 //! | running | it has only read the store | answered, when the lead is confirmed |
 //! | running | the store has changed between its reads | queued |
@@ -13,9 +13,9 @@
 //! The worker runs each script on the effects of the earlier ones, so a hot key gets many successes for each commit. After a failure,
 //! those effects may be void. The next job then waits until all proposed scripts have their results.
 //!
-//! Plain writes to a script's keys could make it fail for ever. So after its second failure, the leader raises a *fence*: it holds all
-//! writes, applies its log, runs the failed scripts, and proposes their effects first. The writes wait only a short time for that run.
-//! A slower script fails again, and gets `busy` in the end.
+//! Plain writes to a script's keys could make it fail for ever. So after its second failure, the leader begins a *write
+//! pause*: it holds all writes, applies its log, runs the failed scripts, and proposes their effects first. The writes
+//! wait only a short time for that run. A slower script fails again, and gets `busy` in the end.
 
 mod queue;
 
@@ -46,14 +46,14 @@ const PROPOSED_MAX: usize = 1024;
 /// Effects pass no window of a dispatcher, and all later writes wait behind them. Reached: no further job begins.
 const PROPOSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-const FAILURES_BEFORE_FENCE: u32 = 2;
+const FAILURES_BEFORE_WRITE_PAUSE: u32 = 2;
 
 const FAILURES_MAX: u32 = 5;
 
-/// How long a fence waits for the log, and then for the worker.
-const FENCE_FOR_LOG: Duration = Duration::from_secs(1);
+/// How long a write pause waits for the log, and then for the worker.
+const WRITE_PAUSE_FOR_LOG: Duration = Duration::from_secs(1);
 
-const FENCE_FOR_RUN: Duration = Duration::from_millis(50);
+const WRITE_PAUSE_FOR_RUN: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 struct ProposedScript {
@@ -63,8 +63,8 @@ struct ProposedScript {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Fence {
-    /// The end of the log when the fence went up.
+struct WritePause {
+    /// The end of the log when the write pause began.
     last: LogIndex,
     until: Moment,
 }
@@ -84,7 +84,7 @@ pub struct Scripts {
     last_number: u64,
     /// The worker may know effects that will never be applied.
     has_void_effects: bool,
-    fence: Option<Fence>,
+    write_pause: Option<WritePause>,
 }
 
 impl Scripts {
@@ -107,7 +107,7 @@ impl Scripts {
 
     #[inline]
     pub fn holds_writes(&self, now: Moment) -> bool {
-        self.fence.is_some_and(|fence| now < fence.until)
+        self.write_pause.is_some_and(|write_pause| now < write_pause.until)
     }
 
     fn retry(&mut self, script: OpenScript) {
@@ -179,7 +179,7 @@ impl Scripts {
                 }
             }
         }
-        self.fence = None;
+        self.write_pause = None;
         (proposals, unconfirmed)
     }
 
@@ -250,7 +250,7 @@ impl Scripts {
         }
         self.is_busy = !(self.queue.is_empty() && self.running.is_empty() && self.proposed.is_empty());
         if !self.is_busy {
-            self.fence = None;
+            self.write_pause = None;
         }
     }
 
@@ -262,9 +262,10 @@ impl Scripts {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let has_state = state.has_applied_own_entry(cluster) && time.may_stamp(cluster, state) && state.is_settled();
-        let has_room = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
-        if self.has_void_effects || !has_room || !has_state {
+        let has_state =
+            state.has_applied_own_entry(cluster) && time.may_timestamp(cluster, state) && state.is_settled();
+        let has_capacity = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
+        if self.has_void_effects || !has_capacity || !has_state {
             return;
         }
         self.running = (self.last_number + 1..).zip(self.take_ready(cluster, state, now)).collect();
@@ -279,22 +280,25 @@ impl Scripts {
             call: Arc::clone(&script.call),
         };
         let scripts = self.running.iter().map(of_job).collect();
-        effects.script_job = Some(ScriptJob { scripts, now_ms: time.stamp_ms(cluster, state, now), settled_before });
+        effects.script_job =
+            Some(ScriptJob { scripts, now_ms: time.timestamp_ms(cluster, state, now), settled_before });
     }
 
-    /// Takes the queued scripts for the next job. It may raise the fence.
+    /// Takes the queued scripts for the next job. It may begin a write pause.
     fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
-        if self.queue.failures_max() < FAILURES_BEFORE_FENCE || !holds(Guard::ScriptFence) {
+        if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || !holds(Guard::ScriptFence) {
             return self.queue.take_job(state.applied(), now + self.request_timeout / 2, state.shared());
         }
         if !self.proposed.is_empty() {
             return Vec::new();
         }
-        let fence = self.fence.get_or_insert(Fence { last: cluster.raft().view().last, until: now + FENCE_FOR_LOG });
-        if state.applied() < fence.last && now < fence.until {
+        let write_pause = self
+            .write_pause
+            .get_or_insert(WritePause { last: cluster.raft().view().last, until: now + WRITE_PAUSE_FOR_LOG });
+        if state.applied() < write_pause.last && now < write_pause.until {
             return Vec::new();
         }
-        fence.until = now + FENCE_FOR_RUN;
+        write_pause.until = now + WRITE_PAUSE_FOR_RUN;
         self.queue.take_retries()
     }
 

@@ -23,7 +23,7 @@ use raftkv_interthread::script_jobs::{JOB_TIME, ScriptResult};
 const JOB_SCRIPTS_MAX: usize = 256;
 /// One quick script says little about the next ones, so the jobs grow by this factor at most.
 const JOB_GROWTH_MAX: usize = 4;
-/// One of this many jobs has a place for an aged script. More places would weaken the fair shares.
+/// One of this many jobs takes an aged script. A larger part would weaken the fair shares.
 const JOBS_PER_AGED: u64 = 8;
 /// About 30 µs. Most scripts cost less, and so need no second charge.
 const ESTIMATED_COST_BYTES: u64 = 8 * 1024;
@@ -169,7 +169,9 @@ impl ScriptQueue {
         while job.len() < self.job_scripts_max
             && let Some((_, arrival)) = self.turns.pop()
         {
-            job.push(*self.backlog.remove(&arrival).expect("a script leaves together with its turn").0);
+            job.push(
+                *self.backlog.remove(&arrival).expect("a script leaves together with its position in the fair queue").0,
+            );
         }
         job
     }

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | the round ends within [`ROUND_MAX`], or no backlog is left | the snapshot goes on |
 //! | the round ends later | another round begins |
-//! | the disk is short of room, or the snapshot has waited for [`WAIT_MAX`] | the snapshot goes on |
+//! | the disk is short of space, or the snapshot has waited for [`WAIT_MAX`] | the snapshot goes on |
 //! | another snapshot begins, or replaces the state | the snapshot is dropped; further growth of the log asks again |
 
 use std::time::Duration;

@@ -56,7 +56,7 @@ impl SnapshotScheduler {
     ) {
         if let Some(postponed) = &mut self.postponed {
             postponed.set_growth(growth);
-        } else if budget.has_room_for_a_copy(state) {
+        } else if budget.has_memory_for_a_copy(state) {
             self.schedule(cluster, state, now, growth, effects);
         } else {
             self.postponed = Some(PostponedSnapshot::new(cluster, state, now, growth));

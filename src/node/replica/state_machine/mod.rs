@@ -49,7 +49,7 @@ impl StateSummary {
 pub struct StateMachine {
     shared: Arc<SharedState>,
     applied: LogIndex,
-    /// The latest time stamp in the applied entries.
+    /// The latest timestamp in the applied entries.
     applied_time_ms: u64,
     unsettled: Option<Box<UnsettledEntry>>,
     settled: StateSummary,
@@ -149,9 +149,9 @@ impl StateMachine {
     }
 
     /// Counts the entry at `index` as applied. `view` is the state after the entry.
-    pub fn advance(&mut self, index: LogIndex, stamp_ms: u64, view: View<'_>) -> StateDigest {
+    pub fn advance(&mut self, index: LogIndex, timestamp_ms: u64, view: View<'_>) -> StateDigest {
         self.applied = index;
-        self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
+        self.applied_time_ms = self.applied_time_ms.max(timestamp_ms);
         self.settled = StateSummary::of(view);
         StateDigest { index, digest: self.settled.digest }
     }

@@ -29,7 +29,7 @@ fn freezes_after(rig: &mut Rig, ms: u64) -> bool {
 }
 
 #[test]
-fn a_node_with_room_for_a_copy_of_its_data_does_not_wait() {
+fn a_node_with_memory_for_a_copy_of_its_data_does_not_wait() {
     assert!(freezes_for_overdue_log(&mut behind(10_000)));
 }
 
@@ -53,7 +53,7 @@ fn uncommitted_entries_delay_no_snapshot() {
 }
 
 #[test]
-fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_room() {
+fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_space() {
     let mut rig = behind(2000);
     assert!(!freezes_for_overdue_log(&mut rig) && !freezes_after(&mut rig, 299_000));
     assert!(freezes_after(&mut rig, 1000));
@@ -64,7 +64,7 @@ fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_room() {
 }
 
 #[test]
-fn another_snapshot_takes_the_place_of_the_postponed_one() {
+fn another_snapshot_replaces_the_postponed_snapshot() {
     let mut rig = behind(2000);
     assert!(!freezes_for_overdue_log(&mut rig));
     rig.turn(|replica, now, effects| replica.on_writing(now, true, effects));

@@ -1,4 +1,4 @@
-//! The cluster's time, and the entries that end keys.
+//! The cluster's time, and the entries that make keys expire.
 
 use raftkv_api::{Action, CommandKind, Envelope, Instruction, LeaseCommand, Lifetime};
 use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL};
@@ -36,14 +36,14 @@ fn a_key_stays_until_the_leaders_entry_is_applied() {
 }
 
 #[test]
-fn an_idle_log_gets_stamps_while_a_key_can_expire() {
+fn an_idle_log_gets_timestamps_while_a_key_can_expire() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     rig.ask(put_for(8000));
     assert_eq!(await_proposal(&mut rig), 1000);
 }
 
 #[test]
-fn a_peer_that_connects_gets_a_stamp_at_once() {
+fn a_peer_that_connects_gets_a_timestamp_at_once() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     rig.ask(put_for(8000));
     commit(&mut rig);
@@ -54,7 +54,7 @@ fn a_peer_that_connects_gets_a_stamp_at_once() {
 }
 
 #[test]
-fn a_new_leader_stamps_nothing_before_it_has_applied_the_older_entries() {
+fn a_new_leader_writes_no_timestamp_before_it_has_applied_the_older_entries() {
     let mut rig = Rig::start(0);
     rig.win([(2, false), (3, false)]);
     assert_eq!(envelopes(rig.ask(put()))[0].cluster_time_ms, 0);
@@ -92,7 +92,7 @@ fn first_command_after_outage(level: u32, leaderless_ms: u64) -> CommandKind {
 }
 
 #[test]
-fn after_a_long_outage_the_leader_extends_the_leases_before_it_ends_any() {
+fn after_a_long_outage_the_leader_extends_the_leases_before_any_expires() {
     let is_extension = |kind| matches!(kind, CommandKind::Routine(routine) if matches!(routine.root(), Instruction::ExtendLeases { .. }));
     assert!(is_extension(first_command_after_outage(ETCD_LEVEL, 1900)), "the election timeout counts too");
     assert_eq!(first_command_after_outage(ETCD_LEVEL, 500), CommandKind::Expire);

@@ -118,7 +118,7 @@ fn a_request_that_the_background_thread_does_not_answer_expires() {
 
 /// The answer would be about the wrong node. `Request::Storage` is no such request: a member asks it for its page.
 #[test]
-fn requests_about_a_node_itself_are_not_answered_for_another_one() {
+fn requests_about_a_node_itself_are_not_answered_for_another_node() {
     let mut rig = following();
     let requests = [Request::Image { prefix: "".into() }, Request::ImageChunk { image: 7, chunk: 1 }, Request::Report];
     for request in requests {

@@ -1,4 +1,4 @@
-//! When the end of a lease is answered, and how many leases a leader grants.
+//! When the revocation of a lease is answered, and how many leases a leader grants.
 
 use raftkv_api::protobuf::encode_envelope;
 use raftkv_api::{Command, CommandKind, Envelope, Expiry, Instruction, LeaseCommand, LeaseResult, WriteId, WriteRun};
@@ -51,7 +51,7 @@ fn ended_now(rig: &Rig, keys: usize) -> Outcome {
 }
 
 #[test]
-fn the_end_of_a_lease_and_its_retry_and_a_second_end_are_answered_after_the_last_key() {
+fn a_revocation_and_its_retry_and_a_second_revocation_are_answered_after_the_last_key() {
     let mut rig = leader_with_lease(3);
     let Ok(Outcome::Session { id: session, .. }) = call(&mut rig, Request::OpenSession).result else {
         panic!("a session opens")
@@ -69,14 +69,14 @@ fn the_end_of_a_lease_and_its_retry_and_a_second_end_are_answered_after_the_last
 }
 
 #[test]
-fn other_writes_are_answered_while_the_end_of_a_lease_waits() {
+fn other_writes_are_answered_while_a_revocation_waits() {
     let mut rig = leader_with_lease(2);
     rig.ask(END);
     assert!(matches!(call(&mut rig, put()).result, Ok(Outcome::Put { .. })));
 }
 
 #[test]
-fn a_former_leader_answers_the_end_of_a_lease_when_its_successor_has_deleted_the_keys() {
+fn a_former_leader_answers_a_revocation_when_its_successor_has_deleted_the_keys() {
     let mut rig = leader_with_lease(2);
     rig.ask(END);
     assert!(replies(&commit(&mut rig)).is_empty());
@@ -89,7 +89,7 @@ fn a_former_leader_answers_the_end_of_a_lease_when_its_successor_has_deleted_the
 }
 
 #[test]
-fn the_end_of_a_lease_whose_keys_stay_too_long_has_an_unknown_outcome() {
+fn a_revocation_whose_keys_stay_too_long_has_an_unknown_outcome() {
     let mut rig = leader_with_lease(3);
     rig.ask(END);
     rig.ask(END);
@@ -113,7 +113,7 @@ fn small_leader(has_quota: bool) -> Rig {
 }
 
 #[test]
-fn a_lease_without_room_is_refused_before_the_log() {
+fn a_lease_without_space_is_refused_before_the_log() {
     for mut rig in [false, true].map(small_leader) {
         // These grants count although they are not applied yet.
         assert!(replies(&rig.ask(grants(1..=1000))).is_empty());

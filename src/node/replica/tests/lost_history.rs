@@ -7,7 +7,7 @@ use raftkv_base::NodeId;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_kv::{AuxiliaryCursor, LoadedState, SnapshotAbout, StoreBuilder};
 
-use super::history_room::{flood, flooded_leader, report};
+use super::history_space::{flood, flooded_leader, report};
 use super::*;
 use crate::{HistoryBudget, MemoryUse};
 
@@ -61,7 +61,7 @@ fn lost_revisions_expire_only_up_to_the_last_compaction() {
 }
 
 #[test]
-fn a_member_without_room_gets_its_trim_within_the_lost_revisions() {
+fn a_member_without_space_gets_its_trim_within_the_lost_revisions() {
     let mut rig = leader_without_history();
     report(&mut rig, |report| report.wanted_oldest = Revision(10));
     assert_eq!(trimmed_after_tick(&mut rig), Revision(10));
@@ -141,7 +141,7 @@ fn a_node_asks_its_peers_in_turn_until_it_has_its_history_back() {
 }
 
 #[test]
-fn a_node_without_room_cancels_its_refill() {
+fn a_node_without_space_cancels_its_refill() {
     let (mut rig, request) = asking_node(Some(100_000));
     fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), request);
     assert!((0..9).all(|_| request_after(&mut rig, Duration::from_secs(1)).is_none()));

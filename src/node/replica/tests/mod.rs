@@ -4,7 +4,7 @@ mod access;
 mod catching_up;
 mod expiry;
 mod former_leader;
-mod history_room;
+mod history_space;
 mod images;
 mod installing;
 mod leases;
@@ -229,7 +229,7 @@ fn read_index_token(effects: &Effects) -> Option<u64> {
 }
 
 #[test]
-fn a_node_that_does_not_lead_answers_a_read_once_it_has_applied_what_its_leader_names() {
+fn a_follower_answers_a_read_once_it_has_applied_the_read_index() {
     let mut rig = following();
     let asked = read_here(&mut rig, 1);
     let token = read_index_token(&asked).expect("it asks node 2");
@@ -313,7 +313,7 @@ fn a_forwarded_status_request_is_answered() {
 
 /// The README promises this, so that a program can go to the leader itself.
 #[test]
-fn a_refusal_names_the_leader_also_what_the_link_to_it_refused() {
+fn a_refusal_names_the_leader_also_if_the_link_to_it_refused_the_request() {
     let mut rig = Rig::start(0);
     rig.follow();
     let origin = Origin::single(CLIENT, 9);

@@ -143,7 +143,7 @@ fn without_a_leader_for_longer_than_an_election_takes_no_client_is_told_to_try_a
 /// A full follower does not acknowledge new entries. So the leader's first entry is not committed before there is
 /// space.
 #[test]
-fn reads_that_wait_for_room_for_the_first_entry_of_a_term_say_so() {
+fn reads_that_wait_for_disk_space_for_the_first_entry_of_a_term_say_so() {
     let mut rig = Rig::start(0);
     rig.win([(2, false), (3, false)]);
     assert!(replies(&rig.ask(get())).is_empty(), "nobody has said yet that its disk is full");
@@ -241,7 +241,7 @@ fn with_a_lost_entry() -> Rig {
 }
 
 #[test]
-fn an_answer_without_a_leader_says_who_is_missing_and_whether_it_helps_to_try_again() {
+fn an_answer_without_a_leader_names_the_missing_peers_and_says_whether_a_retry_helps() {
     let mut forming = Rig::recovered(Recovered::default(), 0);
     let down = |peer| FromNet::LinkDown { peer: node(peer), why: "refused".to_string() };
     (2..=4).for_each(|peer| drop(forming.on_net(link_up(peer))));

@@ -8,7 +8,7 @@ use raftkv_interthread::status::NodeCondition;
 use super::*;
 use crate::{AutoCompaction, HistoryBudget, MemoryUse, RetentionPolicy};
 
-/// Room for eleven and a half of the values in [`fill`].
+/// Space for eleven and a half of the values in [`fill`].
 const SMALL: u64 = 96_000;
 const LARGE: u64 = 2 << 30;
 

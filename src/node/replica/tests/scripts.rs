@@ -249,7 +249,7 @@ fn plain_writes_wait_for_a_script_that_they_have_made_fail_twice() {
 }
 
 #[test]
-fn a_slow_script_holds_plain_writes_only_until_the_end_of_its_fence() {
+fn a_slow_script_holds_plain_writes_only_until_the_end_of_its_write_pause() {
     let mut node = after_two_failures();
     node.put("30");
     node.stall(Duration::from_millis(60));
@@ -258,7 +258,7 @@ fn a_slow_script_holds_plain_writes_only_until_the_end_of_its_fence() {
 }
 
 #[test]
-fn a_script_that_outlasts_each_fence_gets_busy() {
+fn a_script_that_outlasts_each_write_pause_gets_busy() {
     let mut node = after_two_failures();
     for value in ["30", "40", "50"] {
         let results = node.work();

@@ -35,7 +35,7 @@ fn log_after(start: EntryId, last: u64) -> LogTail {
 
 /// A wrong state must not spread. But if too few nodes have a state, nobody can confirm it.
 #[test]
-fn a_snapshot_without_confirmation_is_sent_only_after_several_questions() {
+fn a_snapshot_without_confirmation_is_sent_only_after_several_requests() {
     let sent = |rig: &mut Rig| {
         let part = SnapshotPart { last: id(4, 2), bytes_total: 8192, offset: 0, data: Bytes::from(vec![7; 4096]) };
         let answer = rig.on_disk(DiskEvent::SnapshotRead { to: node(3), part });
@@ -253,7 +253,7 @@ fn a_read_waits_while_a_snapshot_replaces_the_state() {
 
 /// Otherwise a client's later read could see an older state than its earlier one.
 #[test]
-fn a_later_read_takes_the_waiting_ones_along_to_the_leader() {
+fn a_later_read_takes_the_waiting_reads_along_to_the_leader() {
     let mut rig = Rig::following_to_entry_4();
     read_index_token(&read_here(&mut rig, 1)).expect("it asks node 2");
     fall_behind(&mut rig);
@@ -385,7 +385,7 @@ fn a_node_says_when_it_only_loads_the_data_that_it_has_got() {
 
 /// The old state was found to be damaged while the new one is being loaded. The log before entry 9 is gone already.
 #[test]
-fn a_snapshot_never_takes_back_the_one_that_is_being_loaded() {
+fn a_snapshot_never_takes_back_the_snapshot_that_is_being_loaded() {
     let mut rig = lagging();
     adopt(&mut rig);
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
@@ -418,7 +418,7 @@ fn a_candidate_that_gets_a_snapshot_gives_up() {
 
 /// The disk was slow, so this node asked twice for the first part.
 #[test]
-fn a_part_that_comes_twice_leads_to_one_question() {
+fn a_part_that_comes_twice_leads_to_one_request() {
     let mut rig = lagging();
     for _ in 0..2 {
         assert_eq!(stored(&rig.receive(2, 2, part(id(9, 2), 0))), [id(9, 2)]);
@@ -567,7 +567,7 @@ fn a_lost_entry_that_its_own_snapshot_includes_keeps_no_node_from_voting() {
 
 /// The others may lack entry 4, and can't win an election against this node. Nobody must read the wrong state.
 #[test]
-fn a_node_whose_state_is_wrong_leads_if_nobody_else_can() {
+fn a_node_whose_state_is_wrong_leads_if_no_other_node_can() {
     let mut rig = Rig::following_to_entry_4();
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
     asked(&mut rig, 6);
@@ -612,7 +612,7 @@ fn a_removed_snapshot_replaces_no_lost_entry() {
 /// Entry 4 is lost, and this node has the log up to entry 8. A snapshot up to entry 6 is about to replace the loss. A crash
 /// before that would bring it back.
 #[test]
-fn entries_after_a_lost_one_are_acknowledged_only_once_the_snapshot_is_installed() {
+fn entries_after_a_lost_entry_are_acknowledged_only_once_the_snapshot_is_installed() {
     let log = LogTail {
         last_index: LogIndex(8),
         term_runs: vec![(LogIndex(1), Term(1))],

@@ -78,7 +78,7 @@ fn a_waiting_node_repeats_its_note_and_forgets_a_silent_writer() {
 }
 
 #[test]
-fn a_writing_node_hurries_for_a_waiting_one_and_tells_its_end() {
+fn a_writing_node_hurries_for_a_waiting_node_and_reports_when_it_has_finished() {
     let mut rig = following();
     let writing = |rig: &mut Rig, is_so| rig.turn(|replica, now, effects| replica.on_writing(now, is_so, effects));
     let begun = writing(&mut rig, true);

@@ -1,10 +1,10 @@
-//! The clock for the time stamps in log entries. Its callers pass in the local time.
+//! The clock for the timestamps in log entries. Its callers pass in the local time.
 //!
-//! No lease may end early. So between any two stamps in the log, cluster time must not advance more than the clocks of the
+//! No lease may expire early. So between any two timestamps in the log, cluster time must not advance more than the clocks of the
 //! nodes did. Three rules keep this true across changes of the leader:
 //!
-//! 1. A follower sets its clock to each stamp that it applies. The stamp is older than that moment, so the clock lags.
-//! 2. A new leader stamps nothing before it has applied all entries of earlier terms. Until then, its entries carry 0.
+//! 1. A follower sets its clock to each timestamp that it applies. The timestamp is older than that moment, so the clock lags.
+//! 2. A new leader writes no timestamp before it has applied all entries of earlier terms. Until then, its entries carry 0.
 //! 3. A leader's clock then runs on by itself.
 
 use std::time::Duration;
@@ -12,11 +12,11 @@ use std::time::Duration;
 use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
 
-/// Cluster time is the last applied stamp plus the local time since then. It never uses the wall clock.
+/// Cluster time is the last applied timestamp plus the local time since then. It never uses the wall clock.
 #[derive(Debug, Default)]
 pub struct ClusterClock {
-    stamp_ms: u64,
-    /// The local time of `stamp_ms`. `None` before the first use.
+    timestamp_ms: u64,
+    /// The local time of `timestamp_ms`. `None` before the first use.
     at: Option<Moment>,
 }
 
@@ -27,25 +27,25 @@ impl ClusterClock {
     pub fn advance(&mut self, now: Moment) {
         let elapsed = self.at.map_or(Duration::ZERO, |at| now.since(at));
         if elapsed > Self::ADVANCE_MAX {
-            self.stamp_ms = self.stamp_ms.saturating_add(Self::ADVANCE_MAX.as_millis() as u64);
+            self.timestamp_ms = self.timestamp_ms.saturating_add(Self::ADVANCE_MAX.as_millis() as u64);
             self.at = Some(now);
         } else {
             // The rest of a millisecond counts in the next call.
             let whole_ms = elapsed.as_millis() as u64;
-            self.stamp_ms = self.stamp_ms.saturating_add(whole_ms);
+            self.timestamp_ms = self.timestamp_ms.saturating_add(whole_ms);
             self.at = Some(self.at.map_or(now, |at| at + Duration::from_millis(whole_ms)));
         }
     }
 
-    pub fn learn(&mut self, stamp_ms: u64, now: Moment) {
-        if stamp_ms > self.stamp_ms || holds(Guard::TimeFromLastStamp) {
-            self.stamp_ms = stamp_ms;
+    pub fn learn(&mut self, timestamp_ms: u64, now: Moment) {
+        if timestamp_ms > self.timestamp_ms || holds(Guard::TimeFromLastStamp) {
+            self.timestamp_ms = timestamp_ms;
             self.at = Some(now);
         }
     }
 
     pub fn now_ms(&self) -> u64 {
-        self.stamp_ms
+        self.timestamp_ms
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_time_follows_the_last_stamp_and_never_leaps() {
+    fn cluster_time_follows_the_last_timestamp_and_never_leaps() {
         let mut clock = ClusterClock::default();
         let start = Moment(1_000_000_000_000);
         clock.advance(start);

@@ -78,7 +78,7 @@ impl AutoCompactor {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::Compact(due)));
-        if time.stamp_and_propose(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
             log::info!("automatic compaction: the history before revision {due} is dropped");
             self.waits_since = Some(now);
         }

@@ -1,6 +1,6 @@
 //! The leader proposes the expiry of keys and leases.
 //!
-//! The entry names no keys. Each node compares the deadlines with the entry's stamp when it applies the entry. So a
+//! The entry names no keys. Each node compares the deadlines with the entry's timestamp when it applies the entry. So a
 //! keep-alive that is earlier in the log always wins, and a replaced leader ends nothing.
 //!
 //! The same entry keeps the time in an idle log. Without it, a restart would begin all lifetimes again.
@@ -19,15 +19,15 @@ pub struct ExpiryScheduler {
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
     proposed: (Term, LogIndex),
     last: LastExpiry,
-    /// A peer may have restarted. Its clock then counts from the last stamp, and lags until it applies a newer one.
-    owes_stamp: bool,
+    /// A peer may have restarted. Its clock then counts from the last timestamp, and lags until it applies a newer one.
+    owes_timestamp: bool,
 }
 
 #[derive(Debug, Default)]
 enum LastExpiry {
     #[default]
     Settled,
-    /// The log had no room for the entry.
+    /// The log had no capacity for the entry.
     Refused,
     /// The entry may leave due keys for a further piece.
     Proposed,
@@ -35,10 +35,11 @@ enum LastExpiry {
 
 impl ExpiryScheduler {
     pub fn on_link_up(&mut self, cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) {
-        self.owes_stamp = time.may_stamp(cluster, state) && state.store().view().next_deadline_ms().is_some();
+        self.owes_timestamp = time.may_timestamp(cluster, state) && state.store().view().next_deadline_ms().is_some();
     }
 
-    /// Gives a refused entry the next room in the log, before the clients' writes. A backlog waits for no tick.
+    /// Proposes a refused entry again as soon as the log has capacity, before the clients' writes. A backlog waits for
+    /// no tick.
     pub fn retry(
         &mut self,
         cluster: &mut ClusterState,
@@ -74,16 +75,16 @@ impl ExpiryScheduler {
             return;
         }
         let has_proposed = self.proposed > (cluster.raft().term_and_leader().0, state.applied());
-        let is_due = self.owes_stamp || time.now_ms() >= next_stamp_ms(state, deadline_ms);
-        if has_proposed || !time.may_stamp(cluster, state) || !is_due {
+        let is_due = self.owes_timestamp || time.now_ms() >= next_timestamp_ms(state, deadline_ms);
+        if has_proposed || !time.may_timestamp(cluster, state) || !is_due {
             return;
         }
-        match time.stamp_and_propose(cluster, state, now, CommandKind::Expire, effects) {
+        match time.propose_with_timestamp(cluster, state, now, CommandKind::Expire, effects) {
             Ok(proposed) => {
                 *self = ExpiryScheduler {
                     proposed: (proposed.term, proposed.index),
                     last: LastExpiry::Proposed,
-                    owes_stamp: false,
+                    owes_timestamp: false,
                 }
             }
             Err(_) => self.last = LastExpiry::Refused,
@@ -91,11 +92,11 @@ impl ExpiryScheduler {
     }
 }
 
-/// The cluster time at which the log needs its next stamp.
-fn next_stamp_ms(state: &StateMachine, deadline_ms: u64) -> u64 {
+/// The cluster time at which the log needs its next timestamp.
+fn next_timestamp_ms(state: &StateMachine, deadline_ms: u64) -> u64 {
     #[cfg(feature = "mutants")]
-    if let Some(stamp_ms) = crate::mutants::late_stamp_ms(state, deadline_ms) {
-        return stamp_ms;
+    if let Some(timestamp_ms) = crate::mutants::late_timestamp_ms(state, deadline_ms) {
+        return timestamp_ms;
     }
     let left_ms = deadline_ms.saturating_sub(state.applied_time_ms());
     let interval_ms = (left_ms / 8).clamp(whole_ms(STAMP_INTERVAL_MIN), whole_ms(STAMP_INTERVAL_MAX));

@@ -35,7 +35,7 @@ impl FirstRevision {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::BeginRevisions));
-        if time.stamp_and_propose(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
             self.proposed_in = term;
         }
     }

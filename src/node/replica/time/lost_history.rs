@@ -12,7 +12,7 @@ use crate::cluster::ClusterState;
 use crate::state_machine::StateMachine;
 
 /// Only an append tells the leader's commit index. If no entry follows the snapshot within this time, the cluster is idle.
-const APPEND_PATIENCE: Duration = Duration::from_secs(2);
+const APPEND_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The revisions between the cluster's last trim and the oldest revision of this node.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ impl HistoryGap {
         if state.is_replaying() || raft.term_at(applied) != Some(raft.term_and_leader().0) {
             return false;
         }
-        if matches!(self.phase, Phase::Loaded { last, at } if applied > last || now.since(at) >= APPEND_PATIENCE) {
+        if matches!(self.phase, Phase::Loaded { last, at } if applied > last || now.since(at) >= APPEND_WAIT_MAX) {
             self.phase = Phase::CatchingUp { until: raft.leader_commit() };
         }
         let has_caught_up = matches!(self.phase, Phase::CatchingUp { until } if applied >= until);

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `cluster_clock` | the time in log entries |
 //! | `calendar` | the dates in log entries |
-//! | `expiry` | when keys and leases end |
+//! | `expiry` | when keys and leases expire |
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
 //! | `compaction` | automatic compactions of a history that stays until then |
@@ -38,7 +38,7 @@ use crate::time::calendar::Calendar;
 use crate::time::cluster_clock::ClusterClock;
 use crate::time::outage::Outage;
 
-/// Stamps the entries of a leader, and follows the stamps on other nodes.
+/// Timestamps the entries of a leader, and follows the timestamps on other nodes.
 #[derive(Debug)]
 pub struct ClusterTime {
     clock: ClusterClock,
@@ -67,37 +67,44 @@ impl ClusterTime {
         self.clock.advance(now);
     }
 
-    /// Continues from the stamp of a snapshot.
-    pub fn restore(&mut self, now: Moment, stamp_ms: u64) {
-        self.clock.learn(stamp_ms, now);
+    /// Continues from the timestamp of a snapshot.
+    pub fn restore(&mut self, now: Moment, timestamp_ms: u64) {
+        self.clock.learn(timestamp_ms, now);
     }
 
-    /// Whether this node leads, and may stamp entries.
-    pub fn may_stamp(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
+    /// Whether this node leads, and may give entries a timestamp.
+    pub fn may_timestamp(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
         (state.has_applied_own_entry(cluster) && !self.outage.is_open())
             || (!holds(Guard::StampAfterOwnEntry) && cluster.raft().role() == Role::Leader)
     }
 
-    /// The stamp for an entry that this leader proposes now.
-    pub fn stamp_ms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> u64 {
+    /// The timestamp for an entry that this leader proposes now.
+    pub fn timestamp_ms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> u64 {
         self.clock.advance(now);
-        if self.may_stamp(cluster, state) { self.clock.now_ms().max(1) } else { 0 }
+        if self.may_timestamp(cluster, state) { self.clock.now_ms().max(1) } else { 0 }
     }
 
-    /// This node has applied an entry of `term` with this stamp.
-    pub fn on_stamp(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, term: Term, stamp_ms: u64) {
-        if stamp_ms > 0 && cluster.raft().term_and_leader() != (term, Some(cluster.id())) {
+    /// This node has applied an entry of `term` with this timestamp.
+    pub fn on_timestamp(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        term: Term,
+        timestamp_ms: u64,
+    ) {
+        if timestamp_ms > 0 && cluster.raft().term_and_leader() != (term, Some(cluster.id())) {
             self.clock.learn(state.applied_time_ms(), now);
         }
     }
 
     /// The times of an entry that this leader proposes now.
     pub fn entry_times(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> EntryTimes {
-        EntryTimes { cluster_time_ms: self.stamp_ms(cluster, state, now), date_ms: self.calendar.date_ms(now) }
+        EntryTimes { cluster_time_ms: self.timestamp_ms(cluster, state, now), date_ms: self.calendar.date_ms(now) }
     }
 
     /// Proposes a command that no client waits for.
-    pub fn stamp_and_propose(
+    pub fn propose_with_timestamp(
         &mut self,
         cluster: &mut ClusterState,
         state: &StateMachine,
@@ -138,8 +145,8 @@ impl ClusterTime {
         if cluster.level() >= ETCD_LEVEL && state.store().view().has_leases() {
             self.clock.advance(now);
             let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.clock.now_ms() });
-            // Without room in the log, the leases get no extension. A wait could block the deletes that make room.
-            let _ = self.stamp_and_propose(cluster, state, now, CommandKind::Routine(Arc::new(extend)), effects);
+            // Without space in the log, the leases get no extension. A wait could block the deletes that free space.
+            let _ = self.propose_with_timestamp(cluster, state, now, CommandKind::Routine(Arc::new(extend)), effects);
         }
         self.outage.close();
     }

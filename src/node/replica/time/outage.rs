@@ -7,7 +7,8 @@
 //! | open, also at the start of the process | this node leads, and proposes the extension or needs none | closed |
 //! | open | this node follows a leader, whose duty the extension is | closed |
 //!
-//! A leader stamps no entry while the outage is open. A stamp could end a lease, and an ended lease stays ended.
+//! A leader gives no entry a timestamp while the outage is open. A timestamp could make a lease expire, and nothing
+//! renews an expired lease.
 
 use std::time::Duration;
 

@@ -72,7 +72,7 @@ impl HistoryRefiller {
         effects: &mut Effects,
     ) {
         let Some(refill) = self.refill.as_ref().filter(|_| state.is_settled()) else { return };
-        if !budget.has_room_for_history(cluster, state, refill.added_bytes()) {
+        if !budget.has_space_for_history(cluster, state, refill.added_bytes()) {
             self.cancel(now + RESTART_PAUSE);
         }
         self.maybe_end_request(state, now);

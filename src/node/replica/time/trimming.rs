@@ -1,16 +1,16 @@
 //! Keeps the history within its budget.
 //!
 //! Only the leader's settings count. The leader proposes the oldest revision to keep as an entry, so all members trim at the
-//! same place. The history gives way to the data: it gets the room that they leave (`writes::budget::history`), and it is
+//! same revision. The history gives way to the data: it gets the space that they leave (`writes::budget::history`), and it is
 //! dropped while a member is short of memory.
 //!
-//! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that room, at any age.
+//! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that space, at any age.
 //!
 //! With a quota (`writes::budget::quota`), the trims only follow the compactions, and puts are refused instead. But a delete needs
 //! memory too, and is never refused. If deletes use up a member's memory, the leader drops the excess, and reports that.
 //!
 //! A leader may have lost versions that other members still hold (`lost_history`). It can't tell their size. So it trims them
-//! only together with later versions, when they have certainly expired, or when a member needs the room.
+//! only together with later versions, when they have certainly expired, or when a member needs the space.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const LOG_TARGET: &str = "raftkv_server::node::replica::time::trimming";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryBudget {
-    /// The size of the past versions of keys, without compression. The room that the data leave limits it, too.
+    /// The size of the past versions of keys, without compression. The space that the data leave limits it, too.
     pub bytes_max: u64,
     /// The time for which a version stays after it was replaced or deleted.
     pub age_max: Duration,
@@ -58,7 +58,7 @@ pub struct HistoryTrimmer {
     limits: HistoryBudget,
     /// The last trim that this node has proposed, and its term.
     proposed: (Term, Revision),
-    /// The log had no room for the last trim.
+    /// The log had no capacity for the last trim.
     was_refused: bool,
     warned_at: Option<Moment>,
     gap: Option<HistoryGap>,
@@ -95,7 +95,8 @@ impl HistoryTrimmer {
         self.gap?.problem()
     }
 
-    /// Gives a refused trim the next room in the log. Otherwise clients could take all room between two ticks, for ever.
+    /// Proposes a refused trim again as soon as the log has capacity. Otherwise clients could use up that capacity
+    /// between two ticks, for ever.
     pub fn retry(
         &mut self,
         cluster: &mut ClusterState,
@@ -133,7 +134,7 @@ impl HistoryTrimmer {
             if crate::mutants::trim_without_entry(state, oldest) {
                 return;
             }
-            if time.stamp_and_propose(cluster, state, now, CommandKind::Trim { oldest }, effects).is_err() {
+            if time.propose_with_timestamp(cluster, state, now, CommandKind::Trim { oldest }, effects).is_err() {
                 self.was_refused = true;
                 return;
             }
@@ -153,7 +154,7 @@ impl HistoryTrimmer {
         if budget.has_memory() { self.limits.bytes_max } else { 0 }
     }
 
-    /// The plain size up to which the history needs no room beside the data.
+    /// The plain size up to which the history needs no space beside the data.
     fn share_bytes(&self, budget: &DataBudget) -> u64 {
         if !budget.has_memory() {
             return RETAINED_BYTES_MIN;
@@ -198,7 +199,7 @@ impl HistoryTrimmer {
         let expired_ms = time.now_ms().saturating_sub(self.limits.age_max.as_millis().try_into().unwrap_or(u64::MAX));
         let oldest = trimmed.max(history.oldest());
         let mut for_options = history.trim_for(HistoryLimits::plain(self.wanted_bytes(budget)), expired_ms, oldest);
-        let mut for_room = budget.history().next_trim(history, self.share_bytes(budget), oldest);
+        let mut for_space = budget.history().next_trim(history, self.share_bytes(budget), oldest);
         if oldest > trimmed {
             let has_expired = self.gap.is_some_and(|gap| gap.is_before(expired_ms));
             for_options = for_options.or(has_expired.then_some(oldest));
@@ -207,16 +208,16 @@ impl HistoryTrimmer {
             } else {
                 budget.history().wanted_after(trimmed)
             };
-            for_room = for_room.or(wanted.map(|wanted| wanted.min(oldest)));
+            for_space = for_space.or(wanted.map(|wanted| wanted.min(oldest)));
         }
-        let usual = for_options.max(for_room)?;
+        let usual = for_options.max(for_space)?;
         let held = view.held_from(time.now_ms());
         let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
         let if_new = |oldest: Revision| (oldest > trimmed).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
         }
-        let forced = for_room?;
+        let forced = for_space?;
         // One delete can exceed any budget, and its trim would end all watches of its keys. Its memory was data a moment ago.
         let is_spared = budget.has_memory()
             && held.is_some_and(|held| held < forced)
@@ -226,8 +227,8 @@ impl HistoryTrimmer {
 
     pub fn history_size(&self, state: &StateMachine, budget: &DataBudget) -> Option<HistorySize> {
         let mut size = budget.history().size_of(state.store().view().history()?, self.share_bytes(budget));
-        if let Some(room_bytes) = budget.quota_room_bytes(state) {
-            size.stored_bytes_max = size.stored_bytes.saturating_add(room_bytes);
+        if let Some(available_bytes) = budget.quota_available_bytes(state) {
+            size.stored_bytes_max = size.stored_bytes.saturating_add(available_bytes);
         }
         Some(size)
     }

@@ -41,7 +41,7 @@ impl UnappliedCopies {
         self.reserved.add(index, in_entry.iter().map(Proposal::copied_bytes).sum());
     }
 
-    /// Whether [`UnappliedCopies::release`] would make room.
+    /// Whether [`UnappliedCopies::release`] would free space.
     pub fn has_applied(&self, applied: LogIndex) -> bool {
         self.reserved.has_applied(applied)
     }

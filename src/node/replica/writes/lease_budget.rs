@@ -1,6 +1,6 @@
 //! How many leases the leader grants. Pure.
 //!
-//! A lease counts as data, so it needs room like a key. But a full store still grants a few leases, because a client often needs
+//! A lease counts as data, so it needs space like a key. But a full store still grants a few leases, because a client often needs
 //! one before it may clean up. Each refusal is `no_space`: clients take `too_many_leases` for the logged result of their write,
 //! and an earlier attempt of that write may have succeeded.
 //!
@@ -29,7 +29,7 @@ pub struct LeaseBudget {
 }
 
 impl LeaseBudget {
-    /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of room.
+    /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of space.
     pub fn refuse_grants(
         &mut self,
         cluster: &ClusterState,
@@ -90,7 +90,7 @@ fn check_fixed_limit(cluster: &ClusterState, existing: u64) -> Result<(), Error>
     Ok(())
 }
 
-/// A user other than root must leave room for the other users.
+/// A user other than root must leave space for the other users.
 fn check_share(owned: u64, free: u64) -> Result<(), Error> {
     if owned < free.saturating_mul(OWN_LEASES_PER_FREE as u64) {
         return Ok(());

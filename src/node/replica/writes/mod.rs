@@ -8,12 +8,12 @@
 //! | `lease_budget` | how many leases the leader grants |
 //! | `copies` | how much the routines in the log may copy |
 //! | `pending` | answers the writes in the log when their entries are applied |
-//! | `lease_ends` | holds the answer to the end of a lease until its keys are gone |
+//! | `revocations` | holds the answer to the revocation of a lease until its keys are gone |
 
 pub(crate) mod budget;
 mod copies;
 pub(crate) mod lease_budget;
-mod lease_ends;
 pub(crate) mod pending;
 pub(crate) mod proposal;
 pub(crate) mod proposer;
+mod revocations;

@@ -16,8 +16,8 @@ use raftkv_raft::Proposed;
 use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
-use crate::writes::lease_ends::LeaseEnds;
 use crate::writes::proposal::{Proposal, WriteKind};
+use crate::writes::revocations::PendingRevocations;
 
 /// The writes of one request in a log entry.
 #[derive(Debug)]
@@ -25,14 +25,14 @@ pub struct PendingWrite {
     pub index: LogIndex,
     pub term: Term,
     /// The place of the request's first command in the entry.
-    pub place: usize,
+    pub position: usize,
     /// The number of the request's commands.
     pub length: usize,
     pub kind: WriteKind,
     /// Empty, or one element for each write of a run. A write with an error here has no command.
     pub refusals: Box<[Option<Error>]>,
     /// The leases that the request ends, each with the place of its command in the request.
-    pub ended_leases: Vec<(usize, LeaseId)>,
+    pub revoked_leases: Vec<(usize, LeaseId)>,
     /// `None` after the answer `outcome_unknown`. The entry may still be applied.
     pub recipient: Option<Recipient>,
     pub deadline: Moment,
@@ -42,7 +42,7 @@ impl PendingWrite {
     /// Whether a lease that the request has ended still has keys.
     #[inline]
     pub(super) fn awaits_keys(&self, view: View<'_>) -> bool {
-        self.ended_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
+        self.revoked_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
     }
 
     /// Step 8: builds the answer from the results of the request's commands, which it takes off `results`.
@@ -70,7 +70,7 @@ pub struct PendingWrites {
     /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
     /// take effect.
     replaced: BTreeMap<(LogIndex, Term, usize), PendingWrite>,
-    lease_ends: LeaseEnds,
+    revocations: PendingRevocations,
     request_timeout: Duration,
 }
 
@@ -80,23 +80,23 @@ impl PendingWrites {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.writes.is_empty() && self.replaced.is_empty() && self.lease_ends.is_idle()
+        self.writes.is_empty() && self.replaced.is_empty() && self.revocations.is_idle()
     }
 
     /// The new entry `proposed` consists of `proposals`.
     pub fn add_entry(&mut self, now: Moment, proposed: Proposed, proposals: impl Iterator<Item = Proposal>) {
         let deadline = now + self.request_timeout;
-        let mut place = 0;
+        let mut position = 0;
         for proposal in proposals {
-            let write = proposal.into_pending(proposed, place, deadline);
-            place += write.length;
+            let write = proposal.into_pending(proposed, position, deadline);
+            position += write.length;
             self.add_write(write);
         }
     }
 
     fn add_write(&mut self, write: PendingWrite) {
         if let Some(last) = self.writes.back() {
-            assert!((last.index, last.place) < (write.index, write.place), "writes wait in log order");
+            assert!((last.index, last.position) < (write.index, write.position), "writes wait in log order");
         }
         self.writes.push_back(write);
     }
@@ -120,23 +120,23 @@ impl PendingWrites {
         let leader = cluster.leader();
         let (count, mut results) = (results.len(), results.into_iter());
         while results.len() > 0 {
-            let place = count - results.len();
+            let position = count - results.len();
             let Some(write @ PendingWrite { recipient: Some(recipient), .. }) =
-                self.take_write(id.index, id.term, place)
+                self.take_write(id.index, id.term, position)
             else {
                 results.next();
                 continue;
             };
             if write.awaits_keys(view) {
                 let own_results = results.by_ref().take(write.length).collect();
-                self.lease_ends.hold(write, own_results, view);
+                self.revocations.hold(write, own_results, view);
                 continue;
             }
             let reply = Reply { result: write.answer(&mut results), leader: leader.clone() };
             reply_after_commit_notice(cluster, recipient, reply, effects);
         }
-        if !self.lease_ends.is_idle() {
-            for (recipient, result) in self.lease_ends.take_complete(view) {
+        if !self.revocations.is_idle() {
+            for (recipient, result) in self.revocations.take_complete(view) {
                 reply_after_commit_notice(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
             }
         }
@@ -153,11 +153,11 @@ impl PendingWrites {
         self.writes.front().is_some_and(|front| front.index == index) || !self.replaced.is_empty()
     }
 
-    /// Removes the write whose commands begin at `place` in the applied entry.
-    fn take_write(&mut self, index: LogIndex, term: Term, place: usize) -> Option<PendingWrite> {
+    /// Removes the write whose commands begin at `position` in the applied entry.
+    fn take_write(&mut self, index: LogIndex, term: Term, position: usize) -> Option<PendingWrite> {
         let write = match self.writes.front() {
-            Some(front) if (front.index, front.place) == (index, place) => self.writes.pop_front()?,
-            _ => self.replaced.remove(&(index, term, place))?,
+            Some(front) if (front.index, front.position) == (index, position) => self.writes.pop_front()?,
+            _ => self.replaced.remove(&(index, term, position))?,
         };
         (write.term == term || !holds(Guard::ReplyByTerm)).then_some(write)
     }
@@ -168,7 +168,7 @@ impl PendingWrites {
     pub fn on_truncated(&mut self, index: LogIndex) {
         let keep = self.writes.partition_point(|write| write.index < index || !holds(Guard::ReplyByTerm));
         let replaced = self.writes.drain(keep..).filter(|write| write.recipient.is_some());
-        self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.place), write)));
+        self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.position), write)));
     }
 
     /// Removes the replaced writes that can no longer take effect after the entry (`index`, `term`) is applied. Either
@@ -194,7 +194,7 @@ impl PendingWrites {
         }
         let replaced = self.replaced.extract_if(.., |_, write| write.deadline <= now);
         expired.extend(replaced.filter_map(|(_, write)| write.recipient));
-        expired.extend(self.lease_ends.take_expired(now));
+        expired.extend(self.revocations.take_expired(now));
         expired
     }
 }
@@ -213,14 +213,14 @@ mod tests {
     use super::*;
     use crate::testing::{client, put};
 
-    fn write(index: u64, term: u64, place: usize, sequence: u64) -> PendingWrite {
+    fn write(index: u64, term: u64, position: usize, sequence: u64) -> PendingWrite {
         let proposed = Proposed { index: LogIndex(index), term: Term(term) };
-        Proposal::new(Term(term), client(sequence), put()).into_pending(proposed, place, Moment(index))
+        Proposal::new(Term(term), client(sequence), put()).into_pending(proposed, position, Moment(index))
     }
 
     /// The recipient of the write, and the number of its commands.
-    fn take(waiting: &mut PendingWrites, index: LogIndex, term: Term, place: usize) -> Option<(Recipient, usize)> {
-        waiting.take_write(index, term, place).and_then(|write| Some((write.recipient?, write.length)))
+    fn take(waiting: &mut PendingWrites, index: LogIndex, term: Term, position: usize) -> Option<(Recipient, usize)> {
+        waiting.take_write(index, term, position).and_then(|write| Some((write.recipient?, write.length)))
     }
 
     fn one(sequence: u64) -> Option<(Recipient, usize)> {

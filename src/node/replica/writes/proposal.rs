@@ -154,32 +154,32 @@ impl Proposal {
         }
         let mut refusals = self.refusals.iter_mut().filter(|refusal| refusal.is_none());
         self.commands.retain(|command| {
-            let refusal = refusals.next().expect("each command has its place");
+            let refusal = refusals.next().expect("each command has an element");
             *refusal = refusal_of(std::slice::from_ref(command));
             refusal.is_none()
         });
         if self.commands.is_empty() { self.refusals.last().cloned().flatten() } else { None }
     }
 
-    /// The commands are in the entry `proposed` now, from `place` on.
+    /// The commands are in the entry `proposed` now, from `position` on.
     #[inline]
-    pub fn into_pending(self, proposed: Proposed, place: usize, deadline: Moment) -> PendingWrite {
+    pub fn into_pending(self, proposed: Proposed, position: usize, deadline: Moment) -> PendingWrite {
         let length = self.encoded_run().map_or(self.commands.len(), WriteRun::len);
         let Proposed { index, term } = proposed;
-        let mut ended_leases = Vec::new();
-        for (place, command) in self.commands.iter().enumerate() {
+        let mut revoked_leases = Vec::new();
+        for (position, command) in self.commands.iter().enumerate() {
             if let Some(lease) = command.ended_lease() {
-                ended_leases.push((place, lease));
+                revoked_leases.push((position, lease));
             }
         }
         PendingWrite {
             index,
             term,
-            place,
+            position,
             length,
             kind: self.kind,
             refusals: self.refusals,
-            ended_leases,
+            revoked_leases,
             recipient: Some(self.recipient),
             deadline,
         }

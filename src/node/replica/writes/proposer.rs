@@ -6,7 +6,7 @@
 //! |---|---|
 //! | is applied, or this leader has appended it | is proposed |
 //! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
-//! | has no room on the disks | gets `no_space` |
+//! | has no space on the disks | gets `no_space` |
 //! | can't be appended, because a member is older | gets `upgrade_needed` |
 //!
 //! A command with a lifetime or a lease waits in the same way until a new leader knows the cluster time. The first plain
@@ -159,7 +159,7 @@ impl Proposer {
         if cluster.level() < needed {
             maybe_raise_level(cluster, state, now, effects);
         }
-        let usable = if time.may_stamp(cluster, state) {
+        let usable = if time.may_timestamp(cluster, state) {
             level_in_log(cluster)
         } else {
             level_in_log(cluster).min(EXPIRY_LEVEL - 1)
@@ -230,7 +230,7 @@ impl Proposer {
         self.queue.append(&mut postponed);
     }
 
-    /// Whether this turn has made room for waiting writes.
+    /// Whether this turn has freed space for waiting writes.
     #[inline]
     pub fn has_more_to_propose(&self, state: &StateMachine) -> bool {
         !self.queue.is_empty() && self.level_awaited_since.is_none() && self.copies.has_applied(state.applied())

@@ -7,16 +7,16 @@
 //! |---|---|
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
-//! | `room` | prepares segments, and reports a full disk |
+//! | `disk_space` | prepares segments, and reports a full disk |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
 
+mod disk_space;
 pub mod images;
 pub mod installing;
 mod repairing;
 pub mod report;
-mod room;
 pub mod scrubbing;
 mod sending;
 pub mod slow_log;
@@ -63,13 +63,13 @@ pub const FULL_RETRY: Duration = Duration::from_secs(1);
 pub enum BackgroundEvent {
     PrepareSegment(SegmentJob),
     Fetch(Fetch),
-    /// Only learners wait for these entries, so the read may wait for its turn.
+    /// Only learners wait for these entries, so the read may wait behind other work.
     FetchForLearners(Fetch),
     /// Record the cluster id in the data directory. The entry with this id is committed, and durable on this node.
     RecordCluster {
         cluster: ClusterId,
     },
-    /// Write lost entries back to their old places.
+    /// Write lost entries back to their old offsets.
     Repair {
         entries: Vec<Entry>,
     },
@@ -163,7 +163,7 @@ pub struct Background {
     /// Until then, this thread logs no more warnings about unreadable entries.
     silent_until: Moment,
     /// Until then, this thread logs no more warnings about refused writes.
-    silent_on_room_until: Moment,
+    silent_on_space_until: Moment,
     /// Until then, this thread begins no segment, so that a refused write gets the free space.
     no_segments_until: Moment,
     /// A cluster id that the full disk could not record, and the time of the next attempt.
@@ -200,7 +200,7 @@ impl Background {
             shortage: None,
             repairs_at: None,
             silent_until: Moment::ZERO,
-            silent_on_room_until: Moment::ZERO,
+            silent_on_space_until: Moment::ZERO,
             no_segments_until: Moment::ZERO,
             unrecorded: None,
         }
@@ -226,7 +226,7 @@ impl Background {
             BackgroundEvent::PrepareSegment(job) => {
                 self.segment = Some((job, now));
                 self.prepare(now, exits);
-                // The wal wants a segment each time it has begun another one. That is often enough for this question.
+                // The wal wants a segment each time it has begun another one. That is often enough for this check.
                 self.snapshotter.on_growth(exits);
                 self.report_free_space(exits);
             }

@@ -1,4 +1,4 @@
-//! Writes entries that a damaged disk has lost back to their places. Runs on the background thread.
+//! Writes entries that a damaged disk has lost back to their offsets. Runs on the background thread.
 
 use std::io;
 

@@ -86,7 +86,7 @@ impl Scrubber {
         }
     }
 
-    /// Adds the number of damaged places that recovery has found.
+    /// Adds the number of damaged locations that recovery has found.
     pub fn after(mut self, damaged: usize) -> Scrubber {
         self.status.damaged = damaged as u64;
         self
@@ -154,10 +154,10 @@ impl Scrubber {
             self.postpone(now, &why);
             return Ok(());
         }
-        let places = places_damaged(&step);
-        pass.found += places;
+        let locations = damaged_locations(&step);
+        pass.found += locations;
         self.status.passes += u64::from(step.is_finished);
-        self.status.damaged += places as u64;
+        self.status.damaged += locations as u64;
         (self.status.bytes_done, self.status.bytes_total) = (step.bytes_done, step.bytes_total);
         if let Some(what) = &step.beyond_repair {
             log::error!(target: LOG_TARGET,
@@ -193,7 +193,7 @@ impl Scrubber {
         let urgent = self.pass.take().filter(|pass| pass.is_urgent);
         let took = urgent.map_or(Duration::ZERO, |pass| now.since(pass.begun));
         self.is_urgent = true;
-        self.paused_until = now + pause_without_room(took);
+        self.paused_until = now + pause_without_space(took);
         self.due_at = Some(self.paused_until);
     }
 
@@ -218,12 +218,12 @@ impl Scrubber {
 }
 
 /// The time until the next pass, if the last urgent one took `took`. A disk that stays full is not kept busy by passes.
-fn pause_without_room(took: Duration) -> Duration {
+fn pause_without_space(took: Duration) -> Duration {
     (took * SUSPICION_REST_FACTOR).max(SCRUB_ROOM_RETRY)
 }
 
-/// Damage beyond repair counts as one place in each pass that finds it.
-fn places_damaged(step: &ScrubStep) -> usize {
+/// Damage beyond repair counts as one location in each pass that finds it.
+fn damaged_locations(step: &ScrubStep) -> usize {
     step.damaged.len() + usize::from(step.beyond_repair.is_some())
 }
 
@@ -232,12 +232,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_beyond_repair_is_a_place_that_is_damaged() {
+    fn damage_beyond_repair_counts_as_a_damaged_location() {
         let damaged = vec!["a batch".to_string(), "another".to_string()];
         let step = ScrubStep { damaged, ..ScrubStep::default() };
-        assert_eq!(places_damaged(&step), 2);
+        assert_eq!(damaged_locations(&step), 2);
         let beyond_repair = Some("two batches in a row".to_string());
-        assert_eq!(places_damaged(&ScrubStep { beyond_repair, ..step }), 3);
+        assert_eq!(damaged_locations(&ScrubStep { beyond_repair, ..step }), 3);
     }
 
     #[test]
@@ -272,8 +272,8 @@ mod tests {
     #[test]
     fn damage_without_space_for_its_mark_is_checked_again_after_a_rest() {
         let seconds = Duration::from_secs;
-        assert_eq!(pause_without_room(seconds(0)), SCRUB_ROOM_RETRY);
-        assert_eq!(pause_without_room(seconds(10)), seconds(90));
+        assert_eq!(pause_without_space(seconds(0)), SCRUB_ROOM_RETRY);
+        assert_eq!(pause_without_space(seconds(10)), seconds(90));
         let mut scrubber = Scrubber::new(Some(seconds(3600)), Moment::ZERO);
         scrubber.postpone(Moment::ZERO, "the disk is full");
         assert!(scrubber.is_urgent, "what is known to be damaged is not looked for at leisure");

@@ -31,11 +31,12 @@ const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";
 /// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
 
-/// While clients write, the thread pauses this many times as long as a step took. With three nodes on one disk and two
-/// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With the factor 1, it is 2.7 times that.
+/// While clients write, the thread pauses this many times as long as a step took. A snapshot competes with the writes
+/// for the disk and the cores, so shorter pauses raise the tail latency of the writes.
 pub(crate) const PAUSE_FACTOR: u32 = 7;
 
-/// Like [`PAUSE_FACTOR`], while another node waits for its turn. One such node works as much as three nodes that don't take turns.
+/// Like [`PAUSE_FACTOR`], while another node waits for the end of this snapshot. One node at this pace works as much as
+/// three nodes that write their snapshots at the same time.
 pub(super) const AWAITED_PAUSE_FACTOR: u32 = 2;
 
 /// Like [`PAUSE_FACTOR`], for the steps that free the dropped files.
@@ -309,7 +310,7 @@ impl Snapshotter {
             self.on_history_refilled();
         }
         if self.snapshots.needs_history_repair() && self.replace_at.is_none() {
-            // Under a quota, the spare segments may hold the room that the history lacks.
+            // Under a quota, the spare segments may hold the space that the history lacks.
             self.snapshots.obsolete.remove_spares();
             self.replace_at = Some(now + REPLACE_RETRY);
         }
@@ -477,7 +478,7 @@ mod tests {
         FrozenState { about, records }
     }
 
-    /// For each request for a snapshot, whether it waits for its turn.
+    /// For each request for a snapshot, whether it waits for the snapshots of other nodes.
     #[derive(Default)]
     struct SnapshotRequestsSeen(Vec<bool>);
 

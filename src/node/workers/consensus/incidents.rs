@@ -60,12 +60,12 @@ impl IncidentDetector {
     #[inline]
     pub fn on_peer(&mut self, now: Moment, event: &FromNet, net: &mut Vec<ToNet>) {
         let FromNet::Raft { message } = event else { return self.on_link_event(now, event, net) };
-        let is_sign_of_life = match self.leadership {
+        let shows_leader_alive = match self.leadership {
             Leadership::Leading => true,
             Leadership::Following(leader) => leader == message.from,
             Leadership::Leaderless => false,
         };
-        if is_sign_of_life && self.leader.is_some_and(|(term, _)| term == message.term) {
+        if shows_leader_alive && self.leader.is_some_and(|(term, _)| term == message.term) {
             self.heard_at = now;
         }
     }

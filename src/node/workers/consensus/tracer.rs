@@ -231,7 +231,7 @@ impl OpenTrace {
         }
     }
 
-    /// Notices whether this turn has appended or forwarded the request. A new leader may get it a second time.
+    /// Detects whether this turn has appended or forwarded the request. A new leader may get it a second time.
     fn follow(&mut self, now: Moment, replica: &Replica, effects: &mut Effects) {
         let forwarded_as = match self.step {
             TraceStep::Taken => None,

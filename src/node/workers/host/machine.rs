@@ -80,7 +80,7 @@ fn value(text: &str, name: &str) -> Option<String> {
     Some(rest.trim().trim_matches('"').to_string())
 }
 
-/// The type, the place and the options of the file system that holds `folder`.
+/// The type, the mount point and the options of the file system that holds `folder`.
 ///
 /// ```text
 /// 36 35 8:1 / /data rw,noatime shared:9 - ext4 /dev/sda1 rw       a line of `mounts`
@@ -90,15 +90,15 @@ fn value(text: &str, name: &str) -> Option<String> {
 fn file_system(mounts: &str, folder: &Path) -> Option<String> {
     let folder = folder.canonicalize().ok()?;
     let holding = mounts.lines().filter_map(|mount| {
-        let (place, source) = mount.split_once(" - ")?;
-        let mut place = place.split(' ').skip(4);
+        let (mount_fields, source) = mount.split_once(" - ")?;
+        let mut mount_fields = mount_fields.split(' ').skip(4);
         // The kernel writes a space in a name like this.
-        let (mounted_at, options) = (place.next()?.replace("\\040", " "), place.next()?);
+        let (mounted_at, options) = (mount_fields.next()?.replace("\\040", " "), mount_fields.next()?);
         let kind = source.split(' ').next()?;
         let length = mounted_at.len();
         folder.starts_with(&mounted_at).then(|| (length, format!("{kind} at {mounted_at}, {options}")))
     });
-    // A later mount at the same place covers an earlier one.
+    // A later mount at the same path covers an earlier one.
     holding.max_by_key(|(length, _)| *length).map(|(_, described)| described)
 }
 

@@ -63,9 +63,9 @@ pub(super) fn group_folders(controller: &str, read: &impl Fn(&Path) -> Option<St
 /// 4:memory:/root/group                                                                      a line of `groups`
 /// ```
 fn folders(mount: &str, groups: &str, controller: &str) -> Option<Vec<PathBuf>> {
-    let (place, kind) = mount.split_once(" - ")?;
-    let mut place = place.split(' ').skip(3);
-    let (root, mounted_at) = (place.next()?, Path::new(place.next()?));
+    let (mount_fields, kind) = mount.split_once(" - ")?;
+    let mut mount_fields = mount_fields.split(' ').skip(3);
+    let (root, mounted_at) = (mount_fields.next()?, Path::new(mount_fields.next()?));
     let mut kind = kind.split(' ');
     let controller = match kind.next()? {
         "cgroup2" => "",

@@ -149,17 +149,17 @@ fn memory_is_given_back_after_a_large_run_and_after_many_scripts() {
 #[test]
 fn each_byte_of_a_long_string_counts_for_its_hash() {
     let source = "
-        local function order(length, place, byte)
+        local function order(length, position, byte)
             local set, numbers = {}, {}
             for number = 1, 32 do
-                set[('x'):rep(place - 1) .. byte .. ('x'):rep(length - place - 1) .. string.char(number)] = number
+                set[('x'):rep(position - 1) .. byte .. ('x'):rep(length - position - 1) .. string.char(number)] = number
             end
             for _, number in pairs(set) do numbers[#numbers + 1] = number end
             return table.concat(numbers, ' ')
         end
         for _, length in ipairs({32, 33, 100}) do
-            for place = 1, length - 1 do
-                if order(length, place, 'a') == order(length, place, 'b') then return {length, place} end
+            for position = 1, length - 1 do
+                if order(length, position, 'a') == order(length, position, 'b') then return {length, position} end
             end
         end
         return 0";

@@ -20,7 +20,7 @@ use raftkv_api::redis::DATABASES;
 use raftkv_api::{Error, ErrorCode, Expiry, Instruction, KeyRange, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
-use super::plan::{AnswerShape, CommandPlan, KeyPrefix, PlanResult};
+use super::plan::{AnswerShape, CommandPlan, MissingPrefix, PlanResult};
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
@@ -34,7 +34,7 @@ pub const OCCUPIED: &str =
 pub struct Scope {
     /// The client's key prefix. On a connection, it lacks the user's home, because the net thread adds the home to each
     /// request.
-    pub base: Home,
+    pub key_prefix: Home,
     pub has_home: bool,
     pub database: u8,
     /// The last `SELECT` was refused. Some clients go on as if it had succeeded.
@@ -52,19 +52,23 @@ fn prefix_of(database: u8) -> Home {
 impl Scope {
     /// Whether the client has a key prefix. Its databases then need no mark.
     pub fn is_confined(&self) -> bool {
-        self.has_home || !self.base.is_none()
+        self.has_home || !self.key_prefix.is_none()
     }
 
     /// The whole prefix of the keys in the client's present database.
-    pub fn prefix(&self) -> Home {
+    pub fn database_prefix(&self) -> Home {
         let mut prefix = prefix_of(self.database);
-        self.base.enter_key(&mut prefix.0);
+        self.key_prefix.enter_key(&mut prefix.0);
         prefix
     }
 
     /// Gives the plan's keys their prefix.
-    pub fn place(&self, mut plan: CommandPlan) -> CommandPlan {
-        let prefix = if plan.key_prefix == KeyPrefix::Database { self.prefix() } else { self.base.clone() };
+    pub fn add_prefix(&self, mut plan: CommandPlan) -> CommandPlan {
+        let prefix = if plan.missing_prefix == MissingPrefix::Database {
+            self.database_prefix()
+        } else {
+            self.key_prefix.clone()
+        };
         if !prefix.is_none() {
             prefix.enter_instruction(&mut plan.instruction);
             plan.shape = plan.shape.within(prefix);
@@ -137,10 +141,10 @@ pub fn across(call: RespCall, database: u8, shape: AnswerShape, instruction: Ins
         require_level(call.host.level())?;
     }
     if database == 0 || database == call.scope.database || call.scope.is_confined() {
-        return Ok(CommandPlan { instruction, shape, key_prefix: KeyPrefix::Base });
+        return Ok(CommandPlan { instruction, shape, missing_prefix: MissingPrefix::Client });
     }
     let instruction = Instruction::all(vec![claim(Instruction::Refuse(OCCUPIED.into())), instruction]);
-    Ok(CommandPlan { instruction, shape: AnswerShape::Last(Box::new(shape)), key_prefix: KeyPrefix::Base })
+    Ok(CommandPlan { instruction, shape: AnswerShape::Last(Box::new(shape)), missing_prefix: MissingPrefix::Client })
 }
 
 pub fn key_in(database: u8, mut key: Bytes) -> Bytes {
@@ -194,10 +198,14 @@ pub fn flush(call: RespCall) -> PlanResult {
     };
     // This node may lag, and know only an old key prefix. It would then delete the wrong keys, so the store checks the
     // prefix.
-    let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.base.0.clone()));
+    let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.key_prefix.0.clone()));
     let outdated = RespValue::error("the prefix of Redis's clients has just changed; nothing was deleted; try again");
     let instruction = Instruction::when(Vec::from_iter(is_current), vec![clear]);
-    Ok(CommandPlan { instruction, shape: AnswerShape::either(RespValue::OK, outdated), key_prefix: KeyPrefix::Base })
+    Ok(CommandPlan {
+        instruction,
+        shape: AnswerShape::either(RespValue::OK, outdated),
+        missing_prefix: MissingPrefix::Client,
+    })
 }
 
 /// A `SELECT` within a transaction or a script. Returns the new database too.

@@ -51,9 +51,9 @@ fn of_status(Status { version, id, role, leader, revision, .. }: &Status) -> Str
 
 /// Redis writes `avg_ttl:0` too while it has no estimate, and its clients need the field.
 fn keyspace(host: &UserHost, scope: &Scope) -> String {
-    let base = Home(host.whole_base(scope));
+    let key_prefix = Home(host.whole_key_prefix(scope));
     let count = |mut range: KeyRange| {
-        base.enter_range(&mut range);
+        key_prefix.enter_range(&mut range);
         host.node.count(&range)
     };
     let has_mark = scope.is_confined() || count(KeyRange::key(MARK)).0 > 0;

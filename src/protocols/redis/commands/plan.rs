@@ -15,14 +15,16 @@ use crate::resp::value::RespValue;
 pub struct CommandPlan {
     pub instruction: Instruction,
     pub shape: AnswerShape,
-    pub key_prefix: KeyPrefix,
+    pub missing_prefix: MissingPrefix,
 }
 
 /// The prefix that the keys of a plan still lack: see `databases`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyPrefix {
+pub enum MissingPrefix {
+    /// The client's key prefix, and the prefix of its database.
     Database,
-    Base,
+    /// Only the client's key prefix.
+    Client,
 }
 
 /// The error is the answer to wrong arguments.
@@ -34,7 +36,7 @@ impl CommandPlan {
         CommandPlan {
             instruction: Instruction::nothing(),
             shape: AnswerShape::Fixed(answer),
-            key_prefix: KeyPrefix::Base,
+            missing_prefix: MissingPrefix::Client,
         }
     }
 }
@@ -82,7 +84,7 @@ pub enum AnswerShape {
 
 impl AnswerShape {
     pub fn of(self, instruction: Instruction) -> PlanResult {
-        Ok(CommandPlan { instruction, shape: self, key_prefix: KeyPrefix::Database })
+        Ok(CommandPlan { instruction, shape: self, missing_prefix: MissingPrefix::Database })
     }
 
     pub fn either(held: RespValue, otherwise: RespValue) -> AnswerShape {

@@ -1,6 +1,6 @@
-//! The questions of Sentinel's clients. Each node is a sentinel, and the leader is the master.
+//! The requests of Sentinel's clients. Each node is a sentinel, and the leader is the master.
 //!
-//! The leader itself gives the members for each answer. So a question waits during an election, and no answer names a dead leader.
+//! The leader itself gives the members for each answer. So a request waits during an election, and no answer names a dead leader.
 
 use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};

@@ -38,7 +38,7 @@ pub fn slowlog(ReportInput { scope, outcome, arguments, .. }: ReportInput) -> Re
     match (subcommand.as_str(), &arguments[1..], outcome) {
         ("get", count, Outcome::Slow(list)) => {
             let newest = list.requests.iter().take(count.first().map_or(Ok(COUNT_DEFAULT), count_of)?);
-            Ok(RespValue::Array(newest.map(|slow| entry(slow, &scope.base)).collect()))
+            Ok(RespValue::Array(newest.map(|slow| entry(slow, &scope.key_prefix)).collect()))
         }
         ("len", _, Outcome::Slow(list)) => Ok(RespValue::Integer(list.requests.len() as i64)),
         ("reset", _, Outcome::Slow(_)) => Ok(RespValue::OK),
@@ -56,9 +56,9 @@ fn count_of(word: &Bytes) -> Result<usize, RespValue> {
     }
 }
 
-/// `base` confines the clients of Redis, so they see no key outside it.
-fn entry(slow: &SlowRequest, base: &Home) -> RespValue {
-    let key = slow.key.as_ref().and_then(|key| key.strip_prefix(&base.0[..]));
+/// `key_prefix` confines the clients of Redis, so they see no key outside it.
+fn entry(slow: &SlowRequest, key_prefix: &Home) -> RespValue {
+    let key = slow.key.as_ref().and_then(|key| key.strip_prefix(&key_prefix.0[..]));
     let cut: &[u8] = if slow.is_key_cut { b"..." } else { b"" };
     let mut words = vec![RespValue::bulk(slow.command.to_uppercase())];
     words.extend(key.map(|key| RespValue::bulk(Bytes::from([key, cut].concat()))));

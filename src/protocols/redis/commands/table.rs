@@ -72,7 +72,7 @@ impl RespCommand {
             Ok(planned) => planned,
             Err(error) => return Some(CommandPlan::fixed(error)),
         };
-        let plan = scope.place(plan);
+        let plan = scope.add_prefix(plan);
         scope.database = next_database;
         Some(plan)
     }

@@ -45,7 +45,7 @@ pub fn needs_list(name: &str, keys: usize, node: &dyn RespHost) -> bool {
 
 #[inline(never)]
 pub fn run(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
-    let prefix = resp.scope.prefix();
+    let prefix = resp.scope.database_prefix();
     let prefix_bytes = prefix.0.len() + resp.host.user.identity.home.0.len();
     let bytes: usize = keys.iter().map(|key| prefix_bytes + key.len()).sum();
     if bytes > DELETION_BYTES_MAX {

@@ -126,7 +126,7 @@ impl Resp {
     }
 
     fn update_is_plain(&mut self) {
-        self.is_plain = self.scope.database == 0 && self.scope.base.is_none() && self.subscribed.is_empty();
+        self.is_plain = self.scope.database == 0 && self.scope.key_prefix.is_none() && self.subscribed.is_empty();
     }
 
     /// Looks the command up in the table, and calls its handler. The order of the arms matters.
@@ -157,7 +157,7 @@ impl Resp {
             }
             Handler::Read(plan) | Handler::Write(plan) => {
                 let plan = plan(RespCall { name: command.name, arguments, host: &self.host, scope: &self.scope })?;
-                self.run(if self.is_plain { plan } else { self.scope.place(plan) })
+                self.run(if self.is_plain { plan } else { self.scope.add_prefix(plan) })
             }
             Handler::Select => select::select(self, &arguments[0]),
             Handler::Scripting => scripts::run(self, command, arguments),
@@ -385,7 +385,7 @@ impl Protocol for Resp {
     fn on_user_state(&mut self, user: &UserState) {
         let was_confined = self.scope.is_confined();
         self.scope.has_home = !user.identity.home.is_none();
-        self.scope.base = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
+        self.scope.key_prefix = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
         self.must_reconnect |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
         self.host.user = user.clone();
         self.update_is_plain();

@@ -147,7 +147,7 @@ pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
     if resp.multi.is_open() {
         return Err(RespValue::error("WATCH inside MULTI is not allowed"));
     }
-    let (prefix, mut keys) = (resp.scope.prefix(), keys.to_vec());
+    let (prefix, mut keys) = (resp.scope.database_prefix(), keys.to_vec());
     keys.iter_mut().for_each(|key| prefix.enter_key(key));
     // The empty routine only reads the present revision.
     resp.ask(Instruction::nothing().into(), PendingCommand::Watch(keys))

@@ -69,7 +69,7 @@ impl PagedCommand {
         };
         let paged = Box::new(PagedCommand {
             task: Task::List(glob),
-            prefix: scope.prefix(),
+            prefix: scope.database_prefix(),
             last_key,
             ..PagedCommand::default()
         });

@@ -82,9 +82,9 @@ impl Resp {
     }
 
     /// The request for `instruction`, whose keys get the client's key prefix.
-    pub(super) fn below_base(&self, mut instruction: Instruction) -> Request {
-        if !self.scope.base.is_none() {
-            self.scope.base.enter_instruction(&mut instruction);
+    pub(super) fn with_key_prefix(&self, mut instruction: Instruction) -> Request {
+        if !self.scope.key_prefix.is_none() {
+            self.scope.key_prefix.enter_instruction(&mut instruction);
         }
         instruction.into()
     }

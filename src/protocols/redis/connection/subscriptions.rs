@@ -13,7 +13,7 @@ use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_wire::subscribers::TopicKind;
 
 use super::{HandlerResult, PendingCommand, Resp};
-use crate::commands::plan::{AnswerShape, CommandPlan, KeyPrefix, PlanResult};
+use crate::commands::plan::{AnswerShape, CommandPlan, MissingPrefix, PlanResult};
 use crate::commands::sentinel::is_sentinel_event;
 use crate::commands::table::{ReportInput, unknown_subcommand};
 use crate::glob::Glob;
@@ -42,7 +42,7 @@ impl Subscribed {
 
 pub fn publish(call: RespCall) -> PlanResult {
     let instruction = Instruction::Publish { channel: call.word(0), message: call.word(1) };
-    Ok(CommandPlan { instruction, shape: AnswerShape::Published(call.word(0)), key_prefix: KeyPrefix::Base })
+    Ok(CommandPlan { instruction, shape: AnswerShape::Published(call.word(0)), missing_prefix: MissingPrefix::Client })
 }
 
 fn confirmation(command: &'static str, kind: TopicKind, name: Option<&Bytes>, count: usize) -> RespValue {
@@ -80,7 +80,7 @@ pub fn subscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerRe
     if kind == TopicKind::Channel && names.iter().all(|name| is_sentinel_event(name)) {
         return resp.add_subscriptions(kind, names).map(|answer| resp.answer_now(&answer));
     }
-    let request = resp.below_base(Instruction::all(ranges.into_iter().map(Instruction::RequireRead).collect()));
+    let request = resp.with_key_prefix(Instruction::all(ranges.into_iter().map(Instruction::RequireRead).collect()));
     resp.ask(request, PendingCommand::Subscription(kind, names.to_vec()))
 }
 
@@ -101,38 +101,38 @@ pub fn unsubscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> Handler
 /// `PUBSUB` reports the subscriptions with the client's key prefix, at all nodes. So it needs the right to read all
 /// keys with that prefix.
 pub fn ask(resp: &mut Resp, _: TopicKind, arguments: &[Bytes]) -> HandlerResult {
-    let request = resp.below_base(Instruction::RequireRead(KeyRange::default()));
+    let request = resp.with_key_prefix(Instruction::RequireRead(KeyRange::default()));
     resp.ask(request, PendingCommand::Report(describe, arguments.to_vec()))
 }
 
 fn describe(ReportInput { host, scope, arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
-    let (base, subcommand) = (host.whole_base(scope), keyword(&arguments[0]));
+    let (key_prefix, subcommand) = (host.whole_key_prefix(scope), keyword(&arguments[0]));
     match (subcommand.as_str(), &arguments[1..]) {
         ("channels", pattern @ ([] | [_])) => {
             let matcher = Glob::new(pattern.first().map_or(b"*", |pattern| pattern))?.matcher();
-            host.with_channels(|all| list_channels(all, &base, |name| matcher.matches(name))).ok_or_else(|| {
+            host.with_channels(|all| list_channels(all, &key_prefix, |name| matcher.matches(name))).ok_or_else(|| {
                 RespValue::error(format_args!(
                     "the channels take more than {LISTED_BYTES_MAX} bytes, which is the limit of a list; use NUMSUB"
                 ))
             })
         }
         ("numsub", names) => {
-            let count = |name: &Bytes| host.with_channels(|all| all.subscribers_of(&base, name)) as i64;
+            let count = |name: &Bytes| host.with_channels(|all| all.subscribers_of(&key_prefix, name)) as i64;
             let pairs = names.iter().flat_map(|name| [RespValue::bulk(name.clone()), RespValue::Integer(count(name))]);
             Ok(RespValue::Array(pairs.collect()))
         }
-        ("numpat", []) => Ok(RespValue::Integer(host.with_channels(|all| all.patterns_of(&base)) as i64)),
+        ("numpat", []) => Ok(RespValue::Integer(host.with_channels(|all| all.patterns_of(&key_prefix)) as i64)),
         ("channels" | "numpat", _) => Err(RespValue::wrong_arity(&format!("pubsub|{subcommand}"))),
         _ => Err(unknown_subcommand(&arguments[0])),
     }
 }
 
 /// The answer to `PUBSUB CHANNELS`. `None`: the channels with this prefix are too many to look at in one step.
-fn list_channels(all: &Channels, base: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Option<RespValue> {
+fn list_channels(all: &Channels, key_prefix: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Option<RespValue> {
     let mut names = Vec::new();
     let mut bytes = 0;
     let mut seen = BTreeSet::new();
-    for name in all.channels_of(base).filter(|name| seen.insert(*name)) {
+    for name in all.channels_of(key_prefix).filter(|name| seen.insert(*name)) {
         bytes += name.len() + size_of::<RespValue>();
         if bytes > LISTED_BYTES_MAX {
             return None;
@@ -191,10 +191,10 @@ impl Resp {
         }
         let subscriber = Arc::new(Subscriber {
             user: self.host.user.identity.user.clone(),
-            base: self.host.whole_base(&self.scope),
+            key_prefix: self.host.whole_key_prefix(&self.scope),
         });
         if kind == TopicKind::Pattern
-            && !self.host.with_channels(|all| all.has_room_for(&subscriber.user, &subscriber.base, names))
+            && !self.host.with_channels(|all| all.has_capacity_for(&subscriber.user, &subscriber.key_prefix, names))
         {
             return Err(too_many_patterns());
         }

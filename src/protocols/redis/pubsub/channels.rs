@@ -1,6 +1,7 @@
-//! The subscriptions at one node, and the receivers of each notice.
+//! The subscriptions at one node, and the receivers of each notification.
 //!
-//! A subscription lies below the *base* of its client, like a key: see `commands::databases`. Two kinds of names get the node's own notices.
+//! A subscription gets the *key prefix* of its client, as a key does: see `commands::databases`. Two kinds of names get
+//! the node's own notifications.
 //! The names that begin with `__key` get the changes of keys. [`SWITCH_MASTER`] gets the changes of the leader, and nothing else.
 //!
 //! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
@@ -12,18 +13,18 @@ use bytes::Bytes;
 use raftkv_interthread::subscribers::{Interest, Notice};
 use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
-use super::counts::{BaseCounts, ChangedTopics, CountCursor, PeerCounts, page_of};
+use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_of};
 use crate::commands::databases::database_of;
 use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event, switch_messages};
 use crate::glob::{Glob, GlobMatcher};
 
 const KEY_EVENTS: &[u8] = b"__key";
-/// Each message is compared with each pattern of its base, in one step. With the longest channel, that can take 25 ms.
+/// Each message is compared with each pattern of its key prefix, in one step. With the longest channel, that can take 25 ms.
 pub const PATTERNS_MAX: usize = 1024;
-/// One user must leave room for the others.
+/// One user must leave capacity for the others.
 pub const USER_PATTERNS_MAX: usize = 256;
 
-/// One notice for one subscription.
+/// One notification for one subscription.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     pub pattern: Option<&'a Bytes>,
@@ -33,13 +34,13 @@ pub struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
-    /// The subscription has needed no right, so a missing right only leaves this notice out.
+    /// The subscription has needed no right, so a missing right only leaves this notification out.
     pub fn is_filtered(&self) -> bool {
         is_open_to_all(self.pattern.map_or(self.channel, |pattern| pattern), self.matcher)
     }
 }
 
-/// Whether each user may subscribe to `name`, because it gets the node's own notices. A pattern comes with its `matcher`.
+/// Whether each user may subscribe to `name`, because it gets the node's own notifications. A pattern comes with its `matcher`.
 pub fn is_open_to_all(name: &[u8], matcher: Option<&GlobMatcher>) -> bool {
     is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(|matcher| matcher.matches(SWITCH_MASTER))
 }
@@ -48,21 +49,21 @@ fn is_for_keys(name: &[u8]) -> bool {
     name.starts_with(KEY_EVENTS)
 }
 
-/// The user and the whole base at the time of a subscription.
+/// The user and the whole key prefix at the time of a subscription.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
     pub user: String,
-    pub base: Bytes,
+    pub key_prefix: Bytes,
 }
 
-/// The subscriptions below one base. Each has its connections.
+/// The subscriptions with one key prefix. Each has its connections.
 #[derive(Debug, Default)]
-struct BaseSubscriptions {
+struct PrefixSubscriptions {
     channels: BTreeMap<Bytes, BTreeSet<u64>>,
     patterns: BTreeMap<Bytes, (Box<GlobMatcher>, BTreeSet<u64>)>,
 }
 
-impl BaseSubscriptions {
+impl PrefixSubscriptions {
     /// The names after `last`, or all names. The channels come first.
     fn names_after(&self, last: Option<&Topic>) -> impl Iterator<Item = (TopicKind, &Bytes)> {
         let bounds =
@@ -94,7 +95,7 @@ impl BaseSubscriptions {
 
 #[derive(Debug, Default)]
 pub struct Channels {
-    by_base: BTreeMap<Bytes, BaseSubscriptions>,
+    by_prefix: BTreeMap<Bytes, PrefixSubscriptions>,
     patterns: usize,
     /// For each user: the number of its connections with each pattern.
     of_users: BTreeMap<String, BTreeMap<Bytes, usize>>,
@@ -107,7 +108,7 @@ pub struct Channels {
 
 impl Channels {
     pub fn is_empty(&self) -> bool {
-        self.by_base.is_empty()
+        self.by_prefix.is_empty()
     }
 
     pub fn wants_keys(&self) -> bool {
@@ -119,9 +120,9 @@ impl Channels {
     }
 
     /// Whether a connection of `user` may subscribe to `patterns`. An empty name stands for no user.
-    pub(crate) fn has_room_for(&self, user: &str, base: &[u8], patterns: &[Bytes]) -> bool {
-        let (of_base, of_user) = (self.by_base.get(base), self.of_users.get(user));
-        let new = patterns.iter().filter(|name| of_base.is_none_or(|own| !own.patterns.contains_key(*name)));
+    pub(crate) fn has_capacity_for(&self, user: &str, key_prefix: &[u8], patterns: &[Bytes]) -> bool {
+        let (of_prefix, of_user) = (self.by_prefix.get(key_prefix), self.of_users.get(user));
+        let new = patterns.iter().filter(|name| of_prefix.is_none_or(|own| !own.patterns.contains_key(*name)));
         let new_for_user = patterns.iter().filter(|name| of_user.is_none_or(|own| !own.contains_key(*name)));
         self.patterns + new.count() <= PATTERNS_MAX
             && (user.is_empty() || of_user.map_or(0, BTreeMap::len) + new_for_user.count() <= USER_PATTERNS_MAX)
@@ -129,7 +130,7 @@ impl Channels {
 
     /// An upper bound for the bytes that the search for the receivers of one name compares.
     pub fn work_bytes(&self, name: &[u8]) -> usize {
-        self.by_base.len() + self.patterns * name.len()
+        self.by_prefix.len() + self.patterns * name.len()
     }
 
     /// The same for [`Channels::receivers`].
@@ -171,15 +172,15 @@ impl Channels {
     }
 
     fn page_after(&self, last: Option<&Topic>) -> Vec<Topic> {
-        let first_base = last.map(|last| last.base.clone()).unwrap_or_default();
-        page_of(self.by_base.range(first_base..).flat_map(|(base, own)| {
-            let names = own.names_after(last.filter(|last| last.base == base));
-            names.map(|(kind, name)| Topic { base: base.clone(), kind, name: name.clone() })
+        let first_prefix = last.map(|last| last.key_prefix.clone()).unwrap_or_default();
+        page_of(self.by_prefix.range(first_prefix..).flat_map(|(key_prefix, own)| {
+            let names = own.names_after(last.filter(|last| last.key_prefix == key_prefix));
+            names.map(|(kind, name)| Topic { key_prefix: key_prefix.clone(), kind, name: name.clone() })
         }))
     }
 
     fn counted(&self, topic: Topic) -> (Topic, u32) {
-        let connections = self.by_base.get(&topic.base).and_then(|own| match topic.kind {
+        let connections = self.by_prefix.get(&topic.key_prefix).and_then(|own| match topic.kind {
             TopicKind::Channel => own.channels.get(&topic.name),
             TopicKind::Pattern => own.patterns.get(&topic.name).map(|(_, connections)| connections),
         });
@@ -194,16 +195,16 @@ impl Channels {
     pub(crate) fn add(
         &mut self,
         connection: u64,
-        Subscriber { user, base }: &Subscriber,
+        Subscriber { user, key_prefix }: &Subscriber,
         kind: TopicKind,
         name: &Bytes,
     ) {
         self.counter_of(name).into_iter().for_each(|count| *count += 1);
-        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
+        self.changed.add(Topic { key_prefix: key_prefix.clone(), kind, name: name.clone() });
         if kind == TopicKind::Pattern {
             *self.of_users.entry(user.clone()).or_default().entry(name.clone()).or_default() += 1;
         }
-        let subscriptions = self.by_base.entry(base.clone()).or_default();
+        let subscriptions = self.by_prefix.entry(key_prefix.clone()).or_default();
         let connections = match kind {
             TopicKind::Channel => subscriptions.channels.entry(name.clone()).or_default(),
             TopicKind::Pattern => {
@@ -221,16 +222,17 @@ impl Channels {
     pub(crate) fn remove(
         &mut self,
         connection: u64,
-        Subscriber { user, base }: &Subscriber,
+        Subscriber { user, key_prefix }: &Subscriber,
         kind: TopicKind,
         name: &Bytes,
     ) {
         self.counter_of(name).into_iter().for_each(|count| *count -= 1);
-        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
+        self.changed.add(Topic { key_prefix: key_prefix.clone(), kind, name: name.clone() });
         if kind == TopicKind::Pattern {
             self.forget_pattern_of(user, name);
         }
-        let BaseSubscriptions { channels, patterns } = self.by_base.get_mut(base).expect("it has the subscription");
+        let PrefixSubscriptions { channels, patterns } =
+            self.by_prefix.get_mut(key_prefix).expect("it has the subscription");
         let was_last = |connections: &mut BTreeSet<u64>| connections.remove(&connection) && connections.is_empty();
         if kind == TopicKind::Channel && channels.get_mut(name).is_some_and(was_last) {
             channels.remove(name);
@@ -241,7 +243,7 @@ impl Channels {
             self.patterns -= 1;
         }
         if channels.is_empty() && patterns.is_empty() {
-            self.by_base.remove(base);
+            self.by_prefix.remove(key_prefix);
         }
     }
 
@@ -258,22 +260,22 @@ impl Channels {
     }
 
     /// A channel comes once for each node that has it.
-    pub(crate) fn channels_of(&self, base: &[u8]) -> impl Iterator<Item = &Bytes> {
-        let own = self.by_base.get(base).into_iter().flat_map(|own| own.channels.keys());
-        own.chain(self.peers.of_base(base).flat_map(BaseCounts::channels))
+    pub(crate) fn channels_of(&self, key_prefix: &[u8]) -> impl Iterator<Item = &Bytes> {
+        let own = self.by_prefix.get(key_prefix).into_iter().flat_map(|own| own.channels.keys());
+        own.chain(self.peers.of_prefix(key_prefix).flat_map(PrefixCounts::channels))
     }
 
-    pub(crate) fn subscribers_of(&self, base: &[u8], channel: &[u8]) -> usize {
-        let own = self.by_base.get(base).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len);
-        own + self.peers.of_base(base).map(|counts| counts.by_name(channel)).sum::<usize>()
+    pub(crate) fn subscribers_of(&self, key_prefix: &[u8], channel: &[u8]) -> usize {
+        let own = self.by_prefix.get(key_prefix).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len);
+        own + self.peers.of_prefix(key_prefix).map(|counts| counts.by_name(channel)).sum::<usize>()
     }
 
-    pub(crate) fn patterns_of(&self, base: &[u8]) -> usize {
-        let own = self.by_base.get(base).into_iter().flat_map(|own| own.patterns.keys());
-        BTreeSet::from_iter(own.chain(self.peers.of_base(base).flat_map(BaseCounts::patterns))).len()
+    pub(crate) fn patterns_of(&self, key_prefix: &[u8]) -> usize {
+        let own = self.by_prefix.get(key_prefix).into_iter().flat_map(|own| own.patterns.keys());
+        BTreeSet::from_iter(own.chain(self.peers.of_prefix(key_prefix).flat_map(PrefixCounts::patterns))).len()
     }
 
-    /// The notices that consensus must send for these subscriptions.
+    /// The notifications that consensus must send for these subscriptions.
     pub(crate) fn interest(&self) -> Interest {
         Interest {
             has_subscribers: !self.is_empty(),
@@ -283,14 +285,14 @@ impl Channels {
         }
     }
 
-    /// The connections that must end after `notice`. The same one may come several times.
-    pub fn lost_by(&self, notice: &Notice) -> Vec<u64> {
-        let is_lost = match notice {
+    /// The connections that must end after `notification`. The same one may come several times.
+    pub fn lost_by(&self, notification: &Notice) -> Vec<u64> {
+        let is_lost = match notification {
             Notice::Gap => |name: &Bytes| !is_sentinel_event(name),
             Notice::GapInKeys => |name: &Bytes| is_for_keys(name),
             Notice::Message { .. } | Notice::Key { .. } | Notice::Leader(_) => return Vec::new(),
         };
-        let all = self.by_base.values().flat_map(|BaseSubscriptions { channels, patterns }| {
+        let all = self.by_prefix.values().flat_map(|PrefixSubscriptions { channels, patterns }| {
             channels.iter().chain(patterns.iter().map(|(name, (_, connections))| (name, connections)))
         });
         all.filter(|(name, _)| is_lost(name)).flat_map(|(_, connections)| connections).copied().collect()
@@ -309,9 +311,9 @@ impl Channels {
         own.chain(self.peers.above(channel).map(|(counts, name)| counts.by_name(name))).sum()
     }
 
-    /// Calls `to` with the connection of each subscription that gets `notice`.
-    pub fn deliver(&self, notice: &Notice, to: &mut impl FnMut(u64, &Delivery<'_>)) {
-        match notice {
+    /// Calls `to` with the connection of each subscription that gets `notification`.
+    pub fn deliver(&self, notification: &Notice, to: &mut impl FnMut(u64, &Delivery<'_>)) {
+        match notification {
             Notice::Message { channel, message } => self.deliver_message(channel, message, to),
             Notice::Key { key, event } => {
                 for (subscriptions, key) in self.above(key) {
@@ -324,7 +326,7 @@ impl Channels {
             }
             Notice::Leader(change) => {
                 for text in switch_messages(change) {
-                    self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, &text, |_| true, to));
+                    self.by_prefix.values().for_each(|own| own.deliver(SWITCH_MASTER, &text, |_| true, to));
                 }
             }
             Notice::Gap | Notice::GapInKeys => {}
@@ -337,10 +339,10 @@ impl Channels {
         }
     }
 
-    /// The subscriptions of each base of `name`, with the rest of the name.
-    fn above<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&BaseSubscriptions, &'n [u8])> {
-        self.by_base
+    /// The subscriptions of each key prefix of `name`, with the rest of the name.
+    fn above<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&PrefixSubscriptions, &'n [u8])> {
+        self.by_prefix
             .iter()
-            .filter_map(move |(base, subscriptions)| Some((subscriptions, name.strip_prefix(&base[..])?)))
+            .filter_map(move |(key_prefix, subscriptions)| Some((subscriptions, name.strip_prefix(&key_prefix[..])?)))
     }
 }

@@ -16,7 +16,7 @@ use crate::glob::{Glob, GlobMatcher};
 const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The topics of one peer. Reached: its further topics don't count.
 const PEER_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The report of a new pattern may come before that of the pattern which has made room for it.
+/// The report of a new pattern may come before that of the pattern which has freed its capacity.
 const PEER_PATTERNS_MAX: usize = 2 * PATTERNS_MAX;
 /// A peer's subscribers don't count after so many rounds without a report.
 const SILENT_ROUNDS_MAX: u32 = 30;
@@ -74,14 +74,14 @@ impl ChangedTopics {
     }
 }
 
-/// The subscribers of one peer below one base.
+/// The subscribers of one peer with one key prefix.
 #[derive(Debug, Default)]
-pub(super) struct BaseCounts {
+pub(super) struct PrefixCounts {
     channels: BTreeMap<Bytes, u32>,
     patterns: BTreeMap<Bytes, (Box<GlobMatcher>, u32)>,
 }
 
-impl BaseCounts {
+impl PrefixCounts {
     pub fn channels(&self) -> impl Iterator<Item = &Bytes> {
         self.channels.keys()
     }
@@ -101,7 +101,7 @@ impl BaseCounts {
 
 #[derive(Debug, Default)]
 struct PeerTable {
-    by_base: BTreeMap<Bytes, BaseCounts>,
+    by_prefix: BTreeMap<Bytes, PrefixCounts>,
     bytes: usize,
     patterns: usize,
     silent_rounds: u32,
@@ -109,7 +109,7 @@ struct PeerTable {
 
 impl PeerTable {
     fn remove(&mut self, topic: &Topic) {
-        let Some(counts) = self.by_base.get_mut(&topic.base) else { return };
+        let Some(counts) = self.by_prefix.get_mut(&topic.key_prefix) else { return };
         let was_known = match topic.kind {
             TopicKind::Channel => counts.channels.remove(&topic.name).is_some(),
             TopicKind::Pattern => counts.patterns.remove(&topic.name).is_some(),
@@ -119,7 +119,7 @@ impl PeerTable {
             self.patterns -= usize::from(topic.kind == TopicKind::Pattern);
         }
         if counts.channels.is_empty() && counts.patterns.is_empty() {
-            self.by_base.remove(&topic.base);
+            self.by_prefix.remove(&topic.key_prefix);
         }
     }
 
@@ -129,13 +129,13 @@ impl PeerTable {
         if count == 0 || bytes > PEER_BYTES_MAX {
             return;
         }
-        let Topic { base, kind, name } = topic;
+        let Topic { key_prefix, kind, name } = topic;
         if kind == TopicKind::Pattern {
             let Some(glob) = Glob::new(&name).ok().filter(|_| self.patterns < PEER_PATTERNS_MAX) else { return };
-            self.by_base.entry(base).or_default().patterns.insert(name, (Box::new(glob.matcher()), count));
+            self.by_prefix.entry(key_prefix).or_default().patterns.insert(name, (Box::new(glob.matcher()), count));
             self.patterns += 1;
         } else {
-            self.by_base.entry(base).or_default().channels.insert(name, count);
+            self.by_prefix.entry(key_prefix).or_default().channels.insert(name, count);
         }
         self.bytes = bytes;
     }
@@ -150,7 +150,7 @@ impl PeerCounts {
         let mut table = self.0.remove(&from).filter(|_| !report.is_first).unwrap_or_default();
         table.silent_rounds = 0;
         report.counts.into_iter().for_each(|(topic, count)| table.set(topic, count));
-        if !table.by_base.is_empty() {
+        if !table.by_prefix.is_empty() {
             self.0.insert(from, table);
         }
     }
@@ -174,18 +174,18 @@ impl PeerCounts {
         self.0.values().filter(|table| table.silent_rounds <= SILENT_ROUNDS_MAX)
     }
 
-    pub(super) fn of_base(&self, base: &[u8]) -> impl Iterator<Item = &BaseCounts> {
-        self.live().filter_map(move |table| table.by_base.get(base))
+    pub(super) fn of_prefix(&self, key_prefix: &[u8]) -> impl Iterator<Item = &PrefixCounts> {
+        self.live().filter_map(move |table| table.by_prefix.get(key_prefix))
     }
 
-    /// The counts of each base of `channel`, with the rest of the name.
-    pub(super) fn above<'n>(&self, channel: &'n [u8]) -> impl Iterator<Item = (&BaseCounts, &'n [u8])> {
-        let all = self.live().flat_map(|table| &table.by_base);
-        all.filter_map(move |(base, counts)| Some((counts, channel.strip_prefix(&base[..])?)))
+    /// The counts of each key prefix of `channel`, with the rest of the name.
+    pub(super) fn above<'n>(&self, channel: &'n [u8]) -> impl Iterator<Item = (&PrefixCounts, &'n [u8])> {
+        let all = self.live().flat_map(|table| &table.by_prefix);
+        all.filter_map(move |(key_prefix, counts)| Some((counts, channel.strip_prefix(&key_prefix[..])?)))
     }
 
     pub(super) fn work_bytes(&self, channel: &[u8]) -> usize {
-        self.live().map(|table| table.by_base.len() + table.patterns * channel.len()).sum()
+        self.live().map(|table| table.by_prefix.len() + table.patterns * channel.len()).sum()
     }
 }
 
@@ -215,8 +215,8 @@ mod tests {
         }
     }
 
-    fn place(base: &'static str) -> Subscriber {
-        Subscriber { user: String::new(), base: base.into() }
+    fn subscriber(key_prefix: &'static str) -> Subscriber {
+        Subscriber { user: String::new(), key_prefix: key_prefix.into() }
     }
 
     fn long_name(number: usize) -> Bytes {
@@ -227,16 +227,19 @@ mod tests {
     fn a_new_link_gets_all_topics_in_pages_and_the_rounds_end_with_the_last_subscriber() {
         let mut pair = Pair::default();
         let kinds = [("", TopicKind::Channel), ("", TopicKind::Pattern), ("home/", TopicKind::Channel)];
-        let topics =
-            || kinds.into_iter().flat_map(|(base, kind)| (0..300).map(move |at| (place(base), kind, long_name(at))));
-        topics().for_each(|(place, kind, name)| pair.sender.add(1, &place, kind, &name));
+        let topics = || {
+            kinds
+                .into_iter()
+                .flat_map(|(key_prefix, kind)| (0..300).map(move |at| (subscriber(key_prefix), kind, long_name(at))))
+        };
+        topics().for_each(|(subscriber, kind, name)| pair.sender.add(1, &subscriber, kind, &name));
         pair.run(4);
         pair = Pair { sender: pair.sender, ..Pair::default() };
         pair.run(4);
         assert_eq!(pair.receiver.patterns_of(b""), 300);
-        assert_eq!(["", "home/"].map(|base| pair.receiver.channels_of(base.as_bytes()).count()), [300; 2]);
+        assert_eq!(["", "home/"].map(|key_prefix| pair.receiver.channels_of(key_prefix.as_bytes()).count()), [300; 2]);
         assert_eq!(pair.receiver.receivers(&long_name(299)), 2);
-        topics().for_each(|(place, kind, name)| pair.sender.remove(1, &place, kind, &name));
+        topics().for_each(|(subscriber, kind, name)| pair.sender.remove(1, &subscriber, kind, &name));
         pair.run(4);
         assert!(!pair.sender.needs_rounds() && !pair.receiver.needs_rounds());
     }
@@ -244,7 +247,7 @@ mod tests {
     #[test]
     fn a_silent_peer_stops_counting_until_its_next_report() {
         let mut pair = Pair::default();
-        pair.sender.add(1, &place(""), TopicKind::Channel, &"c".into());
+        pair.sender.add(1, &subscriber(""), TopicKind::Channel, &"c".into());
         pair.run(2);
         (0..=SILENT_ROUNDS_MAX).for_each(|_| pair.receiver.peers_mut().on_round(|_| true));
         assert_eq!(pair.receiver.receivers(b"c"), 0);
@@ -255,10 +258,10 @@ mod tests {
     #[test]
     fn too_many_changes_begin_the_list_again_and_a_peer_has_bounded_memory() {
         let mut pair = Pair::default();
-        pair.sender.add(1, &place(""), TopicKind::Channel, &"c".into());
+        pair.sender.add(1, &subscriber(""), TopicKind::Channel, &"c".into());
         pair.run(2);
-        pair.sender.remove(1, &place(""), TopicKind::Channel, &"c".into());
-        (0..9000).for_each(|at| pair.sender.add(1, &place(""), TopicKind::Channel, &long_name(at)));
+        pair.sender.remove(1, &subscriber(""), TopicKind::Channel, &"c".into());
+        (0..9000).for_each(|at| pair.sender.add(1, &subscriber(""), TopicKind::Channel, &long_name(at)));
         pair.run(40);
         assert_eq!(pair.receiver.receivers(b"c"), 0);
         assert_eq!(pair.receiver.channels_of(b"").count(), PEER_BYTES_MAX / (4000 + TOPIC_OVERHEAD_BYTES));

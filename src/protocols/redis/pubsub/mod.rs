@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `channels` | the node's subscriptions, and the receivers of each notice |
+//! | `channels` | the node's subscriptions, and the receivers of each notification |
 //! | `counts` | the numbers of subscribers at the peers |
 
 pub mod channels;

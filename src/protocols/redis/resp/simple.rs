@@ -6,7 +6,7 @@
 use raftkv_api::decimal::parse_integer;
 use raftkv_api::{IfNotLeading, SimpleAction, SimpleRequest, SimpleWrite};
 
-/// A longer life could overflow when it is added to the time of day.
+/// A longer TTL could overflow when it is added to the time of day.
 const TTL_MS_MAX: i64 = 1 << 50;
 
 /// The first command of `input`, if it is complete and simple.

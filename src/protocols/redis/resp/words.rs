@@ -4,7 +4,7 @@
 //! *2 CR LF   $3 CR LF GET CR LF   $1 CR LF k CR LF
 //! ```
 //!
-//! The reader keeps its place between calls, so a command that arrives in small parts costs no more than a whole one.
+//! The reader keeps its position between calls, so a command that arrives in small parts costs no more than a whole one.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -24,20 +24,20 @@ use crate::limits::RESP_COMMAND_BYTES_MAX;
 pub struct WordReader {
     /// The number of words that the command has announced.
     count: Option<usize>,
-    /// The places of the complete words.
-    places: SmallVec<[Range<usize>; 4]>,
+    /// The byte ranges of the complete words.
+    ranges: SmallVec<[Range<usize>; 4]>,
     /// The next length begins here.
     at: usize,
 }
 
 impl WordReader {
-    /// The places of the words of the first command, if it is complete. After an error, each further call repeats it.
+    /// The byte ranges of the words of the first command, if it is complete. After an error, each further call repeats it.
     pub fn peek(&mut self, input: &[u8]) -> Result<Option<&[Range<usize>]>, String> {
         if self.count.is_none() {
             let Some((count, end)) = word_count(input)? else { return Ok(None) };
             (self.count, self.at) = (Some(count), end);
         }
-        while Some(self.places.len()) < self.count {
+        while Some(self.ranges.len()) < self.count {
             let Some((length, head_bytes)) = length_line(&input[self.at..], b'$', "bulk")? else { return Ok(None) };
             let start = self.at + head_bytes;
             let end = start.saturating_add(length.try_into().map_err(|_| "invalid bulk length")?);
@@ -46,19 +46,19 @@ impl WordReader {
             }
             match input.get(end..end + 2) {
                 None => return Ok(None),
-                Some(b"\r\n") => self.places.push(start..end),
+                Some(b"\r\n") => self.ranges.push(start..end),
                 Some(_) => return Err("a word is longer than its length says".to_string()),
             }
             self.at = end + 2;
         }
-        if self.places.len() > RESP_WORDS_MAX && !self.is_deletion(input) {
-            return Err(format!("the command has {} words, the limit is {RESP_WORDS_MAX}", self.places.len()));
+        if self.ranges.len() > RESP_WORDS_MAX && !self.is_deletion(input) {
+            return Err(format!("the command has {} words, the limit is {RESP_WORDS_MAX}", self.ranges.len()));
         }
-        Ok(Some(&self.places))
+        Ok(Some(&self.ranges))
     }
 
     fn is_deletion(&self, input: &[u8]) -> bool {
-        self.places.first().is_some_and(|name| is_deletion(&input[name.clone()]))
+        self.ranges.first().is_some_and(|name| is_deletion(&input[name.clone()]))
     }
 
     /// Only a deletion may pass [`RESP_COMMAND_BYTES_MAX`].
@@ -77,14 +77,14 @@ impl WordReader {
 
     /// Takes the command that [`WordReader::peek`] has found. Its words share no memory with `input`.
     pub fn take(&mut self, input: &mut BytesMut) -> SmallVec<[Bytes; 4]> {
-        let WordReader { places, at, .. } = std::mem::take(self);
+        let WordReader { ranges, at, .. } = std::mem::take(self);
         if at > RESP_COMMAND_BYTES_MAX {
             // A copy would delay the heartbeats. So the words keep the buffer, and the remaining input moves.
             let rest = BytesMut::from(&input[at..]);
             let command = std::mem::replace(input, rest).freeze();
-            return places.into_iter().map(|place| command.slice(place)).collect();
+            return ranges.into_iter().map(|range| command.slice(range)).collect();
         }
-        let words = places.into_iter().map(|place| Bytes::copy_from_slice(&input[place])).collect();
+        let words = ranges.into_iter().map(|range| Bytes::copy_from_slice(&input[range])).collect();
         input.advance(at);
         words
     }
@@ -98,7 +98,7 @@ impl WordReader {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.places.capacity() * size_of::<Range<usize>>()
+        self.ranges.capacity() * size_of::<Range<usize>>()
     }
 }
 

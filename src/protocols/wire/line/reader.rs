@@ -121,7 +121,7 @@ impl LineReader {
         Err(bad_arguments("the transaction has no COMMIT; nothing was done; end it with a line COMMIT"))
     }
 
-    /// The memory of the open transaction. Its lists may have twice the room that they need.
+    /// The memory of the open transaction. Its lists may have twice the capacity that they need.
     pub fn held_bytes(&self) -> usize {
         self.open.as_ref().map_or(0, |open| open.cost_bytes + 2 * open.transaction.parts() * size_of::<Action>())
     }
@@ -181,8 +181,8 @@ impl OpenTransaction {
             let command = checked(Request::from(self.transaction).numbered(self.id), ReadBy::Leader, LineForm::Block)?;
             return Ok(if self.is_traced { LineCommand::Traced(Box::new(command)) } else { command });
         };
-        let place = if line == 0 { "the first line".to_string() } else { format!("line {line} after TXN") };
-        Err(Error::new(code, format!("nothing was done, because {place} is refused: {message}")))
+        let location = if line == 0 { "the first line".to_string() } else { format!("line {line} after TXN") };
+        Err(Error::new(code, format!("nothing was done, because {location} is refused: {message}")))
     }
 }
 

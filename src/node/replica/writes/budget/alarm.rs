@@ -9,7 +9,7 @@
 //! | state | event | next state |
 //! |---|---|---|
 //! | off | a put does not fit | blocking: all puts are refused |
-//! | blocking | a compaction makes room for that put | shown: puts pass |
+//! | blocking | a compaction frees space for that put | shown: puts pass |
 //! | shown | a put passes | off |
 //! | any | a disarm | off |
 
@@ -34,7 +34,7 @@ const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct SpaceAlarm {
-    /// The room that the last refused write needs, and the time of the refusal or of its note.
+    /// The space that the last refused write needs, and the time of the refusal or of its note.
     refused: Option<(u64, Moment)>,
     /// The time of the last note that has raised the alarm: sent by this leader, or received by this follower.
     noted_at: Option<Moment>,
@@ -104,16 +104,17 @@ impl DataBudget {
             let refuses_all = !self.has_memory() || cluster.raft().room(now) > Space::Plenty;
             return self.alarm.refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes));
         }
-        let room_bytes = match self.check {
+        let available_bytes = match self.check {
             GrowthCheck::DataLimit(limit) => limit.saturating_sub(state.data_bytes()),
             GrowthCheck::Off | GrowthCheck::Quota => u64::MAX,
         };
-        let free_bytes = room_bytes.saturating_sub(self.reserved.bytes);
-        let is_roomy = self.has_memory() && !self.is_nearly_full();
+        let free_bytes = available_bytes.saturating_sub(self.reserved.bytes);
+        let is_far_from_limit = self.has_memory() && !self.is_nearly_full();
         let refuses_all =
-            room_bytes < smallest_bytes || self.refuses_all_puts() || cluster.raft().room(now) > Space::Plenty;
+            available_bytes < smallest_bytes || self.refuses_all_puts() || cluster.raft().room(now) > Space::Plenty;
         let refused = &mut self.alarm.refused;
-        refused.take_if(|(bytes, at)| *bytes <= free_bytes || (is_roomy && now.since(*at) >= EVIDENCE_LIFETIME));
+        refused
+            .take_if(|(bytes, at)| *bytes <= free_bytes || (is_far_from_limit && now.since(*at) >= EVIDENCE_LIFETIME));
         refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes))
     }
 

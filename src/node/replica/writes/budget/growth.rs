@@ -40,9 +40,9 @@ impl Reserved {
     }
 }
 
-/// The room for the writes of one turn.
+/// The space for the writes of one turn.
 #[derive(Debug)]
-pub struct Room {
+pub struct Headroom {
     pub limit: u64,
     pub data: u64,
     pub reserved: u64,
@@ -57,7 +57,7 @@ pub struct DataGrowth {
 }
 
 impl DataGrowth {
-    /// The room that the request needs. `None`: it adds no data.
+    /// The space that the request needs. `None`: it adds no data.
     pub fn added_bytes(&self) -> Option<u64> {
         (self.net > 0).then_some(self.net.cast_unsigned())
     }
@@ -88,7 +88,7 @@ impl DataGrowth {
     }
 }
 
-impl Room {
+impl Headroom {
     pub fn has(&self, bytes: u64) -> bool {
         self.data.saturating_add(self.reserved).saturating_add(bytes) <= self.limit
     }
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_refresh_of_a_lifetime_needs_no_room() {
+    fn the_refresh_of_a_lifetime_needs_no_space() {
         let put = Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_secs(9)));
         let commands = [CommandKind::Transaction(Transaction::new().then(put).into()).into()];
         let mut store = Store::new();

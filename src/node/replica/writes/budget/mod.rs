@@ -13,13 +13,13 @@
 //! | it is full, or nearly full while the member writes a snapshot | all puts |
 //!
 //! **The member with the least memory limits the others.** This differs from a full disk, which limits nobody while the
-//! other members are a majority. A node with a full disk waits, and continues when there is room. A node without memory is
+//! other members are a majority. A node with a full disk waits, and continues when there is space. A node without memory is
 //! killed, and after a restart it is killed again when it loads the data. The cluster would lose this member for good, and
 //! stop with the next failure. Users learn about a refused put at once, and can delete keys.
 //!
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 //!
-//! `history` gives the history the room that the data leave. With a `quota`, the history stays, and counts like the data.
+//! `history` gives the history the space that the data leave. With a `quota`, the history stays, and counts like the data.
 
 mod alarm;
 pub(crate) mod growth;
@@ -43,8 +43,8 @@ use crate::limits::{
 };
 use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
-use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
-use crate::writes::budget::history::HistoryRoom;
+use crate::writes::budget::growth::{DataGrowth, Headroom, Reserved};
+use crate::writes::budget::history::HistorySpace;
 use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
 use crate::writes::proposer::Proposer;
 
@@ -90,7 +90,7 @@ pub struct DataBudget {
     is_nearly_full: bool,
     reserved: Reserved,
     alarm: SpaceAlarm,
-    history: HistoryRoom,
+    history: HistorySpace,
     /// `None`: the history gives way to the data.
     quota_bytes: Option<u64>,
 }
@@ -149,8 +149,8 @@ impl DataBudget {
         self.quota_bytes.map(|bytes| QuotaBalance::of(state.store().view(), bytes, self.smallest))
     }
 
-    pub fn quota_room_bytes(&self, state: &StateMachine) -> Option<u64> {
-        self.quota_balance(state).map(|balance| balance.room_bytes())
+    pub fn quota_available_bytes(&self, state: &StateMachine) -> Option<u64> {
+        self.quota_balance(state).map(|balance| balance.available_bytes())
     }
 
     pub fn publish_quota_usage(&self, state: &StateMachine) {
@@ -169,11 +169,11 @@ impl DataBudget {
         self.smallest.is_some_and(|smallest| bytes > smallest.bytes / 100)
     }
 
-    pub fn history(&self) -> &HistoryRoom {
+    pub fn history(&self) -> &HistorySpace {
         &self.history
     }
 
-    pub fn history_mut(&mut self) -> &mut HistoryRoom {
+    pub fn history_mut(&mut self) -> &mut HistorySpace {
         &mut self.history
     }
 
@@ -190,7 +190,7 @@ impl DataBudget {
     }
 
     /// Whether the data could double without danger.
-    pub fn has_room_for_a_copy(&self, state: &StateMachine) -> bool {
+    pub fn has_memory_for_a_copy(&self, state: &StateMachine) -> bool {
         self.own.is_none_or(|bytes_max| self.lasting_bytes(state) + self.history.surplus_bytes() / 2 <= bytes_max / 3)
     }
 
@@ -241,7 +241,7 @@ impl DataBudget {
         self.shortage = worst.map(|worst| MemoryShortage { data_bytes, refuses_all_puts: worst == Space::Exhausted });
         if let Some(balance) = self.quota_balance(state) {
             self.is_nearly_full = balance.is_nearly_full();
-            let is_near = balance.room_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
+            let is_near = balance.available_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
             self.check = if is_near { GrowthCheck::Quota } else { GrowthCheck::Off };
             state.shared().status.quota.publish(balance.usage());
             return;
@@ -260,14 +260,14 @@ impl DataBudget {
     pub fn free_space(&mut self, state: &StateMachine, puts_bytes: u64) -> FreeSpace {
         self.reserved.release(state.applied());
         let memory_bytes = self.smallest.map_or(u64::MAX, |smallest| smallest.bytes);
-        let room_bytes = if self.has_memory() {
-            self.quota_room_bytes(state).unwrap_or_else(|| memory_bytes.saturating_sub(state.data_bytes()))
+        let available_bytes = if self.has_memory() {
+            self.quota_available_bytes(state).unwrap_or_else(|| memory_bytes.saturating_sub(state.data_bytes()))
         } else {
             0
         };
         FreeSpace {
             limit_bytes: memory_bytes.min(self.quota_bytes.unwrap_or(u64::MAX)),
-            free_bytes: room_bytes.saturating_sub(self.reserved.bytes + puts_bytes),
+            free_bytes: available_bytes.saturating_sub(self.reserved.bytes + puts_bytes),
         }
     }
 
@@ -297,8 +297,8 @@ impl DataBudget {
         self.reserved.release(state.applied());
         let store = state.store();
         let most = growth::bytes_max(proposer.commands(), store.view());
-        let mut room = Room { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
-        if room.has(most) && !self.refuses_all_puts() {
+        let mut headroom = Headroom { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
+        if headroom.has(most) && !self.refuses_all_puts() {
             return most;
         }
         let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
@@ -308,7 +308,7 @@ impl DataBudget {
             let mut refused_bytes = None;
             proposer.refuse_if(&refusal, effects, |commands: &[Command]| {
                 let growth = DataGrowth::of(commands, store.view());
-                let is_refused = !room.take(&growth);
+                let is_refused = !headroom.take(&growth);
                 if is_refused {
                     refused_bytes = refused_bytes.max(growth.added_bytes());
                 }
@@ -319,7 +319,7 @@ impl DataBudget {
                 self.raise_alarm(state, now, bytes);
             }
         }
-        room.reserved - self.reserved.bytes
+        headroom.reserved - self.reserved.bytes
     }
 
     /// Like [`DataBudget::refuse_growth`], for the data and the history together.
@@ -338,7 +338,7 @@ impl DataBudget {
         }
         let balance = self.quota_balance(state).expect("only a quota can be near");
         self.reserved.release(state.applied());
-        let free_bytes = balance.room_bytes().saturating_sub(self.reserved.bytes);
+        let free_bytes = balance.available_bytes().saturating_sub(self.reserved.bytes);
         let store = state.store();
         let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
         let most = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
@@ -420,11 +420,11 @@ impl DataBudget {
             ),
             // Another problem says that the memory limits the writes.
             Some(_) if !self.has_memory() => format!("the data take {taken} of {limit}; {way_out}"),
-            Some(room) => format!(
+            Some(free_bytes) => format!(
                 "the data take {taken}, {} % of {limit}: there is room for {} more, and a write that adds more than that \
                  gets no_space; {way_out}",
                 u128::from(data) * 100 / u128::from(smallest.bytes),
-                mebibytes(room)
+                mebibytes(free_bytes)
             ),
         })
     }

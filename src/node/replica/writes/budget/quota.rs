@@ -1,6 +1,6 @@
-//! The room for puts while the history stays until a compaction. Pure.
+//! The space for puts while the history stays until a compaction. Pure.
 //!
-//! The history can't give way then, so each put needs room, also if it replaces a value. Two limits hold:
+//! The history can't give way then, so each put needs space, also if it replaces a value. Two limits hold:
 //!
 //! | limit | counts the data and |
 //! |---|---|
@@ -39,17 +39,18 @@ impl QuotaBalance {
         }
     }
 
-    fn quota_room_bytes(&self) -> u64 {
+    fn quota_available_bytes(&self) -> u64 {
         self.quota_bytes.saturating_sub(self.plain_bytes)
     }
 
-    /// The limit of the memory, if it leaves less room than the quota.
+    /// The limit of the memory, if it leaves less space than the quota.
     fn nearer_memory(&self) -> Option<SmallestLimit> {
-        self.memory.filter(|memory| memory.bytes.saturating_sub(self.stored_bytes) < self.quota_room_bytes())
+        self.memory.filter(|memory| memory.bytes.saturating_sub(self.stored_bytes) < self.quota_available_bytes())
     }
 
-    pub fn room_bytes(&self) -> u64 {
-        self.nearer_memory().map_or(self.quota_room_bytes(), |memory| memory.bytes.saturating_sub(self.stored_bytes))
+    pub fn available_bytes(&self) -> u64 {
+        self.nearer_memory()
+            .map_or(self.quota_available_bytes(), |memory| memory.bytes.saturating_sub(self.stored_bytes))
     }
 
     fn is_memory_nearly_full(&self) -> bool {
@@ -63,7 +64,7 @@ impl QuotaBalance {
     /// Alerts compare the two figures. So the limit shows the end of the memory once that end is near, and comes first.
     pub fn usage(&self) -> QuotaUsage {
         let limit_bytes = if self.is_memory_nearly_full() || self.quota_bytes == u64::MAX {
-            self.quota_bytes.min(self.plain_bytes.saturating_add(self.room_bytes()))
+            self.quota_bytes.min(self.plain_bytes.saturating_add(self.available_bytes()))
         } else {
             self.quota_bytes
         };

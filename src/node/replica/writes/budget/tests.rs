@@ -18,7 +18,7 @@ pub fn delete(key: &str) -> Operation {
     Operation::Delete { key: format!("{key:0>16}").into() }
 }
 
-/// A leader whose budget has room for `records` records with values of 128 bytes.
+/// A leader whose budget has space for `records` records with values of 128 bytes.
 pub fn leader(records: u64) -> Rig {
     let mut rig = Rig::start(0);
     rig.replica = rig.replica.limited(Some(records * RECORD));

@@ -5,13 +5,13 @@
 //!
 //! ```text
 //! begin --first chunk--> held --next chunk--> ... --last chunk--> the copy is freed --confirmation--> forgotten
-//!                          | a release, a new image that needs the place, scarce or wasted memory, or a wrong state
+//!                          | a release, a new image that needs the slot, scarce or wasted memory, or a wrong state
 //!                          +--> forgotten
 //! ```
 //!
 //! A copy costs memory for each key that changes while the copy exists. So the number of images has a limit, and a
 //! client releases an image that it no longer reads. Time alone ends no image: a reader may pause, connect again, or
-//! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way. An
+//! take minutes to store the data. When a new image needs a slot, the image that has been idle longest gives way. An
 //! image that has been idle for `ABANDONED_AFTER` also gives way if the copies take much memory.
 
 mod encoder;
@@ -134,7 +134,7 @@ impl Images {
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
         let ImageStart { format, state: FrozenState { about, records }, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
-            self.make_room(now, exits);
+            self.free_slot(now, exits);
         }
         let refusal = if self.memory_is_scarce {
             Some("the memory of this node is nearly full, so it begins no image; ask another node".to_string())
@@ -272,7 +272,7 @@ impl Images {
     }
 
     /// Forgets the image that has been idle longest, if any image is idle.
-    fn make_room(&mut self, now: Moment, exits: &mut impl EventSink) {
+    fn free_slot(&mut self, now: Moment, exits: &mut impl EventSink) {
         let idle = self.held.iter().filter(|image| image.is_idle(now));
         let Some(oldest) = idle.min_by_key(|image| image.asked_at).map(|image| image.number) else { return };
         let why = "the image was idle, and this node needed its place for a new one; begin another one";

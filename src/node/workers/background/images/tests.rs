@@ -1,4 +1,4 @@
-//! The life of images, under a clock that the tests move.
+//! The lifecycle of images, under a clock that the tests move.
 
 use raftkv_api::{Command, Operation};
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
@@ -132,7 +132,7 @@ fn the_image_that_has_been_idle_longest_gives_way_but_no_image_in_use() {
 }
 
 #[test]
-fn a_reader_that_pauses_keeps_its_image_while_there_is_room() {
+fn a_reader_that_pauses_keeps_its_image_while_a_slot_is_free() {
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
     rig.now = rig.now + HOUR;
@@ -170,7 +170,7 @@ fn a_complete_image_can_be_confirmed_late() {
 }
 
 #[test]
-fn a_complete_image_that_nobody_confirms_makes_room_for_another_one() {
+fn a_complete_but_unconfirmed_image_frees_its_slot_for_another_image() {
     let mut rig = Rig::default();
     for _ in 0..2 * IMAGES_MAX {
         let image = rig.begin("").unwrap().image;
@@ -192,7 +192,7 @@ fn a_request_that_is_repeated_before_its_answer_replaces_the_earlier_one() {
 
 /// The backup may be wrong, although its bytes are those that the node has sent.
 #[test]
-fn who_confirms_an_image_of_a_wrong_state_learns_that() {
+fn a_client_that_confirms_an_image_of_a_wrong_state_gets_an_error() {
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
     assert!(rig.ask(image, 1).1.is_ok() && rig.ask(image, 2).1.unwrap().is_last);

@@ -156,8 +156,8 @@ impl SlowLog {
 fn keep(list: &mut Vec<SlowRequest>, slow: SlowRequest) {
     let recent_from_ms = slow.arrived_ms.saturating_sub(RECENT_MS);
     if was_queued(&slow) {
-        make_room(list, CLIENT_QUEUED_KEPT, &|kept| was_queued(kept) && client_of(kept) == client_of(&slow));
-        make_room(list, QUEUED_KEPT, &was_queued);
+        evict_oldest(list, CLIENT_QUEUED_KEPT, &|kept| was_queued(kept) && client_of(kept) == client_of(&slow));
+        evict_oldest(list, QUEUED_KEPT, &was_queued);
     }
     list.push(slow);
     if list.len() > SLOW_REQUESTS_MAX {
@@ -168,8 +168,8 @@ fn keep(list: &mut Vec<SlowRequest>, slow: SlowRequest) {
 }
 
 /// Drops the oldest request of a group that has reached its limit.
-fn make_room(list: &mut Vec<SlowRequest>, limit: usize, is_in_group: &dyn Fn(&SlowRequest) -> bool) {
-    if let Some(oldest) = (0..list.len()).rev().filter(|place| is_in_group(&list[*place])).nth(limit - 1) {
+fn evict_oldest(list: &mut Vec<SlowRequest>, limit: usize, is_in_group: &dyn Fn(&SlowRequest) -> bool) {
+    if let Some(oldest) = (0..list.len()).rev().filter(|position| is_in_group(&list[*position])).nth(limit - 1) {
         list.remove(oldest);
     }
 }

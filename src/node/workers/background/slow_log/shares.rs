@@ -25,9 +25,9 @@ pub(super) fn largest(recent: &RecentCosts, user_of: impl Fn(Caller) -> Option<S
     let total_bytes = recent.total_bytes.max(1);
     let mut shares = Vec::new();
     while shares.len() < SHARES_MAX
-        && let Some(place) = (0..clients.len()).max_by_key(|place| clients[*place].1)
+        && let Some(position) = (0..clients.len()).max_by_key(|position| clients[*position].1)
     {
-        let ((address, user), bytes) = clients.swap_remove(place);
+        let ((address, user), bytes) = clients.swap_remove(position);
         let mut share = ClientShare::default();
         share.user = user;
         share.address = (!address.is_unspecified()).then(|| address.to_string());

@@ -37,7 +37,7 @@ fn one_space_ends_the_key_and_the_rest_is_the_value() {
 }
 
 #[test]
-fn verbs_are_known_in_any_case_and_take_what_they_take() {
+fn verbs_are_known_in_any_case_and_take_only_their_own_arguments() {
     let get = |key: &'static str| Request::Get { key: key.into(), revision: None };
     let (prefix, after, limit) = ("u/".into(), None, Some(2));
     let delete = by_leader(Request::Write(Operation::Delete { key: "a b".into() }));
@@ -146,7 +146,7 @@ fn a_listing_names_prefix_limit_and_after_in_that_order() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_before_it_goes_further() {
+fn an_oversized_command_is_refused_while_it_is_parsed() {
     let long_key = "k".repeat(KEY_BYTES_MAX + 1);
     for line in ["GET ", "DELETE ", "LIST ", "LIST AFTER "].map(|verb| verb.to_string() + &long_key) {
         assert_eq!(code(&line), "key_too_large");

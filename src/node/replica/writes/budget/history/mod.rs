@@ -1,7 +1,7 @@
-//! The room that the data leave for the history, on the member with the least room. Pure.
+//! The space that the data leave for the history, on the member with the least space. Pure.
 //!
 //! The history always has its *fixed share* of the limit on the data, which counts plain bytes. From `LEAN_STORAGE_LEVEL` on, it may
-//! exceed that share while its stored bytes fit beside the data on each member. The room for the data never depends on the history.
+//! exceed that share while its stored bytes fit beside the data on each member. The space for the data never depends on the history.
 //!
 //! Members compress differently, so they send each other a [`HistoryReport`]. The leader uses a report in two ways:
 //!
@@ -35,12 +35,12 @@ const URGENT_REPORT_INTERVAL: Duration = Duration::from_millis(20);
 const REPORT_LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub struct HistoryRoom {
+pub struct HistorySpace {
     measured: MeasuredCapacity,
     peers: BTreeMap<NodeId, PeerHistory>,
     reported_at: Option<Moment>,
     /// `None`: the history has only its fixed share.
-    least: Option<MemberRoom>,
+    least: Option<MemberSpace>,
     /// An estimate of the memory that a trim to the fixed share would free on this node.
     surplus_bytes: u64,
 }
@@ -58,14 +58,14 @@ struct PeerHistory {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct MemberRoom {
+struct MemberSpace {
     node: NodeId,
     /// The member is full when the stored history of *this* node has this size.
     bytes: u64,
     is_limited_by_disk: bool,
 }
 
-impl HistoryRoom {
+impl HistorySpace {
     pub fn on_resident(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, memory: MemoryUse) {
         // A state that is still being loaded would count as overhead.
         if !cluster.raft().lacks_state() {
@@ -100,14 +100,14 @@ impl HistoryRoom {
         self.surplus_bytes
     }
 
-    /// The next trim of a history that exceeds both `share_bytes` and a member's room. The versions up to `proposed` don't count.
+    /// The next trim of a history that exceeds both `share_bytes` and a member's space. The versions up to `proposed` don't count.
     pub fn next_trim(&self, history: &History, share_bytes: u64, proposed: Revision) -> Option<Revision> {
         let for_share = history.trim_for(HistoryLimits::plain(share_bytes), 0, proposed)?;
         let Some(least) = self.least else { return Some(for_share) };
         let estimated =
             history.trim_for(HistoryLimits { plain_bytes: u64::MAX, stored_bytes: least.bytes }, 0, proposed);
-        let for_room = estimated.max(self.wanted_after(proposed))?;
-        Some(for_room.min(for_share))
+        let for_space = estimated.max(self.wanted_after(proposed))?;
+        Some(for_space.min(for_share))
     }
 
     /// The largest trim that a peer asks for, if it goes beyond `trimmed`.
@@ -115,18 +115,18 @@ impl HistoryRoom {
         self.peers.values().map(|peer| peer.wanted_oldest).max().filter(|wanted| *wanted > trimmed)
     }
 
-    /// The sizes of `history`, and the stored size at which [`HistoryRoom::next_trim`] begins to trim it.
+    /// The sizes of `history`, and the stored size at which [`HistorySpace::next_trim`] begins to trim it.
     pub fn size_of(&self, history: &History, share_bytes: u64) -> HistorySize {
         let (plain_bytes, stored_bytes) = (history.bytes(), history.stored_bytes());
-        let room_bytes = self.least.map_or(0, |least| least.bytes);
-        HistorySize::new(plain_bytes, stored_bytes, room_bytes.max(scale(share_bytes, stored_bytes, plain_bytes)))
+        let available_bytes = self.least.map_or(0, |least| least.bytes);
+        HistorySize::new(plain_bytes, stored_bytes, available_bytes.max(scale(share_bytes, stored_bytes, plain_bytes)))
     }
 
-    /// How the operator can make more room.
+    /// How the operator can make more space.
     pub fn way_out(&self) -> String {
         match self.least {
-            Some(MemberRoom { node, is_limited_by_disk: true, .. }) => format!("make room on the disk of node {node}"),
-            Some(MemberRoom { node, .. }) => format!("raise the memory and --data-mib, first of node {node}"),
+            Some(MemberSpace { node, is_limited_by_disk: true, .. }) => format!("make room on the disk of node {node}"),
+            Some(MemberSpace { node, .. }) => format!("raise the memory and --data-mib, first of node {node}"),
             None => "raise --data-mib".to_string(),
         }
     }
@@ -155,20 +155,20 @@ impl DataBudget {
         self.history.peers.retain(|id, _| members.get(*id).is_some());
         self.history.expire_reports(now);
         if self.has_memory() {
-            let rooms = members.all().filter_map(|member| self.room_of(cluster, member.id, view.bytes()));
-            self.history.least = rooms.min_by_key(|room| room.bytes);
+            let spaces = members.all().filter_map(|member| self.space_of(cluster, member.id, view.bytes()));
+            self.history.least = spaces.min_by_key(|space| space.bytes);
         }
 
         let capacity = self.own_capacity(cluster);
-        let room_bytes = capacity.bytes.saturating_sub(view.bytes());
-        let needs_trim = plain_bytes > share_bytes && stored_bytes > room_bytes;
+        let available_bytes = capacity.bytes.saturating_sub(view.bytes());
+        let needs_trim = plain_bytes > share_bytes && stored_bytes > available_bytes;
         let interval = if needs_trim { URGENT_REPORT_INTERVAL } else { REPORT_INTERVAL };
         if cluster.peers().is_empty() || self.history.reported_at.is_some_and(|at| now.since(at) < interval) {
             return;
         }
         self.history.reported_at = Some(now);
         let wanted_oldest =
-            if needs_trim { oldest_within(history, view.revision(), room_bytes) } else { Revision::ZERO };
+            if needs_trim { oldest_within(history, view.revision(), available_bytes) } else { Revision::ZERO };
         let report =
             HistoryReport { sent: now, capacity, oldest: history.oldest(), plain_bytes, stored_bytes, wanted_oldest };
         // Each member may be the next leader.
@@ -176,7 +176,7 @@ impl DataBudget {
     }
 
     /// Whether this node can hold `added_bytes` beside its data and its history.
-    pub fn has_room_for_history(&self, cluster: &ClusterState, state: &StateMachine, added_bytes: u64) -> bool {
+    pub fn has_space_for_history(&self, cluster: &ClusterState, state: &StateMachine, added_bytes: u64) -> bool {
         self.has_memory() && state.data_and_history_bytes() + added_bytes <= self.own_capacity(cluster).bytes
     }
 
@@ -189,7 +189,7 @@ impl DataBudget {
     }
 
     /// `None`: this node knows no limit of the member `node`.
-    fn room_of(&self, cluster: &ClusterState, node: NodeId, data_bytes: u64) -> Option<MemberRoom> {
+    fn space_of(&self, cluster: &ClusterState, node: NodeId, data_bytes: u64) -> Option<MemberSpace> {
         let peer = self.history.peers.get(&node);
         let capacity = if node == cluster.id() {
             self.own_capacity(cluster)
@@ -202,7 +202,7 @@ impl DataBudget {
         };
         let cost_percent = peer.map_or(100, |peer| peer.cost_percent);
         let bytes = scale(capacity.bytes.saturating_sub(data_bytes), 100, cost_percent);
-        Some(MemberRoom { node, bytes, is_limited_by_disk: capacity.is_limited_by_disk })
+        Some(MemberSpace { node, bytes, is_limited_by_disk: capacity.is_limited_by_disk })
     }
 }
 

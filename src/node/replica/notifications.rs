@@ -1,4 +1,4 @@
-//! Finds the notices for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
+//! Finds the notifications for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
 
 use bytes::Bytes;
 use raftkv_base::{Moment, Revision};
@@ -15,9 +15,9 @@ use crate::state_machine::StateMachine;
 /// An entry with more changes, such as a large flush, would stall this thread.
 const ENTRY_CHANGES_MAX: usize = 32 * 1024;
 
-fn send(notices: Vec<Notice>, effects: &mut Effects) {
-    if !notices.is_empty() {
-        effects.net.push(ToNet::Notices(notices));
+fn send(notifications: Vec<Notice>, effects: &mut Effects) {
+    if !notifications.is_empty() {
+        effects.net.push(ToNet::Notices(notifications));
     }
 }
 
@@ -26,12 +26,12 @@ fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> 
     if view.oldest_revision() > before {
         return vec![Notice::GapInKeys];
     }
-    let notices = view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notice::Key {
+    let notifications = view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notice::Key {
         key: Bytes::copy_from_slice(change.key),
         event: if view.is_put(change, &mut 0) { "set" } else { deletion },
     });
-    let notices = Vec::from_iter(notices);
-    if notices.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notices }
+    let notifications = Vec::from_iter(notifications);
+    if notifications.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notifications }
 }
 
 /// `view` is the state after the entry, and `before` the revision before it.

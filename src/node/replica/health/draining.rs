@@ -18,9 +18,9 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// A removed node looks for remaining connections this often.
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes whether this node is removed, has lost its leader, or is isolated. If its clients must leave, returns the dismissal and
-/// the pause between its repeats.
-pub fn update_dismissal(cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<(Dismissal, Duration)> {
+/// Publishes whether this node is removed, has lost its leader, or is isolated. If its clients must leave, returns the cause of the drain and
+/// the pause between its repetitions.
+pub fn update_drain_cause(cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<(Dismissal, Duration)> {
     let is_leader_lost = has_lost_leader(cluster, now);
     let is_isolated = is_leader_lost && cluster.leaderless_time(now) >= LEADERLESS_MAX;
     // After a snapshot, the log no longer shows that the node has been a member.

@@ -1,4 +1,4 @@
-//! Prepares the segments of the log, and tells consensus when the disk has no room. Runs on the background thread.
+//! Prepares the segments of the log, and tells consensus when the disk has no space. Runs on the background thread.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -22,9 +22,9 @@ const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
 impl Background {
     pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl EventSink) {
         let shortage = self.shortage(error);
-        if now >= self.silent_on_room_until {
+        if now >= self.silent_on_space_until {
             log::warn!(target: LOG_TARGET, "the log can't be written before there is room: {}; make room", shortage.what);
-            self.silent_on_room_until = now + WARNING_PAUSE;
+            self.silent_on_space_until = now + WARNING_PAUSE;
         }
         self.no_segments_until = now + SEGMENT_AFTER_FULL;
         self.write_shortage = Some((shortage, now + FULL_RETRY));
@@ -68,7 +68,7 @@ impl Background {
                 self.segment_shortage = Some(shortage);
                 self.report_shortage(exits);
                 self.segment = Some((job, now + FULL_RETRY));
-                exits.to_wal(WalEvent::NoRoom);
+                exits.to_wal(WalEvent::NoSpace);
             }
         }
     }

@@ -16,17 +16,17 @@ use crate::writes::pending::PendingWrite;
 /// An applied write, with the result of each of its commands.
 #[derive(Debug)]
 struct HeldWrite {
-    /// Its `ended_leases` are those that had keys left after its entry.
+    /// Its `revoked_leases` are those that had keys left after its entry.
     write: PendingWrite,
     results: Vec<CommandResult>,
 }
 
 #[derive(Debug, Default)]
-pub struct LeaseEnds {
+pub struct PendingRevocations {
     held: Vec<HeldWrite>,
 }
 
-impl LeaseEnds {
+impl PendingRevocations {
     #[inline]
     pub fn is_idle(&self) -> bool {
         self.held.is_empty()
@@ -34,7 +34,7 @@ impl LeaseEnds {
 
     /// `view` is the state after the entry of `write`.
     pub fn hold(&mut self, mut write: PendingWrite, results: Vec<CommandResult>, view: View<'_>) {
-        write.ended_leases.retain(|(_, lease)| view.is_lease_ending(*lease));
+        write.revoked_leases.retain(|(_, lease)| view.is_lease_ending(*lease));
         self.held.push(HeldWrite { write, results });
     }
 
@@ -43,8 +43,8 @@ impl LeaseEnds {
         let complete = self.held.extract_if(.., |held| !held.write.awaits_keys(view));
         let answer = |HeldWrite { write, mut results }| {
             // A read at the revision of the answer must find none of the keys.
-            for (place, _) in &write.ended_leases {
-                if let CommandResult::Lease { revision, .. } = &mut results[*place] {
+            for (position, _) in &write.revoked_leases {
+                if let CommandResult::Lease { revision, .. } = &mut results[*position] {
                     *revision = view.revision();
                 }
             }

@@ -169,7 +169,7 @@ fn no_report_takes_the_fixed_share_away() {
 }
 
 #[test]
-fn a_node_without_room_reports_early_and_asks_for_the_smallest_trim() {
+fn a_node_without_space_reports_early_and_asks_for_the_smallest_trim() {
     let mut rig = full_leader();
     rig.now = rig.now + Duration::from_millis(20);
     assert_eq!(sent_report(rig.tick()), None);
