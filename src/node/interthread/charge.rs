@@ -18,7 +18,7 @@ impl Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Charge {
     pub lane: Lane,
-    /// The cost in the lane's window, and in its allowance for small requests.
+    /// The cost in the window of the request's class, and in its allowance for small requests.
     pub regular: u32,
     pub express: u16,
     /// The number of its parts whose delay sizes the window.
@@ -29,7 +29,7 @@ impl Charge {
     /// The request holds no part of a window. This is the least charge.
     pub const NONE: Charge = Charge { lane: Lane::ALL[0], regular: 0, express: 0, timed: 0 };
 
-    /// Another request of the same lane joins this one.
+    /// Another request of the same class joins this one.
     #[inline]
     pub fn merge(&mut self, other: Charge) {
         debug_assert_eq!(self.lane, other.lane);

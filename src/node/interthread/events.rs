@@ -85,26 +85,27 @@ impl ReplyAddress {
 
 const _: () = assert!(size_of::<Origin>() <= 64, "each layer copies the origin of each request");
 
-/// The address for a request's answer, and the request's place among the requests with that address.
+/// The address for a request's answer, and the request's position among the requests with that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     pub address: ReplyAddress,
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
-    /// The number of requests that the node's limit counts for them.
+    /// The number of these requests that count against the node's limit on open requests.
     pub admitted: u32,
     pub requester: Requester,
     pub in_flight: InFlightId,
     pub charge: Charge,
 }
 
-/// The place of a request among those that its loop watches for slowness, and whether its client traces it.
+/// A request's slot in its loop's table of requests in flight, which detects slow requests. The lowest bit says whether
+/// the client traces the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InFlightId(u32);
 
 impl InFlightId {
-    /// The loop does not watch the request. This is the least id.
+    /// The request has no slot. This is the least id.
     pub const NONE: InFlightId = InFlightId(0);
 
     pub fn new(slot: u32, is_traced: bool) -> InFlightId {
@@ -120,15 +121,16 @@ impl InFlightId {
     }
 }
 
-/// Marks the request with which a failed call cleans up, in place of its number within the call. It removes a lock contender's
-/// key, for example.
+/// The requests of one call are numbered. This number marks the request with which a failed call cleans up, for example
+/// by removing its key from the queue of a lock.
 pub const CLEAN_UP_PART: u16 = u16::MAX;
 
 /// The client behind a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Requester {
     pub caller: Caller,
-    /// An IPv4 address is mapped. Unspecified: the client is in this process, or its address does not matter.
+    /// An IPv4 address is stored as a mapped IPv6 address. The address is unspecified if the client is in this process,
+    /// or if its address does not matter.
     address: Ipv6Addr,
 }
 
@@ -173,7 +175,8 @@ impl Origin {
         }
     }
 
-    /// The start of a range over the earlier requests of the same connection.
+    /// The least origin of the same connection. In a sorted map, the range from it to `self` holds the connection's
+    /// earlier requests.
     pub fn first_of_connection(self) -> Origin {
         Origin { sequence: 0, in_flight: InFlightId::NONE, charge: Charge::NONE, ..self }
     }
@@ -183,8 +186,8 @@ impl Origin {
 #[derive(Clone, Debug)]
 pub struct KnownMembers {
     pub members: Arc<Members>,
-    /// The entry that names them. 0: they are those in the operator's options. If there are none, the node waits until a
-    /// cluster takes it in.
+    /// The entry that names them. With 0, the members come from the operator's options. If the options name none, the
+    /// node waits until a cluster adds it.
     pub index: LogIndex,
     /// The last committed entry that names members.
     pub committed: LogIndex,
@@ -220,14 +223,15 @@ pub enum ClusterSign {
     Serves,
 }
 
-/// Why connections must end, and which ones.
+/// Why the node drains connections: it answers their open requests, and then closes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
     /// See [`crate::status::NodeCondition::Isolated`]. Only the connections of Redis end, because other clients understand `no_leader`.
     Isolated,
     /// The node has just learned of its removal. All connections of clients end.
     Removed,
-    /// The idle connections of the HTTP port end. An operator's connections to the other port stay.
+    /// The node has been removed for a while. The idle connections of the HTTP port end. An operator's connections to
+    /// the other port stay.
     StillRemoved,
 }
 
@@ -247,8 +251,7 @@ pub enum ToNet {
         message: Message,
     },
     /// A client's request for the leader of `term`. The net thread sends it once at most. If it can't send the request
-    /// at all, it delivers `FromNet::Unsent`. Such a request was certainly
-    /// not applied.
+    /// at all, it delivers `FromNet::Unsent`, and the request was certainly not applied.
     Forward {
         to: NodeId,
         id: u64,
@@ -283,7 +286,7 @@ pub enum ToNet {
     WatchSignal(EngineId),
     /// For the subscribers of Redis's channels.
     Notices(Vec<Notice>),
-    /// For each loop of both ports.
+    /// Each loop of both ports drains the connections of its clients.
     Dismiss(Dismissal),
 }
 
@@ -303,7 +306,8 @@ pub enum FromNet {
         if_not_leading: IfNotLeading,
         handed_on: Moment,
     },
-    /// A watch engine serves this poll during a trial of the rules. Consensus only reports it if it lacks a right.
+    /// A watch engine serves this poll while the access rules are on trial. Consensus sends no answer. It only audits
+    /// the poll if the caller lacks a right.
     PollInTrial {
         origin: Origin,
         request: Request,
@@ -326,6 +330,7 @@ pub enum FromNet {
         id: u64,
         reply: Reply,
     },
+    /// A note of the peer `from`: see [`ToNet::Tell`].
     Told {
         from: NodeId,
         note: PeerNote,
@@ -336,14 +341,16 @@ pub enum FromNet {
         id: u64,
         reply: Reply,
     },
-    /// The link to `peer` is up, so that messages can be sent. `level`: the highest feature level that the peer can read.
-    /// `data_bytes_max`: the amount of data for which it has memory; 0 if it does not say. `instance`: its data directory.
-    /// `is_new`: the directory belongs to no cluster yet.
+    /// The link to `peer` is up, so that messages can be sent.
     LinkUp {
         peer: NodeId,
+        /// The highest feature level that the peer can read.
         level: u32,
+        /// The amount of data for which the peer has memory, or 0 if it does not say.
         data_bytes_max: u64,
+        /// The id of the peer's data directory.
         instance: InstanceId,
+        /// That directory belongs to no cluster yet.
         is_new: bool,
     },
     /// Messages to `peer` may be lost: the link broke, or its queue was full. Each failed attempt to connect causes
@@ -358,14 +365,15 @@ pub enum FromNet {
         node: NodeId,
         url: String,
     },
-    /// `peer` answers at another address than until now, because it has moved. `LinkUp` follows.
+    /// `peer` has moved, and now answers at `address`. `LinkUp` follows.
     Moved {
         peer: NodeId,
         address: Arc<str>,
-        /// The peer itself names this address. Otherwise only this node's options do, perhaps as another name of the same one.
+        /// The peer itself names this address. Otherwise it comes only from this node's options, and may be another
+        /// name for the old address.
         is_announced: bool,
     },
-    /// A member says that this node is no member since the committed entry at `at`.
+    /// A member reports that the committed entry at `at` has removed this node.
     Removed {
         at: LogIndex,
     },
@@ -414,11 +422,12 @@ pub fn reply_cost_bytes(reply: &Reply) -> usize {
 pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
         Ok(Outcome::Run(results)) => {
-            let large = results.iter().filter(|result| matches!(result, Ok(Outcome::Transaction(_)) | Err(_)));
-            let held = |result: &Result<_, Error>| {
-                result.as_ref().map_or_else(|error| error.message.len(), |_| result_cost_bytes(result))
+            let extra_bytes = |result: &Result<Outcome, Error>| match result {
+                Ok(Outcome::Transaction(_)) => result_cost_bytes(result),
+                Ok(_) => 0,
+                Err(error) => error.message.len(),
             };
-            results.len() * RESULT_OVERHEAD_BYTES + large.map(held).sum::<usize>()
+            results.len() * RESULT_OVERHEAD_BYTES + results.iter().map(extra_bytes).sum::<usize>()
         }
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),

@@ -1,12 +1,14 @@
-//! The ranges of all sets of watches in this node. The event loops register them, and consensus signals the sets that a change
-//! concerns. The crate `watch` describes the whole path of an event.
+//! The index of all watched ranges in this node. The watches of one client form a *set*. The event loops register the
+//! sets, and consensus signals each set that a change concerns. The crate `watch` describes the whole path of an event.
 //!
-//! Consensus reports changes while it holds the write lock of the state, and a loop asks while it holds a read lock. So the index
-//! always describes the state that the loop sees. Take the lock of the state before the lock of the index.
+//! Consensus reports changes while it holds the write lock of the state, and a loop queries the index while it holds a
+//! read lock. So the index always describes the state that the loop sees. Take the lock of the state before the lock of
+//! the index.
 //!
-//! A change that concerns many sets *takes* their ranges out of the index, until each set asks again. So a write costs little,
-//! however many sets read nothing. The index misses the changes of a taken or new range, so its set must search the history
-//! up to the revision at which the range has entered the index.
+//! If many sets watch one key, each write of that key would visit all of them, even if their clients read nothing. So
+//! such a change *takes* the matching ranges out of the index, and each set puts its ranges back with its next poll.
+//! The index misses the changes of a range while it is taken, and before it is added. So the set must search the
+//! history up to the revision at which the range has entered the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,11 +23,13 @@ use smallvec::SmallVec;
 
 use crate::range_index::{COMPARED_RANGES_MAX, RangeIndex};
 
-/// Most ranges that one poll puts back into the index. While a set has further taken ranges, each change signals it.
+/// The most ranges that one poll puts back into the index. While a set has further taken ranges, each change of any key
+/// signals it.
 const RESTORED_RANGES_MAX: usize = 64;
 /// A change that matches more ranges takes them out of the index.
 const KEPT_MATCHES_MAX: usize = 8;
-/// The further changes of an entry take each matching range out of the index. So a large delete matches each range only once.
+/// After this many changes of one entry, each further change takes its matching ranges out of the index. So a large
+/// delete matches each range only once.
 const KEEPING_CHANGES_MAX: usize = 512;
 
 /// Names the watch engine of an event loop, or of an embedded client.
@@ -64,9 +68,10 @@ impl Default for WatchStatus {
 /// The signals that one engine has not taken yet.
 #[derive(Debug, Default)]
 pub struct Signals {
-    /// Each set has had no change between the start of its wait and this revision, which may have one.
+    /// The sets that may have a change, each with the earliest revision of that change. The set has had no change
+    /// between the start of its wait and this revision.
     pub changed: Vec<(SetId, Revision)>,
-    /// Each poll needs its answer now.
+    /// The engine must answer all waiting polls now, for example because the access rules have changed.
     pub ends_all_waits: bool,
 }
 
@@ -75,7 +80,8 @@ pub struct WatchIndex(Arc<SharedIndex>);
 
 #[derive(Debug, Default)]
 struct SharedIndex {
-    /// Spares a node without watches the lock. The lock of the state orders it before the changes that a set must learn of.
+    /// Lets consensus skip the lock of the index in a node without watches. Relaxed ordering is enough: a loop
+    /// registers a set before it reads the state, and the lock of the state orders that before all later changes.
     has_sets: AtomicBool,
     index: Mutex<SetIndex>,
 }
@@ -84,7 +90,7 @@ struct SharedIndex {
 pub struct SetIndex {
     ranges: RangeIndex<SetId>,
     sets: BTreeMap<SetId, SetState>,
-    /// The sets that have asked, and still have taken ranges.
+    /// The sets that wait for a change although some of their ranges are still taken. Each change signals them.
     partly_indexed: BTreeSet<SetId>,
     last_id: u64,
     engines: Engines,
@@ -94,7 +100,7 @@ pub struct SetIndex {
 
 #[derive(Debug, Default)]
 struct SetState {
-    /// Each with the number of its watches.
+    /// The set's ranges that are out of the index, each with the number of its watches.
     taken: BTreeMap<KeyRange, u32>,
     /// The set has had no change after this revision. `None`: it may have had one up to now.
     quiet_after: Option<Revision>,
@@ -105,11 +111,13 @@ struct SetState {
 #[derive(Debug, Default)]
 struct Engines {
     signals: BTreeMap<EngineId, Signals>,
-    /// The engines whose first new signal consensus has not announced yet.
+    /// The engines that have new signals, and that consensus has not woken yet.
     to_wake: Vec<EngineId>,
 }
 
 impl Engines {
+    /// Signals a change of `set` at `revision`, if a poll of the set waits. The set then gets no further signal until
+    /// its next poll.
     fn signal(&mut self, id: SetId, set: &mut SetState, revision: Revision) {
         let Some(engine) = set.waiting.take() else { return };
         let Some(signals) = self.signals.get_mut(&engine) else { return };
@@ -165,7 +173,9 @@ impl RegisteredSet {
         match taken.remove_entry(range) {
             None => ranges.remove(range, self.id),
             Some((_, 1)) => {}
-            Some((range, times)) => _ = taken.insert(range, times - 1),
+            Some((range, times)) => {
+                taken.insert(range, times - 1);
+            }
         }
     }
 }
@@ -185,8 +195,11 @@ impl SetIndex {
         !self.partly_indexed.is_empty() || self.ranges.has_matching(key)
     }
 
-    /// Signals the changes after the revision `before`. It must follow each applied entry, because the next entry may trim these
-    /// changes. Returns whether a range has left the index, so that [`SetIndex::is_watched`] misses it for a while.
+    /// Signals the changes after the revision `before`. Consensus must call it after each applied entry, because the
+    /// next entry may trim these changes from the history.
+    ///
+    /// Returns whether it has taken a range out of the index. [`SetIndex::is_watched`] then misses that range until the
+    /// next poll of its set.
     pub fn on_applied(&mut self, before: Revision, view: View<'_>) -> bool {
         if view.revision() == before {
             return false;
@@ -205,6 +218,7 @@ impl SetIndex {
         has_taken
     }
 
+    /// Signals the sets that watch `key`. Returns whether it has taken a range out of the index.
     fn on_change(&mut self, key: &[u8], revision: Revision) -> bool {
         while let Some(id) = self.partly_indexed.pop_first() {
             let set = self.sets.get_mut(&id).expect("its drop removes it from both");
@@ -218,13 +232,15 @@ impl SetIndex {
         }
         for id in matches {
             let Some(set) = self.sets.get_mut(&id) else { continue };
-            set.quiet_after = set.quiet_after.and(Some(revision));
+            if set.quiet_after.is_some() {
+                set.quiet_after = Some(revision);
+            }
             self.engines.signal(id, set, revision);
         }
         false
     }
 
-    /// Returns whether it has taken a range.
+    /// Takes the ranges with `key` out of the index, and signals their sets. Returns whether there was such a range.
     fn take_ranges(&mut self, key: &[u8], revision: Revision) -> bool {
         let mut has_taken = false;
         self.ranges.take_matching(key, |range, id, times| {
@@ -237,7 +253,8 @@ impl SetIndex {
         has_taken
     }
 
-    /// Any key may have changed after the revision `before`.
+    /// Signals all sets, because the changes after the revision `before` are unknown. A snapshot may have replaced the
+    /// state, for example.
     pub fn on_gap(&mut self, before: Revision) {
         for (id, set) in &mut self.sets {
             set.quiet_after = None;
@@ -275,7 +292,8 @@ impl SetIndex {
         &self.status
     }
 
-    /// The engine gets signals from its first call on, until [`SetIndex::remove_engine`].
+    /// Takes the new signals of `engine`. An engine gets signals from its first call of this function until
+    /// [`SetIndex::remove_engine`].
     pub fn take_signals(&mut self, engine: EngineId) -> Signals {
         std::mem::take(self.engines.signals.entry(engine).or_default())
     }
@@ -284,8 +302,11 @@ impl SetIndex {
         self.engines.signals.remove(&engine);
     }
 
-    /// The set has had no change after the returned revision, up to the `present` one. `engine` gets a signal at the set's next
-    /// change. `None`: the set has ended.
+    /// Begins the wait of a poll: puts the set's taken ranges back, and lets `engine` get a signal at the set's next
+    /// change.
+    ///
+    /// Returns the revision up to which the poll must search the history. The set has had no change between that
+    /// revision and the `present` one. `None`: the set no longer exists.
     pub fn follow(&mut self, id: SetId, present: Revision, engine: EngineId) -> Option<Revision> {
         let set = self.sets.get_mut(&id)?;
         for (range, times) in std::iter::from_fn(|| set.taken.pop_first()).take(RESTORED_RANGES_MAX) {

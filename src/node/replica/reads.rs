@@ -29,13 +29,13 @@ use crate::time::ClusterTime;
 /// The source of the proof that a read is linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfirmedBy {
-    /// A majority.
+    /// This node leads, and a majority confirms that it still does.
     Majority,
-    /// The leader, which is another node.
+    /// Another node leads, and names the index up to which this node must apply the log.
     Leader,
 }
 
-/// Reads that wait for the same confirmation.
+/// The reads that wait for the same confirmation. `answers` are complete, and wait only to be sent.
 #[derive(Debug)]
 struct ReadIndexBatch {
     reads: Vec<(Recipient, Request)>,
@@ -44,14 +44,16 @@ struct ReadIndexBatch {
     deadline: Moment,
 }
 
-/// The net thread limits the number of reads.
+/// All reads that wait in this replica. It needs no limit of its own, because the net thread limits the number of
+/// reads.
 #[derive(Debug, Default)]
 pub struct PendingReads {
     /// The reads that this node has admitted in this turn as the leader.
     leader_reads: Vec<(Recipient, Request)>,
     /// The reads that this node has admitted in this turn as a follower.
     follower_reads: Vec<(Recipient, Request)>,
-    /// The answers to writes without their rights, and to scripts without effects. They hold only if this node still leads.
+    /// Refusals of writes that lack a right, and the answers of scripts that have only read. They come from this node's
+    /// state without a log entry, so they are right only if this node still leads.
     answers: Vec<(Recipient, Answer)>,
     unconfirmed: BTreeMap<ReadId, ReadIndexBatch>,
     /// Confirmed reads by the index that must be applied first.
@@ -120,7 +122,7 @@ impl PendingReads {
             let answers = std::mem::take(&mut self.answers);
             self.request_confirmation(cluster, now, Vec::new(), answers, ConfirmedBy::Majority, &mut effects.raft);
         }
-        // This node may have become the leader since it admitted these reads.
+        // This node may have become the leader since it admitted these reads. Raft confirms them in that case too.
         if !self.follower_reads.is_empty() {
             let reads = std::mem::take(&mut self.follower_reads);
             self.request_confirmation(cluster, now, reads, Vec::new(), ConfirmedBy::Leader, &mut effects.raft);
@@ -145,26 +147,27 @@ impl PendingReads {
         cluster.raft_mut().step(now, input, out);
     }
 
-    fn add_batch(&mut self, reads: ReadIndexBatch) -> ReadId {
+    fn add_batch(&mut self, batch: ReadIndexBatch) -> ReadId {
         self.read_id_next += 1;
         let id = ReadId(self.read_id_next);
-        self.unconfirmed.insert(id, reads);
+        self.unconfirmed.insert(id, batch);
         id
     }
 
     /// The reads of `id` are linearizable once `index` is applied.
     fn confirm(&mut self, id: ReadId, index: LogIndex) {
-        if let Some(reads) = self.unconfirmed.remove(&id) {
-            self.confirmed.entry(index).or_default().push(reads);
+        if let Some(batch) = self.unconfirmed.remove(&id) {
+            self.confirmed.entry(index).or_default().push(batch);
         }
     }
 
-    /// Oldest first. Images stay, because they show the state of this node.
+    /// Removes the reads that `confirmed_by` confirms, oldest first, so that another node can answer them. Backups
+    /// stay, because they must show the state of this node.
     fn take_reads_by(&mut self, confirmed_by: ConfirmedBy) -> Vec<(Recipient, Request)> {
         let waiting = self.confirmed.values_mut().flatten().chain(self.unconfirmed.values_mut());
-        let here = waiting.filter(|reads| reads.confirmed_by == confirmed_by);
+        let batches = waiting.filter(|batch| batch.confirmed_by == confirmed_by);
         let is_movable = |(_, request): &mut (Recipient, Request)| !Route::of(request).exports_data();
-        here.flat_map(|reads| reads.reads.extract_if(.., is_movable)).collect()
+        batches.flat_map(|batch| batch.reads.extract_if(.., is_movable)).collect()
     }
 
     /// Removes the confirmed reads whose index is applied.
@@ -189,19 +192,19 @@ impl PendingReads {
         !self.leader_reads.is_empty()
     }
 
-    /// Removes the reads that a majority was to confirm, or has confirmed, for this node as the leader.
+    /// Removes the reads that this node has taken as the leader, confirmed or not.
     pub fn take_leader_reads(&mut self) -> Vec<(Recipient, Request)> {
         self.take_reads_by(ConfirmedBy::Majority)
     }
 
-    /// Removes the reads that this node was to answer although it does not lead.
+    /// Removes the reads that this node has taken as a follower, confirmed or not.
     pub fn take_follower_reads(&mut self) -> Vec<(Recipient, Request)> {
         let mut reads = self.take_reads_by(ConfirmedBy::Leader);
         reads.append(&mut self.follower_reads);
         reads
     }
 
-    /// Takes Raft's verdicts on the reads out of `effects`.
+    /// Takes Raft's results for the unconfirmed reads out of `effects`: a read index, or a failure.
     #[inline]
     pub fn take_confirmations(
         &mut self,
@@ -227,7 +230,8 @@ impl PendingReads {
         !self.confirmed.is_empty()
     }
 
-    /// Answers the confirmed reads whose index is applied. Returns the permitted reads that other components must answer.
+    /// Answers the confirmed reads whose index is applied, after the check of their rights. Returns the permitted
+    /// logins and backups, which other components must answer.
     pub fn answer_confirmed(
         &mut self,
         cluster: &ClusterState,
@@ -245,11 +249,11 @@ impl PendingReads {
         for (recipient, result) in readable.iter_mut().flat_map(|batch| batch.answers.drain(..)) {
             effects.reply(recipient, Reply { result, leader: leader.clone() });
         }
-        let is_wrong = cluster.raft().diverged().is_some();
+        let has_diverged = cluster.raft().diverged().is_some();
         let store = state.store();
         for (recipient, request) in readable.into_iter().flat_map(|batch| batch.reads) {
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
-                _ if is_wrong => Some(reply::read_of_wrong_state(cluster.id(), leader.clone())),
+                _ if has_diverged => Some(reply::read_of_wrong_state(cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
                 Ok(permit) => read(cluster, state, time, &permit, leader.clone()),
             };
@@ -286,7 +290,8 @@ impl PendingReads {
     }
 }
 
-/// The confirmation of these reads has failed. They wait for the next leader, unless the current one does not answer.
+/// Handles the reads whose confirmation has failed. Usually the leader has changed, and they wait for the next leader.
+/// But if this follower still knows a leader, that leader has not answered. The clients then get an error at once.
 fn on_reads_failed(
     cluster: &ClusterState,
     forwarder: &mut Forwarder,
@@ -298,9 +303,9 @@ fn on_reads_failed(
     for (recipient, _) in answers {
         effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
     }
-    let is_unanswered = confirmed_by == ConfirmedBy::Leader && cluster.has_leader();
+    let is_leader_silent = confirmed_by == ConfirmedBy::Leader && cluster.has_leader();
     for (recipient, request) in reads {
-        if recipient.waits_for_leader() && !is_unanswered && !cluster.is_draining() {
+        if recipient.waits_for_leader() && !is_leader_silent && !cluster.is_draining() {
             forwarder.hold(cluster, now, recipient, request, deadline, effects);
             forwarder.release_held();
         } else {
@@ -318,7 +323,8 @@ fn read(
     leader: Option<Leader>,
 ) -> Option<Reply> {
     let route = Route::of(permit.read()).as_read()?;
-    let (view, now_ms) = (permit.view(), time.now_ms());
+    let view = permit.view();
+    let now_ms = time.now_ms();
     let time_left = |left| Ok(Outcome::TimeLeft { revision: view.revision(), left });
     let result = match route {
         ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),
@@ -341,7 +347,7 @@ fn read(
     Some(Reply { result, leader })
 }
 
-/// Adds this node's samples of reads, which are no part of the store.
+/// Answers the survey of the busiest prefixes. It needs this node's samples of reads, which are no part of the store.
 fn survey(state: &StateMachine, view: View<'_>, prefix: &[u8]) -> RoutineResult {
     let reads = state.shared().read_samples.look();
     let survey = view.survey(prefix, reads.iter().map(Vec::as_slice));

@@ -10,9 +10,14 @@ use raftkv_kv::{CommandResult, SessionRefusal};
 
 use crate::reads::ConfirmedBy;
 
-/// The list was admitted while the cluster had no users and no quotas. One of them may have come before its entry.
+/// Joins the results of a list's writes into one answer.
+///
+/// The leader splits a list into several commands only while the cluster has no users and no quotas. But the first user
+/// or quota may be applied just before the list's entry, and may refuse only some of its writes.
 pub fn of_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
-    let (mut revision, mut written, mut refusal) = (Revision::ZERO, Vec::with_capacity(results.size_hint().0), None);
+    let mut revision = Revision::ZERO;
+    let mut written = Vec::with_capacity(results.size_hint().0);
+    let mut refusal = None;
     for result in results {
         if let CommandResult::Written { revision: last, written: one } = result {
             revision = last;
@@ -156,7 +161,7 @@ pub fn leader_unreachable(id: NodeId, leader: Leader) -> Reply {
     Reply::refused(ErrorCode::NoLeader, message, Some(leader))
 }
 
-/// The write needs space on the disks of `short`, which are the leader's disk or those of a majority. `own` is the
+/// Refuses a write for the disks of the nodes in `short`: the leader's disk, or those of a majority. `own` is the
 /// reason for this node's disk.
 pub fn no_space(space: Space, short: Vec<NodeId>, own: Option<&SpaceShortage>, leader: Option<Leader>) -> Reply {
     let ids: Vec<String> = short.iter().map(NodeId::to_string).collect();

@@ -35,7 +35,7 @@ pub enum ClusterRoute<'a> {
     Members(MembersRoute<'a>),
 }
 
-/// The source of the answer to a confirmed read.
+/// The kind of a read. It decides which component answers after the confirmation.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadRoute<'a> {
     /// The store alone.
@@ -84,7 +84,7 @@ pub enum NodeRoute<'a> {
 }
 
 impl<'a> Route<'a> {
-    /// Inlining merges this match with the caller's match on the route.
+    /// This function is inlined, so that the compiler merges its match with the caller's match on the route.
     #[inline(always)]
     pub fn of(request: &'a Request) -> Route<'a> {
         match request.view() {
@@ -216,7 +216,8 @@ pub enum Decision {
     NoLeader,
 }
 
-/// Decides about a request of this node's own client.
+/// Decides about a request of this node's own client. A leader that hands over passes `None` as the `leader`, and so
+/// accepts nothing.
 pub fn decide(role: Role, leader: Option<Leader>, if_not_leading: IfNotLeading) -> Decision {
     match (role, leader, if_not_leading.view()) {
         (Role::Leader, Some(_), _) => Decision::Accept,

@@ -1,9 +1,12 @@
-//! A hierarchical fair queue. It serves users in turns, then the addresses of a user, then the connections of an address, and then
-//! the items of a connection. Each gets an equal share of its parent's cost. Pure.
+//! A hierarchical fair queue. It shares the service equally among users, a user's share among its addresses, and an
+//! address's share among its connections. Shares are measured in the cost of the served items. Pure.
 //!
-//! Each node of the tree keeps a *virtual time* for its children, in units of cost. A child's *start* is the virtual time up to
-//! which it has been served. Its *finish* adds the cost of its next item. The child with the earliest finish goes next, so a small
-//! item passes the large items of its siblings.
+//! The queue is a tree with one level each for users, addresses and connections. Each node runs weighted fair queueing
+//! over its children. It keeps a *virtual time*, in units of cost. A child's *start* is the virtual time up to which it
+//! has been served. Its *finish* is its start plus the cost of its next item. The child with the earliest finish goes
+//! next, so a small item passes the large items of its siblings.
+//!
+//! A *round* has one service for each child. A child has *debt* while its start is ahead of the virtual time.
 //!
 //! | event | effect |
 //! |---|---|
@@ -11,11 +14,12 @@
 //! | such a *fresh* child is served | the virtual time advances by one share of the cost, so a stream of new children starves nobody |
 //! | a round of services ends | the virtual time rises to the earliest start; idle children without debt are dropped |
 //!
-//! With a *quantum*, one service takes several items of a connection. Their answers then share system calls. A connection with a
-//! backlog also ranks by the whole batch, so that several small items of another connection pass it.
+//! With a *quantum*, one service takes a *batch*: several items of a connection, up to that cost. Their answers then
+//! share system calls. The finish of such a connection counts the whole batch, so that several small items of another
+//! connection pass it.
 //!
-//! Each operation takes amortised logarithmic time. The items of one connection may overtake each other. So a connection with an
-//! order queues one item at a time.
+//! Each operation takes amortised logarithmic time. A small item can overtake a large item of the same connection. So a
+//! connection that must keep its order queues only one item at a time.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -30,10 +34,11 @@ use raftkv_base::guard::{Guard, holds};
 
 /// Bounds the search for the end of a batch.
 const BATCH_ITEMS_MAX: usize = 128;
-/// An item with more than this multiple of a batch's cost stays out of it. Otherwise a small item would wait like a large one.
+/// An item stays out of a batch if it costs more than this multiple of the batch so far. Otherwise the small items of
+/// the batch would wait as long as the large item.
 const BATCH_GROWTH_MAX: u64 = 8;
 
-/// The names of a user, an address and a connection.
+/// The path of an item through the tree: the numbers of its user, its address and its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow([u64; 3]);
 
@@ -43,7 +48,7 @@ impl Flow {
     }
 }
 
-/// Two addresses of IPv6 may collide, and then only divide one share.
+/// Hashes an IPv6 address into 64 bits. If two addresses collide, they only divide one share.
 fn address_number(address: IpAddr) -> u64 {
     const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     match address.to_canonical() {
@@ -54,7 +59,7 @@ fn address_number(address: IpAddr) -> u64 {
     }
 }
 
-/// A finish, and the number of an arrival, which breaks ties.
+/// The order of service: the finish, and then the number of the arrival, which breaks ties.
 type Rank = (u64, u64);
 
 /// The position of an item in its queue.
@@ -67,7 +72,8 @@ pub struct QueuePosition {
 #[derive(Debug)]
 pub struct FairQueue<T> {
     root: FlowNode,
-    /// The tree holds places in this table, so that its code exists once for all types.
+    /// The tree holds only the slots of this table. So the tree is not generic, and its code exists once for all types
+    /// of items.
     items: Vec<Option<T>>,
     free: Vec<usize>,
     arrivals: u64,
@@ -96,7 +102,8 @@ impl<T> FairQueue<T> {
         self.len() == 0
     }
 
-    /// The flow pays `cost` when the item is served. It may be an estimate: see [`FairQueue::charge`].
+    /// Adds an item. Its flow pays `cost` when the item is served. The cost may be an estimate: see
+    /// [`FairQueue::charge`].
     pub fn push(&mut self, flow: Flow, cost: u64, item: T) -> QueuePosition {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.items.push(None);
@@ -132,12 +139,12 @@ impl<T> FairQueue<T> {
         batch.into_iter().map(|item| self.take(item)).collect()
     }
 
-    /// Removes an item without cost. `None`: it has left the queue.
+    /// Removes an item, and charges its flow nothing. `None`: the item has already left the queue.
     pub fn remove(&mut self, position: QueuePosition) -> Option<T> {
         self.root.remove(position).map(|item| self.take(item))
     }
 
-    /// A served item has cost `excess` more than its estimate.
+    /// Charges `flow` for a served item that has cost `excess` more than its estimate.
     pub fn charge(&mut self, flow: Flow, excess: u64) {
         self.root.update(&flow.0, excess, &mut |_| {});
     }
@@ -182,19 +189,22 @@ impl NextBatch {
 
 #[derive(Debug, Default)]
 struct FlowNode {
-    /// In the parent's virtual time.
+    /// The virtual time of the parent up to which this node has been served.
     start: u64,
+    /// The node was idle and had no debt when it got its next item, and has not been served since.
     is_fresh: bool,
-    /// It was fresh at its last service. So the excess of that service advances the virtual time, too.
+    /// The node was fresh at its last service. A later charge for that service then advances the parent's virtual time
+    /// too.
     was_fresh: bool,
     /// `None`: the node is idle.
     head: Option<Head>,
     virtual_time: u64,
     children: BTreeMap<u64, Box<FlowNode>>,
-    /// The names of the children that have items, each with the cost of its next item.
+    /// The children that have items, in the order of service. Each value holds the child's name and the cost of its
+    /// next batch.
     active: BTreeMap<Rank, (u64, u64)>,
     round_services_left: usize,
-    /// Only connections have items. Each item counts as a fresh child.
+    /// The items of a connection. The other levels have only children. Each item is ranked like a fresh child.
     items: BTreeMap<Rank, QueuedItem>,
     quantum: u64,
     batch: NextBatch,
@@ -224,7 +234,8 @@ impl FlowNode {
         item
     }
 
-    /// Charges `cost` along the path, and changes the connection at its end.
+    /// Charges `cost` to each node along `path`, calls `change` with the connection at its end, and ranks these nodes
+    /// again.
     fn update(&mut self, path: &[u64], cost: u64, change: &mut dyn FnMut(&mut FlowNode)) {
         let Some((&name, rest)) = path.split_first() else {
             change(self);
@@ -245,7 +256,9 @@ impl FlowNode {
             if let Some(rank) = rank_before {
                 self.active.remove(&rank);
             }
-            self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
+            if let Some((rank, head)) = child.rank().zip(child.head) {
+                self.active.insert(rank, (name, head.cost));
+            }
         }
         if child.head.is_none() && child.start <= self.virtual_time {
             self.children.remove(&name);
@@ -253,20 +266,10 @@ impl FlowNode {
         self.find_head();
     }
 
-    /// Fills `path` with the names on the way to the batch. Returns its cost.
+    /// Passes the items of the next batch to `take`, and fills `path` with the names on the way to their connection.
+    /// Returns the cost of these items.
     fn pop(&mut self, path: &mut [u64], items_max: usize, take: &mut dyn FnMut(QueuedItem)) -> Option<u64> {
-        let Some((served, rest)) = path.split_first_mut() else {
-            let mut cost = 0;
-            for _ in 0..self.batch.items.min(items_max) {
-                let (_, item) = self.items.pop_first()?;
-                self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
-                cost += item.cost;
-                take(item);
-            }
-            self.find_batch();
-            self.find_head();
-            return Some(cost);
-        };
+        let Some((served, rest)) = path.split_first_mut() else { return self.pop_items(items_max, take) };
         let (_, (name, _)) = self.active.pop_first()?;
         *served = name;
         let child = self.children.get_mut(&name).expect("only idle children are dropped");
@@ -276,14 +279,31 @@ impl FlowNode {
         if child.was_fresh {
             self.virtual_time += cost.div_ceil(self.active.len() as u64 + 1);
         }
-        self.active.extend(child.rank().zip(child.head.map(|head| (name, head.cost))));
+        if let Some((rank, head)) = child.rank().zip(child.head) {
+            self.active.insert(rank, (name, head.cost));
+        }
         let served_start = child.start;
         self.count_service(served_start);
         self.find_head();
         Some(cost)
     }
 
-    /// Most new items rank last, and so need no search.
+    /// The end of [`FlowNode::pop`], at a connection.
+    #[inline]
+    fn pop_items(&mut self, items_max: usize, take: &mut dyn FnMut(QueuedItem)) -> Option<u64> {
+        let mut cost = 0;
+        for _ in 0..self.batch.items.min(items_max) {
+            let (_, item) = self.items.pop_first()?;
+            self.virtual_time += item.cost.div_ceil(self.items.len() as u64 + 1);
+            cost += item.cost;
+            take(item);
+        }
+        self.find_batch();
+        self.find_head();
+        Some(cost)
+    }
+
+    /// Adds an item to a connection. Most new items rank last. They can only extend the next batch, so it needs no new search.
     fn add_item(&mut self, rank: Rank, item: QueuedItem) {
         let is_last = self.items.last_key_value().is_none_or(|(last, _)| *last < rank);
         self.items.insert(rank, item);
@@ -303,8 +323,11 @@ impl FlowNode {
         }
     }
 
-    /// A round has one service for each child, which pays for the scan at its end. The served child counts as active, because it
-    /// has had no time to queue its next item.
+    /// Counts a service, and ends the round after the last one. The end of a round scans all children, so a round has
+    /// as many services as children, which keeps the amortised cost low.
+    ///
+    /// The virtual time never passes `served_start`, the start of the child that was just served. That child may seem
+    /// idle only because it has had no time to queue its next item.
     fn count_service(&mut self, served_start: u64) {
         if self.round_services_left > 0 {
             self.round_services_left -= 1;

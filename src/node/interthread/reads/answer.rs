@@ -8,7 +8,7 @@ use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 use super::Permit;
 use super::refusals::{of_routine, revision_error};
 
-/// Space in a frame for everything except the keys of a listing.
+/// The bytes of a frame that are reserved for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
 
 pub fn answer(permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {
@@ -30,12 +30,15 @@ fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
         Request::List { prefix, after, limit, revision } => match revision.filter(|at| *at != view.revision()) {
             None => list(view, prefix, after.as_deref(), *limit),
             Some(at) => {
-                let range =
-                    after.iter().fold(KeyRange::prefix(prefix), |range, key| range.after(key, Order::Ascending));
+                let mut range = KeyRange::prefix(prefix);
+                if let Some(key) = after {
+                    range = range.after(key, Order::Ascending);
+                }
                 list_past(view, &Scan::keys(range).limit(*limit as u64), at)
             }
         },
-        // Consensus answers the routines that need the time.
+        // The time 0 does no harm, because a routine that needs the cluster time does not come here. Consensus answers
+        // it.
         Request::Routine(routine) => of_routine(view.read_routine(routine, 0, permit.listed_owner())),
         Request::Changes(poll) => {
             let page = view.changes(poll, &mut 0).map_err(revision_error)?;
@@ -62,7 +65,8 @@ fn list(view: raftkv_kv::View<'_>, prefix: &[u8], after: Option<&[u8]>, limit: u
     Ok(Outcome::Keys { revision, keys, more })
 }
 
-/// The client of a listing continues after the last key. So, unlike a scan, a listing can't have an empty page.
+/// Lists the keys of a past revision. The client of a listing continues after the last key of a page. So an empty page
+/// that is not the last one is an error here, unlike in a scan.
 fn list_past(view: raftkv_kv::View<'_>, scan: &Scan, revision: Revision) -> Result<Outcome, Error> {
     let page = view.scan(scan, revision).map_err(revision_error)?;
     let more = page.next.is_some();

@@ -1,4 +1,5 @@
-//! The only way from a client's read to the state. A [`Permit`] exists only after the check of permissions, on the same state. Pure.
+//! The only way from a client's read to the state. A [`Permit`] holds the state on which the caller's rights were
+//! checked, so no read can skip the check or use another state. Pure.
 
 use raftkv_api::access::{Caller, Need, Needs, UserId};
 use raftkv_api::{Error, Leader, Record, Reply, Request};
@@ -45,7 +46,7 @@ impl<'a, R: Needs + ?Sized> Permit<'a, R> {
 /// [`Authorizer::may_bypass_consensus`].
 pub struct CallerView<'a> {
     view: View<'a>,
-    /// `None`: each read passes.
+    /// `None`: the caller may do each read without consensus.
     authorizer: Option<Authorizer<'a>>,
     /// This node. Answers name it as the leader, because only a leader holds a lease.
     pub leader: Option<&'a Leader>,
@@ -58,7 +59,7 @@ impl<'a> CallerView<'a> {
         CallerView { view, authorizer: authorizer.filter(|authorizer| !authorizer.always_bypasses_consensus()), leader }
     }
 
-    /// The whole state, if each read of the caller passes.
+    /// The whole state, if the caller may do each read without consensus.
     #[inline]
     pub fn unguarded(&self) -> Option<View<'a>> {
         self.authorizer.is_none().then_some(self.view)
@@ -74,13 +75,13 @@ impl<'a> CallerView<'a> {
         self.authorizer.as_ref().is_none_or(|authorizer| authorizer.may_bypass_consensus(read))
     }
 
-    /// The record of `key`. The outer `None`: consensus must answer.
+    /// The record of `key`, or `Some(None)` if the key is absent. `None`: consensus must answer this read.
     #[inline(always)]
     pub fn get(&self, key: &[u8]) -> Option<Option<&'a Record>> {
         self.passes(&Need::get(key)).then(|| self.view.get(key))
     }
 
-    /// `request` is a short read. `None`: consensus must answer.
+    /// Answers `request`, which must be a short read. `None`: consensus must answer it.
     pub fn answer(&self, request: &Request, leader: Option<&Leader>) -> Option<Reply> {
         let listed_owner = self.authorizer.as_ref().and_then(Authorizer::listed_owner);
         let permit = self.passes(request).then_some(Permit { view: self.view, read: request, listed_owner })?;

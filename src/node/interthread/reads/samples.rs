@@ -1,6 +1,7 @@
 //! The keys of some recent reads, for the survey of the busiest prefixes. All threads that read may add to it.
 //!
-//! A node takes samples only for some seconds after each survey. At other times, a batch of reads pays for one load.
+//! A node takes samples only for some seconds after each survey. At other times, a batch of reads costs only one atomic
+//! load here.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU32;
@@ -13,8 +14,8 @@ use raftkv_api::{Instruction, Request, Subject};
 use raftkv_base::Moment;
 
 /// After a survey, the node takes samples for this time, and of this many reads at most.
-const WATCHED_TIME: Duration = Duration::from_secs(10);
-const WATCHED_READS: u32 = 4_000_000;
+const SAMPLING_TIME: Duration = Duration::from_secs(10);
+const SAMPLED_READS_MAX: u32 = 4_000_000;
 /// One of this many reads is a sample. It is a prime, so that it rarely matches the cycle of a client.
 const STRIDE: u32 = 13;
 const SAMPLES_MAX: usize = 1024;
@@ -22,43 +23,46 @@ const KEY_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct ReadSamples {
-    /// Two threads may count two reads as one.
-    watched_reads: AtomicU32,
+    /// The number of further reads that the node samples from. Two threads may count two reads as one, which does no
+    /// harm.
+    reads_left: AtomicU32,
     keys: Mutex<VecDeque<Vec<u8>>>,
-    /// The first tick after the last survey sets this end.
+    /// The time at which the sampling ends. The first tick after each survey sets it.
     until: Mutex<Option<Moment>>,
 }
 
 impl ReadSamples {
     #[inline(always)]
     pub fn are_wanted(&self) -> bool {
-        self.watched_reads.load(Relaxed) > 0
+        self.reads_left.load(Relaxed) > 0
     }
 
-    /// The keys so far. The node takes further samples.
+    /// Returns the sampled keys for a survey, and begins or prolongs the sampling.
     pub fn look(&self) -> MutexGuard<'_, VecDeque<Vec<u8>>> {
         *self.until.lock() = None;
         let mut keys = self.keys.lock();
-        // Samples from before a pause say nothing about the present.
-        if self.watched_reads.swap(WATCHED_READS, Relaxed) == 0 {
+        // If the sampling had ended, the old samples say nothing about the present.
+        if self.reads_left.swap(SAMPLED_READS_MAX, Relaxed) == 0 {
             keys.clear();
         }
         keys
     }
 
     pub fn tick(&self, now: Moment) {
-        if self.are_wanted() && now >= *self.until.lock().get_or_insert(now + WATCHED_TIME) {
-            self.watched_reads.store(0, Relaxed);
+        if self.are_wanted() && now >= *self.until.lock().get_or_insert(now + SAMPLING_TIME) {
+            self.reads_left.store(0, Relaxed);
             *self.keys.lock() = VecDeque::new();
         }
     }
 
-    /// `key` includes the home of its reader. It may be the start of a range.
+    /// Counts a read, and may keep its key. `key` includes the home of its reader, and may be the start of a range.
     #[cold]
     pub fn offer(&self, key: &[u8]) {
-        let left = self.watched_reads.load(Relaxed);
-        self.watched_reads.store(left.saturating_sub(1), Relaxed);
-        if let Some(mut keys) = (left % STRIDE == WATCHED_READS % STRIDE).then(|| self.keys.try_lock()).flatten() {
+        let left = self.reads_left.load(Relaxed);
+        self.reads_left.store(left.saturating_sub(1), Relaxed);
+        // A read never waits for the lock. Its sample is dropped instead.
+        let is_sample = left % STRIDE == SAMPLED_READS_MAX % STRIDE;
+        if is_sample && let Some(mut keys) = self.keys.try_lock() {
             keys.truncate(SAMPLES_MAX - 1);
             keys.push_front(key[..key.len().min(KEY_BYTES_MAX)].to_vec());
         }
@@ -104,11 +108,11 @@ mod tests {
         for round in 0..2 {
             drop(samples.look());
             samples.offer(b"key");
-            samples.tick(began + round * WATCHED_TIME);
+            samples.tick(began + round * SAMPLING_TIME);
             assert!(samples.are_wanted());
         }
         assert!(!samples.keys.lock().is_empty());
-        samples.tick(began + 2 * WATCHED_TIME);
+        samples.tick(began + 2 * SAMPLING_TIME);
         assert!(!samples.are_wanted() && samples.look().is_empty());
     }
 }

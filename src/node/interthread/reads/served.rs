@@ -57,7 +57,7 @@ pub struct Served {
     until: AtomicU64,
     /// The applied feature level.
     level: AtomicU32,
-    /// The state is complete, and not known to be wrong. It may lag.
+    /// The state is *intact*: complete, and not known to be wrong. It may lag.
     is_intact: AtomicBool,
     /// See [`Access::changes`] and [`Access::mode`].
     access_changes: AtomicU64,
@@ -123,18 +123,19 @@ impl Served {
 
     // ---- readers ---------------------------------------------------------------------------------------------
 
-    /// A lock of its own for one more thread that reads much.
+    /// Adds a shard to the lock of the state, for one more thread that reads much.
     pub fn add_reader(&self) -> ShardKey {
         self.state.add_shard()
     }
 
-    /// `None`: the state is incomplete, wrong or unsettled.
+    /// `None`: the state is incomplete or wrong, or it is *unsettled*: consensus has applied only a part of an entry.
     fn intact_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
         Some(self.store()).filter(|store| store.is_settled() && self.is_intact.load(Ordering::Relaxed))
     }
 
-    /// Calls `read` if `caller` meets `needs`. For a reader that knows which revision it needs, or needs none. `read` must look only
-    /// at what `needs` names. `None`: the state is incomplete, wrong or unsettled.
+    /// Calls `read` if `caller` has the rights in `needs`. `read` must look only at the keys that `needs` names. The
+    /// state may lag, so the reader must check its revision, or must accept an old state. `None`: the state is
+    /// incomplete, wrong or unsettled.
     pub fn read_intact<T>(
         &self,
         caller: Caller,
@@ -145,12 +146,13 @@ impl Served {
         Some(Permit::new(store.view(), caller, needs).map(|permit| read(permit.view())))
     }
 
-    /// By the rules that this node has applied. It takes no lock while the cluster has never had a user.
+    /// Whether the caller has the rights for `request`, by the rules that this node has applied. It takes no lock while
+    /// the cluster has never had a user.
     pub fn allows(&self, caller: Caller, request: &Request) -> bool {
         self.access_changes() == 0 || self.enforce(caller, request).is_ok()
     }
 
-    /// By the rules that this node has applied.
+    /// Checks the caller's rights, by the rules that this node has applied.
     pub fn enforce(&self, caller: Caller, needs: &impl Needs) -> Result<(), Error> {
         self.store().view().authorizer(caller).enforce(needs)
     }
@@ -175,7 +177,8 @@ impl Served {
         MappedRwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
     }
 
-    /// Call it before the HTTP port serves. No other port signs or accepts such tokens.
+    /// Sets the rules for the tokens of the HTTP port, before that port serves. No other port signs or accepts such
+    /// tokens.
     pub fn set_token_rules(&self, rules: TokenRules) {
         self.token_rules.set(rules).expect("no token has been signed or checked yet");
     }
@@ -184,7 +187,7 @@ impl Served {
         self.token_rules.get_or_init(TokenRules::default)
     }
 
-    /// It takes the lock of the state, unless the caller is anonymous.
+    /// The user behind `caller`. It takes the lock of the state, unless the caller is anonymous.
     pub fn user_of(&self, caller: Caller) -> UserId {
         if caller.is_anonymous() {
             return UserId::NOBODY;
@@ -192,7 +195,7 @@ impl Served {
         self.access().rights_of(caller).map_or(UserId::NOBODY, |rights| rights.id)
     }
 
-    /// 0: the cluster has never had a user, as far as this node knows.
+    /// Counts the changes of users and rules. 0: the cluster has never had a user, as far as this node knows.
     #[inline]
     pub fn access_changes(&self) -> u64 {
         self.access_changes.load(Ordering::Acquire)
@@ -212,8 +215,9 @@ impl Served {
         self.has_caught_up.load(Ordering::Acquire)
     }
 
-    /// Like [`Served::level`], but the newest level while this node may have missed a rise. A flush that is planned for an older level
-    /// would ignore Redis's databases and prefix.
+    /// An upper bound of the cluster's feature level. Until this node has caught up, it may have missed a rise of the
+    /// level, so this returns the newest level. A flush that is planned for too old a level would ignore Redis's
+    /// databases and key prefix.
     pub fn level_at_most(&self) -> u32 {
         if self.has_caught_up() { self.level() } else { PEER_PROTOCOL_LEVEL }
     }
@@ -230,8 +234,12 @@ impl Served {
     /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
     pub fn read<T>(&self, caller: Caller, read: impl FnOnce(&CallerView<'_>) -> Option<T>) -> Option<Unconfirmed<T>> {
         let until = self.published()?;
-        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
-        Some(Unconfirmed { read: read(&CallerView::new(state.store.view(), caller, state.me.as_ref()))?, until })
+        let state = self.state.read();
+        if !state.store.is_settled() {
+            return None;
+        }
+        let view = CallerView::new(state.store.view(), caller, state.me.as_ref());
+        Some(Unconfirmed { read: read(&view)?, until })
     }
 
     /// Runs `read` under the lock, for reads that consensus has confirmed at `revision`. `None`: the state has since become
@@ -270,8 +278,8 @@ impl Served {
     ///
     /// Consensus waits while `read` runs. So `read` must be quick, and must never wait for this node.
     ///
-    /// The clock is sampled under the lock, while the processor fetches the record from memory. This makes embedded
-    /// reads 1.03 to 1.05 times as fast.
+    /// The clock is sampled under the lock, while the processor fetches the record from memory. So the two delays
+    /// overlap.
     pub fn read_value<T>(
         &self,
         key: &[u8],
@@ -279,7 +287,10 @@ impl Served {
         read: impl FnOnce(Option<&Record>) -> T,
     ) -> Option<T> {
         let until = self.published()?;
-        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
+        let state = self.state.read();
+        if !state.store.is_settled() {
+            return None;
+        }
         let sought = state.store.view().seek(key);
         sought.prefetch();
         let confirmed = self.confirm(Unconfirmed { read: sought, until }, clock());

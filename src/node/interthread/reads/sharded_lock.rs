@@ -20,7 +20,8 @@ thread_local! {
     static OWN_SHARD: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
-/// Processors fetch cache lines in pairs. The pointer is absent only while the writer holds the lock.
+/// Each shard is aligned to two cache lines, because processors fetch them in pairs. The pointer is absent only while
+/// the writer holds the lock.
 #[derive(Debug)]
 #[repr(align(128))]
 struct Shard<T>(RwLock<Option<Arc<T>>>);

@@ -30,7 +30,8 @@ impl Replica {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
             FromNet::PollInTrial { origin, request } => {
-                // The engine passes the poll on if the rules refuse it.
+                // The check only audits the missing right. The watch engine sends a poll that the rules refuse as an
+                // ordinary request.
                 let _ = self.access.check_at_arrival(&self.state, &mut self.auditor, now, origin, &request);
             }
             FromNet::Certified(requester) => self.auditor.on_certificate(&self.state, requester),
@@ -135,12 +136,13 @@ impl Replica {
         self.snapshots.on_writing(now, is_writing, effects)
     }
 
-    /// Answers the requests that the snapshot satisfies. If the snapshot has failed, the next one would fail too.
+    /// Answers the requests that the snapshot satisfies. If it has failed, all waiting requests are refused, because
+    /// the next snapshot would fail too.
     pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
         self.snapshots.requests().on_snapshot_ended(&self.cluster, ended, effects)
     }
 
-    /// Refuses all waiting requests.
+    /// Refuses all requests that wait for a snapshot.
     pub fn refuse_snapshots(&mut self, code: ErrorCode, why: &str, effects: &mut Effects) {
         self.snapshots.requests().refuse_all(&self.cluster, code, why, effects)
     }
@@ -165,7 +167,7 @@ impl Replica {
         self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);
     }
 
-    /// The worker has run the first scripts of its job.
+    /// Takes the results of the script worker. It may have run only the first scripts of its job.
     pub fn on_script_results(&mut self, now: Moment, results: Vec<ScriptResult>, effects: &mut Effects) {
         let (proposals, unconfirmed) =
             self.scripts.on_results(&self.cluster, &self.state, &mut self.forwarder, now, results, effects);
@@ -175,8 +177,11 @@ impl Replica {
         }
     }
 
-    /// The state of an adopted snapshot was loaded. The log after it follows. The snapshot may include entries with
-    /// writes that wait for their answer here, and their results are unknown.
+    /// Takes the state of an adopted snapshot, which the background thread has loaded. Raft then delivers the log after
+    /// it.
+    ///
+    /// The snapshot may include entries whose writes still wait for their answer here. It does not hold their results,
+    /// so these writes get `outcome_unknown`.
     pub fn on_state_loaded(&mut self, now: Moment, state: LoadedState, effects: &mut Effects) {
         let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;
         effects.members = Some(Arc::clone(&state.about.members.1));
@@ -187,7 +192,8 @@ impl Replica {
             effects.reply(recipient, reply::write_expired(self.cluster.leader()));
         }
         self.cluster.raft_mut().step(now, Input::Disk(DiskEvent::StateLoaded { index }), &mut effects.raft);
-        // Without this, nobody would compare the state before the next write.
+        // The members compare the digests of their states. Without this digest, they would check the new state only
+        // after the next write.
         self.cluster.raft_mut().note_applied(StateDigest { index, digest });
     }
 

@@ -9,6 +9,8 @@ use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
 
 impl Replica {
+    /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,
+    /// so that the new request can't overtake them.
     #[inline]
     pub(super) fn follow_new_leader(&mut self, now: Moment, effects: &mut Effects) {
         if self.forwarder.has_leader_changed(&self.cluster) {
@@ -16,19 +18,21 @@ impl Replica {
         }
     }
 
-    /// The requests that have waited for the new leader go on, before all newer ones.
+    /// Lets the requests that have waited for the new leader go on, before all newer ones.
     #[cold]
     fn on_leader_changed(&mut self, now: Moment, effects: &mut Effects) {
         let before = self.forwarder.replace_leader(&self.cluster);
         let view = self.cluster.raft().view();
         if !self.cluster.raft().is_handing_over() {
-            // This node leads again, or will never lead in their term. The others learn that in the order of the requests.
+            // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them
+            // for good. It routes them in their order, so that the peers get their answers in that order.
             for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
                 self.on_forwarded(now, recipient, term, request, effects);
             }
         }
         if before == Some(self.cluster.id()) && view.role != Role::Leader {
-            // The new leader may answer later reads of these connections before this node has applied the index.
+            // This node has led until now. The new leader could answer a client's later read before this node answers
+            // the earlier one, with an older state. So the earlier reads go to the new leader too.
             for (recipient, request) in self.reads.take_leader_reads() {
                 self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
             }
@@ -56,7 +60,7 @@ impl Replica {
         }
     }
 
-    /// At the end of each turn: held requests go on if something has changed for them.
+    /// Admits the held requests again if something has changed for them. It runs at the end of each turn.
     #[inline(always)]
     pub(super) fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
         self.follow_new_leader(now, effects);

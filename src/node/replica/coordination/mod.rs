@@ -235,8 +235,9 @@ impl Replica {
         self
     }
 
-    /// The process was stopped for this time. Watches end after a long time without a leader, and after a read that times out. A
-    /// pause must cause neither. Leases and elections still count it, because the other nodes may have gone on.
+    /// Tells the replica that the process was stopped for `pause`. A watch ends after a long time without a leader, or
+    /// after a read that times out, and a pause must cause neither. Leases and elections still count the pause, because
+    /// the other nodes may have gone on.
     pub fn on_pause(&mut self, pause: Duration) {
         self.cluster.on_pause(pause);
         self.reads.postpone(pause);
@@ -473,7 +474,7 @@ impl Replica {
     }
 
     fn data_in_memory(&self, now: Moment) -> StoredData {
-        // The caller may read these figures next, and they must include its last write.
+        // The client may read the published use of the quota next, which must then include its last write.
         self.budget.publish_quota_usage(&self.state);
         let mut stored = StoredData::default();
         stored.data_bytes = self.state.data_bytes();

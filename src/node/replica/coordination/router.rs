@@ -299,7 +299,8 @@ impl Replica {
         let is_for_read_round =
             || recipient.origin().is_some_and(|origin| matches!(origin.address, ReplyAddress::Confirmation(_)));
         match route {
-            // A backup shows the state of this node, and a login is valid for a connection to this node.
+            // The leader accepts neither from a peer, so this node serves them even if the client has not asked for
+            // that.
             ClusterRoute::Read(ReadRoute::Backup(_) | ReadRoute::Login(_)) => Ok(IfNotLeading::Read),
             _ if !recipient.takes_any_node() => Ok(recipient.if_not_leading()),
             ClusterRoute::Read(_) if self.may_read_as_follower() => Ok(IfNotLeading::Read),

@@ -24,6 +24,7 @@ use crate::state_machine::UnsettledEntry;
 use crate::watches::signal_watch_engines;
 
 impl Replica {
+    /// Does the periodic work of all components.
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
         self.time.advance(now);
         self.cluster.raft_mut().step(now, Input::Tick, &mut effects.raft);
@@ -37,15 +38,7 @@ impl Replica {
         self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&self.cluster, &self.state, now, effects);
-        self.trimmer.check_for_loss(&self.cluster, &self.state, now);
-        if self.trimmer.has_loss() {
-            self.refiller.maybe_begin(&self.state, now);
-        }
-        self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
-        if let Some(compactor) = &mut self.compactor {
-            compactor.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
-        }
-        self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
+        self.tick_history(now, effects);
         self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.access.tick(&mut self.cluster, &self.state, &mut self.time, &self.proposer, now, effects);
@@ -58,6 +51,27 @@ impl Replica {
         self.health.warn_of_refusals(&self.state, now);
         self.health.observer().tick(&self.cluster, self.state.shared(), now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
+        self.tick_leadership(now, effects);
+        self.expire_requests(now, now, "it did not answer in time", effects);
+        self.snapshots.requests().expire(&self.cluster, &self.state, now, effects);
+        self.node_requests.expire(&self.cluster, now, effects);
+    }
+
+    /// Refills lost versions of the history, and proposes its compactions and trims.
+    fn tick_history(&mut self, now: Moment, effects: &mut Effects) {
+        self.trimmer.check_for_loss(&self.cluster, &self.state, now);
+        if self.trimmer.has_loss() {
+            self.refiller.maybe_begin(&self.state, now);
+        }
+        self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
+        if let Some(compactor) = &mut self.compactor {
+            compactor.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        }
+        self.trimmer.maybe_propose(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
+    }
+
+    /// Answers the clients whose transfer is complete, and begins a hand-over if leader placement asks for one.
+    fn tick_leadership(&mut self, now: Moment, effects: &mut Effects) {
         for recipient in self.transfers.tick(&self.cluster, now, effects) {
             self.placement.suspend_priorities(&self.cluster);
             self.answer_with_status(now, recipient, effects);
@@ -65,9 +79,6 @@ impl Replica {
         if let Some(to) = self.placement.tick(&self.cluster, &self.state, now, effects) {
             self.hand_over(now, to, effects);
         }
-        self.expire_requests(now, now, "it did not answer in time", effects);
-        self.snapshots.requests().expire(&self.cluster, &self.state, now, effects);
-        self.node_requests.expire(&self.cluster, now, effects);
     }
 
     /// Answers the writes, reads and forwarded requests whose deadline is `cutoff` or earlier.
@@ -82,16 +93,18 @@ impl Replica {
     /// Ends a turn: proposes the collected writes, asks for the confirmation of reads, applies committed entries, and
     /// answers requests.
     pub fn end_turn(&mut self, now: Moment, effects: &mut Effects) {
-        // This comes before new proposals, because the node may have replaced entries and won an election in the same
-        // turn.
+        // Within one turn, another leader may have replaced this node's entries, and this node may then have won an
+        // election. Its new writes would get the indexes of the replaced writes. So those are set aside first.
         if let Some(from) = effects.raft.truncated_from.take() {
             self.writes.on_truncated(from);
             #[cfg(feature = "mutants")]
             crate::mutants::refuse_truncated_writes(&self.cluster, &mut self.writes, effects);
         }
         self.membership.announce(&mut self.cluster, effects);
+        // If the leader has changed, the accepted requests go back to the router before anything is proposed.
         self.hold_stale(now, effects);
         self.maybe_release(now, effects);
+        // The leader's own entries go before the writes of clients, which could use up the capacity of the log.
         self.time.maybe_extend_leases(&mut self.cluster, &self.state, now, effects);
         self.trimmer.retry(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.retry(&mut self.cluster, &self.state, &mut self.time, now, effects);
@@ -99,6 +112,7 @@ impl Replica {
         self.reads.confirm_admitted(&mut self.cluster, now, effects);
         self.watched_entries.ask_for_watched_commit(&mut self.cluster, &self.state, &mut self.reads, now, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
+        // Reads and snapshots need the applied state, so they follow this step.
         self.apply_committed(now, effects);
         self.state.maybe_end_replay(&self.cluster);
         self.answer_reads(now, effects);
@@ -109,6 +123,7 @@ impl Replica {
         }
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
         self.membership.maybe_record_cluster_id(&self.cluster, effects);
+        // Other threads may read by the leader lease only after this turn's entries are applied.
         self.state.publish_lease(&self.cluster, effects);
         self.state.shared().status.publish_cluster_time(self.time.now_ms());
         if self.state.shared().watch_index.has_sets() {
@@ -129,31 +144,35 @@ impl Replica {
         }
     }
 
-    /// Completes the events of a turn. A refusal is logged by the node of its client, whichever node has decided.
+    /// Completes the audit events of a turn. The node of the client logs a refusal, even if another node has refused
+    /// the request.
     #[inline]
     pub fn finish_audit(&mut self, effects: &mut Effects) {
         self.auditor.end_turn(&self.state, effects)
     }
 
-    /// Another node's snapshot replaces the state.
+    /// Gives up the present state, because another node's snapshot replaces it. The background thread frees its memory.
     fn discard_state(&mut self, effects: &mut Effects) {
         self.snapshots.on_adopted();
         self.refiller.on_state_replaced();
         effects.replaced = Some(self.state.take_data());
     }
 
-    /// Step 4: encodes the writes of the turn, once, and appends them to the log. Each turn proposes all collected
-    /// writes that `copies` allows. Waiting for larger batches gained nothing, neither until 60 requests wait, nor for 100 us
-    /// to 1 ms.
+    /// Step 4: encodes the writes of the turn, once, and appends them to the log.
+    ///
+    /// The turn does not wait for a larger batch. Under load, the requests that arrive during one turn already fill the
+    /// next batch, so a wait would only add latency. A write stays in the queue only for the feature level, for the
+    /// limit of `copies`, or during a script's write pause.
     fn propose_writes(&mut self, now: Moment, effects: &mut Effects) {
         if self.proposer.prepare(&mut self.cluster, &self.state, &self.time, now, effects).is_break()
             || self.proposer.is_idle()
         {
             return;
         }
-        let within =
-            self.proposer.count_within_copies(&self.cluster, &self.state, self.trimmer.assured_bytes(&self.budget));
-        let postponed = self.proposer.split_off(if self.scripts.holds_writes(now) { 0 } else { within });
+        let history_bytes_max = self.trimmer.assured_bytes(&self.budget);
+        let within_limit = self.proposer.count_within_copies(&self.cluster, &self.state, history_bytes_max);
+        let postponed = self.proposer.split_off(if self.scripts.holds_writes(now) { 0 } else { within_limit });
+        // The disk of this node, or those of a majority, are nearly full. Deletes still pass.
         if self.cluster.raft().room(now) > Space::Plenty {
             self.proposer.refuse_growing(&no_space_reply(&self.cluster, now), effects);
         }
@@ -177,8 +196,14 @@ impl Replica {
         self.lease_budget.refuse_grants(&self.cluster, &self.state, space, &mut self.proposer, effects, &why_full)
     }
 
-    /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`. After
-    /// `TURN_APPLIED_KEYS_MAX`, or within a long entry, it leaves the rest to the next turn.
+    /// Step 7: applies the committed entries. It holds the lock of the state, so two limits protect the other work:
+    ///
+    /// - After each `APPLY_SLICE_BYTES` of entries, it lets the readers on other threads in.
+    /// - After the work of `TURN_APPLIED_KEYS_MAX` keys, it leaves the rest to the next turn, so that heartbeats go
+    ///   out.
+    ///
+    /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
+    /// entry.
     pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
         if effects.raft.committed.is_empty() && self.state.is_settled() {
             return;
@@ -190,8 +215,11 @@ impl Replica {
         let mut committed = std::mem::take(&mut effects.raft.committed);
         let shared = Arc::clone(self.state.shared());
         let mut locked = shared.served.write();
-        let (mut bytes, work_max) = (0, locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX);
-        // Consensus hands out no entry again after it has adopted a snapshot.
+        let mut slice_bytes = 0;
+        let work_max = locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX;
+        // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
+        // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
+        // them.
         let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
         let mut entries = committed.iter();
         while effects.fatal.is_none() && (!self.state.is_settled() || entries.len() > 0) {
@@ -205,11 +233,11 @@ impl Replica {
                 }
                 continue;
             }
-            let entry = entries.next().expect("the loop has seen one");
+            let entry = entries.next().expect("the state is settled, so the loop's condition has found an entry");
             self.apply(now, &mut locked.store, entry, effects);
-            bytes += entry.cost_bytes();
-            if bytes >= APPLY_SLICE_BYTES {
-                bytes = 0;
+            slice_bytes += entry.cost_bytes();
+            if slice_bytes >= APPLY_SLICE_BYTES {
+                slice_bytes = 0;
                 locked.let_readers_in();
             }
         }
@@ -218,7 +246,7 @@ impl Replica {
         effects.raft.committed = committed;
     }
 
-    /// Step 7: applies an entry, or begins to.
+    /// Applies an entry. A long entry is only begun, and leaves the state unsettled.
     fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
         assert_eq!(entry.index, self.state.applied().next(), "entries are applied in order, each once");
         let audited = self.auditor.audited_commands(&self.state, store.view(), entry);
@@ -254,13 +282,13 @@ impl Replica {
             self.time.on_timestamp(&self.cluster, &self.state, now, id.term, timestamp_ms);
         }
         if self.access.is_behind(store.view().access()) {
-            // The subscriptions lie below the old prefix.
+            // The subscribers have subscribed with the old key prefix, so they must connect again.
             if self.access.redis_prefix() != store.view().access().redis_prefix() {
                 notify_of_gap(&self.state, effects);
             }
             effects.snapshot_wanted =
                 effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
-            // Each watch must pass the new rules.
+            // Each waiting poll gets its answer now, so that the watch's next poll is checked against the new rules.
             self.state.shared().watch_index.lock().end_all_waits();
         }
         if let Some(members) = applied.members {

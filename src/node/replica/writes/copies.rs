@@ -1,7 +1,8 @@
-//! Limits the values that the routines in the log can make before they are applied.
+//! Limits the bytes of values that the unapplied routines in the log may copy.
 //!
-//! An `APPEND` of one byte writes a new version of its whole value. So the limit on uncommitted bytes would let a short log
-//! fill the memory before the next trim of the history. Beyond this limit, writes wait in their order.
+//! An `APPEND` of one byte writes a new version of its whole value. So a log that stays within the limit on uncommitted
+//! bytes could still fill the memory before the next trim of the history. Beyond the limit of this file, writes wait in
+//! their order.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ROUTINE_STORED_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
@@ -12,7 +13,8 @@ use crate::writes::proposal::Proposal;
 
 #[derive(Debug, Default)]
 pub struct UnappliedCopies {
-    /// Another leader may have replaced the entries of an earlier term, and then nothing would release their share.
+    /// The term of the reserved entries. A new term drops the reservations, because another leader may have replaced
+    /// these entries, and then nothing would release them.
     term: Term,
     reserved: Reserved,
 }

@@ -1,8 +1,10 @@
 //! How many leases the leader grants. Pure.
 //!
-//! A lease counts as data, so it needs space like a key. But a full store still grants a few leases, because a client often needs
-//! one before it may clean up. Each refusal is `no_space`: clients take `too_many_leases` for the logged result of their write,
-//! and an earlier attempt of that write may have succeeded.
+//! A lease counts as data, so it needs space like a key. But a full store still grants a few leases, because a client
+//! often needs a lease before it may clean up.
+//!
+//! Each refusal is `no_space`, never `too_many_leases`. A client takes the latter for the final result of its write in
+//! the log, but an earlier attempt of that write may have succeeded.
 //!
 //! Below [`MANY_LEASES_LEVEL`], the state machine has a fixed limit instead.
 
@@ -46,6 +48,7 @@ impl LeaseBudget {
         let has_fixed_limit = level_in_log(cluster) < MANY_LEASES_LEVEL;
         let mut admitted = 0;
         proposer.judge_grants(&cluster.leader(), effects, |caller, grants| {
+            // The request fits if its last grant fits. These grants of the turn come before that one.
             let earlier = admitted + grants - 1;
             if has_fixed_limit {
                 check_fixed_limit(cluster, existing + earlier)?;

@@ -1,6 +1,6 @@
 //! The writes in the log, until their entries are applied.
 //!
-//! A write is identified by the index and term of its entry and its place in the entry. The index alone is not enough, because
+//! A write is identified by the index and term of its entry and its position in the entry. The index alone is not enough, because
 //! another entry can replace it. The answer would then go to the wrong client.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,14 +24,15 @@ use crate::writes::revocations::PendingRevocations;
 pub struct PendingWrite {
     pub index: LogIndex,
     pub term: Term,
-    /// The place of the request's first command in the entry.
+    /// The position of the request's first command in the entry.
     pub position: usize,
     /// The number of the request's commands.
     pub length: usize,
     pub kind: WriteKind,
-    /// Empty, or one element for each write of a run. A write with an error here has no command.
+    /// For a run of which the leader has refused some writes: one element for each write of the run. A write with an
+    /// error here has no command in the entry. It is empty if the leader has not judged the writes one by one.
     pub refusals: Box<[Option<Error>]>,
-    /// The leases that the request ends, each with the place of its command in the request.
+    /// The leases that the request revokes, each with the position of its command in the request.
     pub revoked_leases: Vec<(usize, LeaseId)>,
     /// `None` after the answer `outcome_unknown`. The entry may still be applied.
     pub recipient: Option<Recipient>,
@@ -39,7 +40,7 @@ pub struct PendingWrite {
 }
 
 impl PendingWrite {
-    /// Whether a lease that the request has ended still has keys.
+    /// Whether a lease that the request has revoked still has keys.
     #[inline]
     pub(super) fn awaits_keys(&self, view: View<'_>) -> bool {
         self.revoked_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
@@ -62,10 +63,11 @@ impl PendingWrite {
     }
 }
 
-/// The net thread limits the number of writes.
+/// All writes that wait for their entries. It needs no limit of its own, because the net thread limits the number of
+/// writes.
 #[derive(Debug, Default)]
 pub struct PendingWrites {
-    /// Ascending by index and place. Truncation removes the last writes before new ones are added.
+    /// Ascending by index and position. Truncation removes the last writes before new ones are added.
     writes: VecDeque<PendingWrite>,
     /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
     /// take effect.
@@ -83,7 +85,7 @@ impl PendingWrites {
         self.writes.is_empty() && self.replaced.is_empty() && self.revocations.is_idle()
     }
 
-    /// The new entry `proposed` consists of `proposals`.
+    /// Adds the writes of the new entry `proposed`, which consists of `proposals`.
     pub fn add_entry(&mut self, now: Moment, proposed: Proposed, proposals: impl Iterator<Item = Proposal>) {
         let deadline = now + self.request_timeout;
         let mut position = 0;
@@ -118,12 +120,14 @@ impl PendingWrites {
         effects: &mut Effects,
     ) {
         let leader = cluster.leader();
-        let (count, mut results) = (results.len(), results.into_iter());
+        let count = results.len();
+        let mut results = results.into_iter();
         while results.len() > 0 {
             let position = count - results.len();
             let Some(write @ PendingWrite { recipient: Some(recipient), .. }) =
                 self.take_write(id.index, id.term, position)
             else {
+                // No client of this node waits for this command.
                 results.next();
                 continue;
             };
@@ -171,18 +175,24 @@ impl PendingWrites {
         self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.position), write)));
     }
 
-    /// Removes the replaced writes that can no longer take effect after the entry (`index`, `term`) is applied. Either
-    /// this entry has their place, or it has a later term, and terms never go down in a log.
+    /// Removes the replaced writes that can no longer take effect after the entry (`index`, `term`) is applied.
     pub fn take_superseded(&mut self, index: LogIndex, term: Term) -> Vec<Recipient> {
-        let superseded =
-            |at: &(LogIndex, Term, usize)| if at.0 > index { at.1 < term } else { (at.0, at.1) != (index, term) };
-        self.replaced.extract_if(.., |at, _| superseded(at)).filter_map(|(_, write)| write.recipient).collect()
+        let is_superseded = |write: &PendingWrite| {
+            if write.index > index {
+                // Terms never go down in a log, so an entry of an earlier term can't follow the applied entry.
+                write.term < term
+            } else {
+                // Another entry was applied at the index of the write.
+                (write.index, write.term) != (index, term)
+            }
+        };
+        self.replaced.extract_if(.., |_, write| is_superseded(write)).filter_map(|(_, write)| write.recipient).collect()
     }
 
     /// Removes the writes up to `index`. A snapshot includes their entries, or those that have replaced them.
     pub fn take_included(&mut self, index: LogIndex) -> Vec<Recipient> {
         let included = self.writes.partition_point(|write| write.index <= index);
-        let replaced = self.replaced.extract_if(.., |at, _| at.0 <= index).map(|(_, write)| write);
+        let replaced = self.replaced.extract_if(.., |_, write| write.index <= index).map(|(_, write)| write);
         self.writes.drain(..included).chain(replaced).filter_map(|write| write.recipient).collect()
     }
 
@@ -199,7 +209,8 @@ impl PendingWrites {
     }
 }
 
-/// The node that has forwarded a write can then apply it before its client reads there.
+/// Sends the reply. A node that has forwarded the write gets a commit notice first. It can then apply the write before
+/// its client reads there, so that read need not wait.
 #[inline(always)]
 fn reply_after_commit_notice(cluster: &mut ClusterState, recipient: Recipient, reply: Reply, effects: &mut Effects) {
     if let Recipient::Peer { from, .. } = recipient {

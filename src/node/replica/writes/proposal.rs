@@ -1,7 +1,8 @@
 //! The writes of one request, from their admission until they are in a log entry. Pure; runs on the consensus thread.
 //!
-//! A run usually stays encoded, and its bytes are copied into the entry. The leader decodes a run only if it must complete or
-//! judge each write, for example while memory or disk space is short.
+//! A *run* is a series of independent writes that the net thread has joined into one request. It usually stays encoded,
+//! and its bytes are copied into the entry. The leader decodes a run only if it must complete or check each write, for
+//! example while memory or disk space is short.
 
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
@@ -38,7 +39,7 @@ pub struct Proposal {
     /// The commands that are not refused. Empty while `run` is not decoded.
     commands: SmallVec<[Command; 1]>,
     run: Option<Box<WriteRun>>,
-    /// One element for each write of a decoded run.
+    /// One element for each write of a decoded run: its error if the leader has refused it.
     refusals: Box<[Option<Error>]>,
 }
 
@@ -50,7 +51,8 @@ impl Proposal {
         Proposal { term, recipient, kind: WriteKind::List, commands, run: None, refusals: Box::default() }
     }
 
-    /// Like [`Proposal::new`], but a list stays one command. So a missing right or a quota refuses it as a whole.
+    /// Like [`Proposal::new`], but a list of writes stays one command. So a missing right or a quota refuses the whole
+    /// list.
     #[inline]
     pub fn undivided(term: Term, recipient: Recipient, write: Request) -> Proposal {
         let refusals = Box::default();
@@ -80,7 +82,7 @@ impl Proposal {
         self.run.as_deref().filter(|_| self.commands.is_empty())
     }
 
-    /// Makes [`Proposal::commands`] complete.
+    /// Decodes a run, so that [`Proposal::commands`] returns its commands.
     pub fn decode(&mut self) {
         if let Some(run) = self.encoded_run() {
             self.commands = SmallVec::from_vec(run.commands());
@@ -88,7 +90,8 @@ impl Proposal {
         }
     }
 
-    /// Empty for a run that is not decoded. Such a run grants and ends no lease, and copies no value.
+    /// Empty for a run that is not decoded. The checks of leases and copies may skip such a run, because it grants and
+    /// revokes no lease, and copies no value.
     pub fn commands(&self) -> &[Command] {
         &self.commands
     }
@@ -112,7 +115,7 @@ impl Proposal {
         }
     }
 
-    /// The share of an entry's limit on keys.
+    /// The most keys that the commands may touch. It counts against an entry's limit on keys.
     fn keys_max(&self) -> usize {
         let keys_max = |command: &Command| if holds(Guard::EntryKeysBounded) { command.keys_max() } else { 1 };
         match self.encoded_run() {
@@ -145,13 +148,17 @@ impl Proposal {
         self.commands.iter().any(|command| command.grants() > 0)
     }
 
-    /// Calls `refusal_of` for each of the client's requests, in order. Returns a refusal if all are refused. Otherwise the
-    /// refused ones get their errors in the answer to their run.
+    /// Lets `refusal_of` check the writes. It gets each write of a run alone, in order, and any other request as a
+    /// whole.
+    ///
+    /// Returns the refusal if no write is left. If a run keeps some writes, the refused writes get their errors later,
+    /// in the answer to the run.
     pub fn judge(&mut self, mut refusal_of: impl FnMut(&[Command]) -> Option<Error>) -> Option<Error> {
         self.decode();
         if self.run.as_ref().is_none_or(|run| run.admission != RunAdmission::EachWrite) {
             return refusal_of(&self.commands);
         }
+        // The writes that an earlier check has refused have no command any more.
         let mut refusals = self.refusals.iter_mut().filter(|refusal| refusal.is_none());
         self.commands.retain(|command| {
             let refusal = refusals.next().expect("each command has an element");
@@ -161,7 +168,8 @@ impl Proposal {
         if self.commands.is_empty() { self.refusals.last().cloned().flatten() } else { None }
     }
 
-    /// The commands are in the entry `proposed` now, from `position` on.
+    /// Turns the proposal into a pending write, after its commands have entered the entry `proposed` from `position`
+    /// on.
     #[inline]
     pub fn into_pending(self, proposed: Proposed, position: usize, deadline: Moment) -> PendingWrite {
         let length = self.encoded_run().map_or(self.commands.len(), WriteRun::len);
@@ -197,7 +205,8 @@ impl Proposal {
     }
 }
 
-/// The data of an entry. It names the caller before the first request, and wherever it changes, unless all are anonymous.
+/// Encodes the data of an entry. If any request has a user, a `Caller` command comes before the first request, and
+/// before each request whose caller differs from the previous one.
 pub fn encode_entry(times: EntryTimes, proposals: &[Proposal]) -> Bytes {
     let version = proposals.iter().map(Proposal::version).fold(ENVELOPE_VERSION, u32::max);
     let bytes_max: usize = proposals.iter().map(Proposal::encoded_bytes_max).sum();
@@ -220,7 +229,8 @@ pub fn encode_entry(times: EntryTimes, proposals: &[Proposal]) -> Bytes {
 pub fn fitting_into_entry(proposals: &[Proposal]) -> usize {
     let (mut bytes, mut keys) = (0, 0);
     let fitting = proposals.iter().take_while(|proposal| {
-        // A user's request may need three commands for callers: its own, and those of two anonymous neighbours.
+        // A user's request may add three `Caller` commands to the entry: its own, and one for the anonymous requests on
+        // each side.
         let callers = if proposal.recipient.caller().is_anonymous() { 0 } else { 3 };
         bytes += proposal.cost_bytes() + callers * CALLER_BYTES_MAX;
         keys += proposal.keys_max() + callers;

@@ -9,8 +9,10 @@
 //! | has no space on the disks | gets `no_space` |
 //! | can't be appended, because a member is older | gets `upgrade_needed` |
 //!
-//! A command with a lifetime or a lease waits in the same way until a new leader knows the cluster time. The first plain
-//! writes of a new cluster wait for the level too, but are never refused. Without the wait, watches would lack these writes.
+//! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time.
+//!
+//! The first plain writes of a new cluster wait for the level too, but are never refused. The history begins with that
+//! level, so watches would miss any earlier write.
 
 use std::ops::ControlFlow;
 
@@ -57,7 +59,8 @@ impl Proposer {
         self.queue.push(proposal);
     }
 
-    /// The effects of scripts go before the plain writes that wait, and after earlier effects.
+    /// Queues the effects of scripts after earlier effects, but before the plain writes that wait. Those writes could
+    /// otherwise change the keys that the scripts have read, and make the scripts fail.
     pub fn add_script_effects(&mut self, proposals: Vec<Proposal>) {
         let is_of_script = |proposal: &Proposal| matches!(proposal.recipient(), Recipient::Script { .. });
         let at = self.queue.iter().rposition(is_of_script).map_or(0, |last| last + 1);
@@ -101,7 +104,8 @@ impl Proposer {
         self.queue.iter().any(Proposal::grants_lease)
     }
 
-    /// Calls `admit` with the caller of each request that grants leases, and with their number.
+    /// Calls `admit` for each request that grants leases, with its caller and its number of grants. An error refuses
+    /// the request.
     pub fn judge_grants(
         &mut self,
         leader: &Option<Leader>,
@@ -139,8 +143,8 @@ impl Proposer {
         self.queue.iter().flat_map(Proposal::commands)
     }
 
-    /// Completes or refuses the admitted commands that need the level. `Break`: all writes must wait for a later turn, so
-    /// that they keep their order.
+    /// Checks that all members can apply the queued commands, as the table above says, and completes the commands.
+    /// Returns `Break` if a command must wait. All other writes then wait too, so that they keep their order.
     pub fn prepare(
         &mut self,
         cluster: &mut ClusterState,
@@ -153,12 +157,14 @@ impl Proposer {
         let Some(version) = self.queue.iter().map(Proposal::version).max() else { return ControlFlow::Continue(()) };
         let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
         let least = if begins_history { TRANSACTIONS_LEVEL } else { 0 };
-        let needed @ 1.. = Envelope::level_of(version).max(least) else {
+        let needed = Envelope::level_of(version).max(least);
+        if needed == 0 {
             return ControlFlow::Continue(());
-        };
+        }
         if cluster.level() < needed {
             maybe_raise_level(cluster, state, now, effects);
         }
+        // Until this leader knows the cluster time, it can't use the levels whose commands need that time.
         let usable = if time.may_timestamp(cluster, state) {
             level_in_log(cluster)
         } else {
@@ -173,17 +179,7 @@ impl Proposer {
         let refusal = if cluster.raft().room(now) == Space::Exhausted {
             no_space_reply(cluster, now)
         } else if let Some(why) = why_below_level(cluster, needed).filter(|_| state.has_applied_own_entry(cluster)) {
-            let features = match usable {
-                ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
-                TRANSACTIONS_LEVEL => "leases and expiry",
-                _ if needed >= COMPARISONS_LEVEL => "writes that compare more than 4096 keys or 64 MiB",
-                _ if needed >= KEY_LISTS_LEVEL => "deletes of more than 4096 named keys",
-                _ if needed >= REDIS_LEVEL => "Redis's scripts, databases, channels and prefix",
-                _ if needed >= ACCESS_LEVEL => "users, roles and quotas",
-                ROUTINES_LEVEL.. if needed >= ETCD_LEVEL => "values above 1 MiB and some requests of etcd",
-                ROUTINES_LEVEL.. => "routines in sessions",
-                _ => "most commands of Redis and etcd",
-            };
+            let features = features_above(usable, needed);
             let message = format!("{features} need this version on all members: {why}");
             Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
         } else if now.since(waits_since) >= LEADER_AWAITED_MAX {
@@ -197,8 +193,9 @@ impl Proposer {
         ControlFlow::Continue(())
     }
 
-    /// The ids of sessions and leases begin at a number from the random id of the cluster. A restored cluster, or a new
-    /// one at the same address, must not take the session of an old client for one of its own.
+    /// Gives the commands that open a session or grant a lease the least id for it, which follows from the cluster's
+    /// random id. Otherwise a restored cluster, or a new one at the same address, could take an old client's session
+    /// for one of its own.
     fn complete_commands(&mut self, cluster: &ClusterState) {
         for command in self.queue.iter_mut().flat_map(Proposal::commands_mut) {
             if let CommandKind::OpenSession { after }
@@ -230,7 +227,7 @@ impl Proposer {
         self.queue.append(&mut postponed);
     }
 
-    /// Whether this turn has freed space for waiting writes.
+    /// Whether this turn has applied routines, so that the limit on copies lets further queued writes pass.
     #[inline]
     pub fn has_more_to_propose(&self, state: &StateMachine) -> bool {
         !self.queue.is_empty() && self.level_awaited_since.is_none() && self.copies.has_applied(state.applied())
@@ -265,6 +262,21 @@ impl Proposer {
             }
         }
         last
+    }
+}
+
+/// Names the features that need the level `needed`, for a client of a cluster that has only the level `usable`.
+fn features_above(usable: u32, needed: u32) -> &'static str {
+    match usable {
+        ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
+        TRANSACTIONS_LEVEL => "leases and expiry",
+        _ if needed >= COMPARISONS_LEVEL => "writes that compare more than 4096 keys or 64 MiB",
+        _ if needed >= KEY_LISTS_LEVEL => "deletes of more than 4096 named keys",
+        _ if needed >= REDIS_LEVEL => "Redis's scripts, databases, channels and prefix",
+        _ if needed >= ACCESS_LEVEL => "users, roles and quotas",
+        ROUTINES_LEVEL.. if needed >= ETCD_LEVEL => "values above 1 MiB and some requests of etcd",
+        ROUTINES_LEVEL.. => "routines in sessions",
+        _ => "most commands of Redis and etcd",
     }
 }
 

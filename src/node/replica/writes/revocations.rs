@@ -1,10 +1,11 @@
-//! Holds the answer to the end of a lease until the keys of that lease are gone. Pure; runs on the consensus thread.
+//! Holds the answer to the revocation of a lease until the keys of that lease are gone. Pure; runs on the consensus
+//! thread.
 //!
-//! One entry deletes only a piece of a large lease, and the leader's entries for expiry delete the rest. The node that holds
-//! the answer only watches its own state, so it need not stay the leader.
+//! The entry of the revocation deletes only some keys of a large lease. The leader's later entries for expiry delete
+//! the rest. The node that holds the answer only watches its own state, so it need not stay the leader.
 //!
-//! A refusal waits too. A client that repeats its request takes `lease_expired` for the proof that the keys are gone. At the
-//! deadline, both kinds of answers become `outcome_unknown`.
+//! A client may repeat its revocation, and then gets `lease_expired`. It takes this error as proof that the keys are
+//! gone, so the error waits too. At the deadline, both kinds of answers become `outcome_unknown`.
 
 use raftkv_api::Answer;
 use raftkv_base::Moment;
@@ -16,7 +17,7 @@ use crate::writes::pending::PendingWrite;
 /// An applied write, with the result of each of its commands.
 #[derive(Debug)]
 struct HeldWrite {
-    /// Its `revoked_leases` are those that had keys left after its entry.
+    /// Its `revoked_leases` hold only the leases that had keys left after its entry.
     write: PendingWrite,
     results: Vec<CommandResult>,
 }
@@ -32,7 +33,7 @@ impl PendingRevocations {
         self.held.is_empty()
     }
 
-    /// `view` is the state after the entry of `write`.
+    /// Holds the results of `write`. `view` is the state after its entry.
     pub fn hold(&mut self, mut write: PendingWrite, results: Vec<CommandResult>, view: View<'_>) {
         write.revoked_leases.retain(|(_, lease)| view.is_lease_ending(*lease));
         self.held.push(HeldWrite { write, results });

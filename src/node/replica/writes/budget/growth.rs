@@ -15,7 +15,7 @@ const VERSION_OVERHEAD_BYTES: u64 = 128;
 /// The most by which the entries that are not applied yet may enlarge the data.
 #[derive(Debug, Default)]
 pub struct Reserved {
-    /// With the last entry to which each amount belongs.
+    /// Each amount, with the last entry that it belongs to.
     amounts: VecDeque<(LogIndex, u64)>,
     pub bytes: u64,
 }
@@ -52,7 +52,8 @@ pub struct Headroom {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DataGrowth {
     net: i64,
-    /// Without the memory that the request frees. An earlier request that is not applied yet may free the same memory.
+    /// The growth without the memory that the request frees. An earlier request that is not applied yet may free the
+    /// same memory, so the reservations use this figure.
     gross: u64,
 }
 

@@ -75,11 +75,11 @@ impl MemoryUse {
 
 #[derive(Debug, Default)]
 pub struct DataBudget {
-    /// The data for which this node has memory, in bytes. `None`: it sets no limit.
+    /// The limit of this node: the bytes of data for which it has memory. `None`: it sets no limit.
     own: Option<u64>,
-    /// The last announcement of each peer. 0: an older version, which says nothing.
+    /// The limit that each peer has announced last. 0: the peer runs an older version, which announces none.
     announced: BTreeMap<NodeId, u64>,
-    /// The smallest number of all members.
+    /// The smallest limit of all voters.
     smallest: Option<SmallestLimit>,
     /// This node's memory, if it is nearly full.
     memory: Option<MemoryUse>,
@@ -88,10 +88,11 @@ pub struct DataBudget {
     check: GrowthCheck,
     /// The data have nearly reached the smallest limit of all members.
     is_nearly_full: bool,
+    /// The growth by the writes in the log that are not applied yet.
     reserved: Reserved,
     alarm: SpaceAlarm,
     history: HistorySpace,
-    /// `None`: the history gives way to the data.
+    /// `None`: there is no quota, and the history is trimmed to fit beside the data.
     quota_bytes: Option<u64>,
 }
 
@@ -127,7 +128,7 @@ pub struct FreeSpace {
 struct SmallestLimit {
     bytes: u64,
     node: NodeId,
-    /// All members have announced the same number.
+    /// All members have announced the same limit.
     is_shared: bool,
 }
 
@@ -183,7 +184,7 @@ impl DataBudget {
         Some(SmallestLimit { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
     }
 
-    /// Whether a learner has memory for the present data. A voter limits them.
+    /// Whether a learner has memory for the present data. Once it votes, its limit holds for the whole cluster.
     pub fn has_memory_for_data(&self, state: &StateMachine, learner: NodeId) -> bool {
         let limit = self.announced.get(&learner).copied().filter(|max| *max > 0);
         limit.is_none_or(|limit| self.lasting_bytes(state) < limit / 100 * DATA_WARNING_PERCENT)
@@ -194,7 +195,7 @@ impl DataBudget {
         self.own.is_none_or(|bytes_max| self.lasting_bytes(state) + self.history.surplus_bytes() / 2 <= bytes_max / 3)
     }
 
-    /// A small node must keep its memory for the data.
+    /// The memory for all sets of watches. A small node gives them less, because it needs its memory for the data.
     pub fn watch_sets_bytes_max(&self) -> usize {
         let share = self.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
         share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize
@@ -209,8 +210,10 @@ impl DataBudget {
         self.announced.insert(peer, data_bytes_max);
     }
 
-    /// This node's free memory. Every put needs memory while a frozen copy keeps the old record. Holes limit nobody,
-    /// unless the process would be killed before it has closed them. The same holds for a history that is about to give way.
+    /// How much free memory this node reports to the leader.
+    ///
+    /// While a snapshot holds a frozen copy of the state, even a put that replaces a value needs memory. Memory that a
+    /// defragmentation or a trim of the history will free counts as free, unless the process is about to be killed.
     fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
         match self.memory {
             Some(memory) if memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
@@ -221,8 +224,8 @@ impl DataBudget {
         }
     }
 
-    /// Takes in the announcements and the memory of the members. Runs with every tick, so that writes cost nothing more
-    /// while the data are far from the limit.
+    /// Chooses the limit from the announcements and the memory of the members. It runs with every tick, so that a write
+    /// needs no check of its own while the data are far from the limit.
     pub fn update(
         &mut self,
         cluster: &mut ClusterState,
@@ -296,10 +299,10 @@ impl DataBudget {
         };
         self.reserved.release(state.applied());
         let store = state.store();
-        let most = growth::bytes_max(proposer.commands(), store.view());
+        let bytes_max = growth::bytes_max(proposer.commands(), store.view());
         let mut headroom = Headroom { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
-        if headroom.has(most) && !self.refuses_all_puts() {
-            return most;
+        if headroom.has(bytes_max) && !self.refuses_all_puts() {
+            return bytes_max;
         }
         let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
         if self.refuses_all_puts() {
@@ -341,9 +344,9 @@ impl DataBudget {
         let free_bytes = balance.available_bytes().saturating_sub(self.reserved.bytes);
         let store = state.store();
         let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
-        let most = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
-        if most <= free_bytes && !self.alarm.has_refusal() {
-            return most;
+        let bytes_max = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
+        if bytes_max <= free_bytes && !self.alarm.has_refusal() {
+            return bytes_max;
         }
         let why = format!("a put has found no room: {}; nothing was done; {}", balance.described(), balance.way_out());
         let mut taken_bytes = 0;

@@ -61,7 +61,8 @@ impl QuotaBalance {
         is_most_of(self.plain_bytes, self.quota_bytes) || self.is_memory_nearly_full()
     }
 
-    /// Alerts compare the two figures. So the limit shows the end of the memory once that end is near, and comes first.
+    /// The figures for etcd's metrics. Alerts compare the use with the limit. If the memory is nearly full and will end
+    /// before the quota, the limit shows the memory, so that these alerts still fire.
     pub fn usage(&self) -> QuotaUsage {
         let limit_bytes = if self.is_memory_nearly_full() || self.quota_bytes == u64::MAX {
             self.quota_bytes.min(self.plain_bytes.saturating_add(self.available_bytes()))
