@@ -92,7 +92,7 @@ pub struct Origin {
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
-    /// The number of these requests that count against the node's limit on open requests.
+    /// The number that the node's limit on open requests has counted for them. The answer gives this number back.
     pub admitted: u32,
     pub requester: Requester,
     pub in_flight: InFlightId,

@@ -19,7 +19,7 @@ pub const SMALL_DATA_MEMORY_PERCENT: u64 = 40;
 pub const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes of committed entries that a follower collects while no request waits for them. Reached: the follower applies
 /// them. Each tick and each heartbeat applies them, too.
-/// 256 KiB gains at most 5 % of the rate, and two equal clusters differ by 4 %.
+/// A larger batch would hardly raise the rate of writes.
 pub const APPLY_DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// How long a clean stop waits for another leader and for unfinished requests. Reached: each request gets the answer that is known at that
 /// time.

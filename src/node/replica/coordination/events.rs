@@ -136,7 +136,7 @@ impl Replica {
         self.snapshots.on_writing(now, is_writing, effects)
     }
 
-    /// Answers the requests that the snapshot satisfies. If it has failed, all waiting requests are refused, because
+    /// Answers the requests that the snapshot satisfies. If it has failed, all requests that have waited for it are refused, because
     /// the next snapshot would fail too.
     pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
         self.snapshots.requests().on_snapshot_ended(&self.cluster, ended, effects)

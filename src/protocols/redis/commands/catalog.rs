@@ -12,11 +12,15 @@ use crate::resp::value::RespValue::{self, Array, Integer, Map, Set, Simple};
 use crate::resp::words::keyword;
 
 pub fn command(ReportInput { arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
-    let (subcommand, names) =
-        arguments.split_first().map_or(("info".into(), arguments), |(first, rest)| (keyword(first), rest));
-    let commands: Vec<_> = match names.len() {
-        0 => table::all().map(Some).collect(),
-        _ => names.iter().map(|name| table::named(name)).collect(),
+    let (subcommand, names) = match arguments.split_first() {
+        Some((first, rest)) => (keyword(first), rest),
+        None => ("info".into(), arguments),
+    };
+    // Without names, the answer covers all commands. An unknown name gives `None`.
+    let commands: Vec<_> = if names.is_empty() {
+        table::all().map(Some).collect()
+    } else {
+        names.iter().map(|name| table::named(name)).collect()
     };
     let known = commands.iter().flatten();
     match (subcommand.as_str(), names) {
@@ -31,6 +35,8 @@ pub fn command(ReportInput { arguments, .. }: ReportInput) -> Result<RespValue, 
     }
 }
 
+/// The entry of `COMMAND INFO`. It gives the positions of the keys among the command's words, which follow from the
+/// syntax.
 fn info(command: &RespCommand) -> RespValue {
     let keys = command.syntax.split(' ').take_while(|word| word.ends_with("key")).count() as i64;
     let [first_key, last_key, step] = match command.syntax {
@@ -51,7 +57,7 @@ fn info(command: &RespCommand) -> RespValue {
         Integer(last_key),
         Integer(step),
     ];
-    // Categories, tips, specifications of keys, and subcommands.
+    // Redis's last four fields stay empty: categories, tips, specifications of keys, and subcommands.
     fields.extend(vec![Set(Vec::new()); 4]);
     Array(fields)
 }
@@ -66,6 +72,7 @@ fn docs(group: &str, command: &RespCommand) -> RespValue {
     ])
 }
 
+/// Describes one argument for `COMMAND DOCS`, from its syntax: see the table at the top of this file.
 fn argument(syntax: &str) -> RespValue {
     let bare = syntax.trim_matches(['[', ']', '.']);
     let parts = |separator| Some(("arguments", Array(bare.split(separator).map(argument).collect())));

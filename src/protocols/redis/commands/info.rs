@@ -15,18 +15,24 @@ pub fn info(ReportInput { host, scope, outcome, arguments, .. }: ReportInput) ->
     let uptime_s = status.uptime.as_secs();
     let server = format!("redis_version:{REDIS_VERSION}\nredis_mode:standalone\nuptime_in_seconds:{uptime_s}\n");
     let figures = host.node.figures(host.user.identity.caller);
-    let sections = [("Server", server)].into_iter().chain(figures.into_iter().flat_map(of_figures)).chain([
+    let mut sections = vec![("Server", server)];
+    if let Some(figures) = figures {
+        sections.extend(of_figures(figures));
+    }
+    sections.extend([
         ("Persistence", "loading:0\naof_enabled:1\n".into()),
         ("Replication", "role:master\nconnected_slaves:0\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Raftkv", of_status(status)),
-        // The status has no number for a user who may not know it.
+        // The status shows 0 keys to a user who may not know their number. Such a user gets no counts here either.
         ("Keyspace", if status.keys > 0 { keyspace(host, scope) } else { String::new() }),
     ]);
     let is_named = |name: &str| arguments.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = arguments.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
-    let wanted =
-        sections.filter(|(name, _)| wants_all || is_named(name)).map(|(name, lines)| format!("# {name}\n{lines}"));
+    let wanted = sections
+        .into_iter()
+        .filter(|(name, _)| wants_all || is_named(name))
+        .map(|(name, lines)| format!("# {name}\n{lines}"));
     Ok(RespValue::Verbatim(wanted.collect::<Vec<_>>().join("\n").replace('\n', "\r\n")))
 }
 
@@ -49,7 +55,7 @@ fn of_status(Status { version, id, role, leader, revision, .. }: &Status) -> Str
     )
 }
 
-/// Redis writes `avg_ttl:0` too while it has no estimate, and its clients need the field.
+/// One line for each database with keys. Clients need the field `avg_ttl`. It is 0, as in a Redis without an estimate.
 fn keyspace(host: &UserHost, scope: &Scope) -> String {
     let key_prefix = Home(host.whole_key_prefix(scope));
     let count = |mut range: KeyRange| {
@@ -61,5 +67,6 @@ fn keyspace(host: &UserHost, scope: &Scope) -> String {
         let (keys, expiring) = count(Scope::range_of(database, has_mark));
         (keys > 0).then(|| format!("db{database}:keys={keys},expires={expiring},avg_ttl=0\n"))
     };
-    (0..if has_mark { DATABASES } else { 1 }).filter_map(line_of).collect()
+    let databases = if has_mark { DATABASES } else { 1 };
+    (0..databases).filter_map(line_of).collect()
 }

@@ -1,6 +1,7 @@
 //! The requests of Sentinel's clients. Each node is a sentinel, and the leader is the master.
 //!
-//! The leader itself gives the members for each answer. So a request waits during an election, and no answer names a dead leader.
+//! Each answer uses a list of the members that comes from the leader itself. So a request waits during an election, and
+//! no answer names a dead leader.
 
 use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
@@ -55,7 +56,8 @@ pub fn switch_messages(change: &LeaderChange) -> Vec<Bytes> {
     names_of(cluster).map(|name| format!("{name} {old_host} {old_port} {new_host} {new_port}").into()).collect()
 }
 
-/// Redis's clients read only some of these fields, but fail without them.
+/// Describes a member as a master, a replica or a sentinel. Clients use only some of these fields, but fail if one is
+/// missing.
 fn instance(name: &str, member: &MemberStatus, flags: &str, more: Vec<(&'static str, String)>) -> RespValue {
     let (host, port) = host_and_port(&member.address);
     let flags =
@@ -75,8 +77,8 @@ pub fn sentinel(
     let others = || list.members.iter().filter(|member| member.id != leader.id);
     let (host, port) = host_and_port(&leader.address);
     let master = |name: &str| {
-        let (count, voters) =
-            (others().count(), list.members.iter().filter(|one| one.role == MemberRole::Voter).count());
+        let count = others().count();
+        let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter).count();
         let counts = [("num-slaves", count), ("num-other-sentinels", count), ("quorum", voters / 2 + 1)];
         instance(name, leader, "master", counts.map(|(field, count)| (field, count.to_string())).into())
     };
@@ -96,7 +98,8 @@ pub fn sentinel(
         ("get-master-addr-by-name", 2, None) => RespValue::NilArray,
         ("master", 2, Some(name)) => master(name),
         ("replicas" | "slaves", 2, Some(_)) => RespValue::Array(others().map(replica).collect()),
-        // A node does not know the address by which its client has come, so the list has this node too.
+        // A real sentinel leaves itself out. But the client may know this node by another address, so the list has this
+        // node too.
         ("sentinels", 2, Some(_)) => RespValue::Array(
             list.members.iter().map(|one| instance(&one.address, one, "sentinel", Vec::new())).collect(),
         ),

@@ -24,7 +24,8 @@ const HELP: [&str; 11] = [
     "    Print this help.",
 ];
 
-/// A wrong command must reset nothing, and its error needs no right.
+/// The request for a subcommand. `HELP` and a wrong command only ask for the status, which resets nothing and needs no
+/// right.
 pub fn request(arguments: &[Bytes]) -> Request {
     match (keyword(&arguments[0]).as_str(), arguments.len()) {
         ("get", 1 | 2) | ("len", 1) => Request::Slow(SlowCommand::List),
@@ -56,7 +57,7 @@ fn count_of(word: &Bytes) -> Result<usize, RespValue> {
     }
 }
 
-/// `key_prefix` confines the clients of Redis, so they see no key outside it.
+/// One entry of `SLOWLOG GET`. It leaves out a key that lacks `key_prefix`, because the client must not see such keys.
 fn entry(slow: &SlowRequest, key_prefix: &Home) -> RespValue {
     let key = slow.key.as_ref().and_then(|key| key.strip_prefix(&key_prefix.0[..]));
     let cut: &[u8] = if slow.is_key_cut { b"..." } else { b"" };

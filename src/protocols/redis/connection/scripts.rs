@@ -87,7 +87,7 @@ impl PendingCall {
                 let flag = |name: &Bytes| RespValue::Integer(self.source_of(name, resp).is_some().into());
                 return Err(RespValue::Array(names.iter().map(flag).collect()));
             }
-            // Each script has a time limit, so none needs to be killed.
+            // The limits of the sandbox end each script, so none needs to be killed.
             ("kill", []) => return Err(RespValue::Error("NOTBUSY No scripts in execution right now.".into())),
             ("load" | "exists" | "kill", _) => return Err(RespValue::wrong_arity(&format!("script|{subcommand}"))),
             _ => return Err(unknown_subcommand(&arguments[0])),
