@@ -63,9 +63,9 @@ pub enum Handling {
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub enum Subject<'a> {
-    /// The request names no key. The end of a lease still deletes the keys of that lease.
+    /// The request names no key. Revoking a lease still deletes the keys of that lease.
     NoKey,
-    /// The current or an earlier value of a key, in an answer for which the connection reserves room.
+    /// The current or an earlier value of a key, in an answer for which the connection reserves buffer space.
     Value(&'a Bytes),
     /// Any other read of one key.
     Key(&'a Bytes),
@@ -157,7 +157,7 @@ impl Request {
         }
     }
 
-    /// Whether the request ends a lease. Its keys may then disappear at any time until the answer, so a later write of the same
+    /// Whether the request revokes a lease. Its keys may then disappear at any time until the answer, so a later write of the same
     /// client must wait for that answer.
     #[doc(hidden)]
     #[inline]

@@ -100,7 +100,7 @@ codes! {
     SessionExpired = 22, "session_expired", false;
     /// The request needs a newer version of raftkv on some members.
     UpgradeNeeded = 23, "upgrade_needed", false;
-    /// The lease has ended, or never existed. The request has changed nothing.
+    /// The lease has expired, was revoked, or never existed. The request has changed nothing.
     LeaseExpired = 24, "lease_expired", false;
     /// A cluster with a member of version 0.3.1 or older has its 100,000 leases. Other clusters answer `NoSpace`.
     TooManyLeases = 25, "too_many_leases", false;

@@ -11,7 +11,7 @@ use raftkv_base::LeaseId;
 pub enum Lifetime {
     /// The cluster deletes the key after this time to live.
     Ttl(Duration),
-    /// The cluster deletes the key when this lease ends.
+    /// The cluster deletes the key when this lease expires or is revoked.
     Lease(LeaseId),
 }
 
@@ -19,11 +19,11 @@ pub enum Lifetime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaseCommand {
-    /// Begins a lease that ends `ttl` after its last keep-alive.
+    /// Begins a lease that expires `ttl` after its last keep-alive.
     Grant { ttl: Duration },
     /// A keep-alive: the lease's time to live begins again.
     Keep(LeaseId),
-    /// Ends the lease, and deletes its keys.
+    /// Revokes the lease, and deletes its keys.
     End(LeaseId),
 }
 
@@ -41,14 +41,14 @@ pub enum LeaseResult {
     },
 }
 
-/// The remaining life of a key or a lease.
+/// The remaining TTL of a key or a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TimeLeft {
     pub time: Duration,
     /// `None`: the key has its own time to live.
     pub lease: Option<LeaseId>,
-    /// The number of keys that end together.
+    /// The number of keys that expire together.
     pub keys: u64,
 }
 

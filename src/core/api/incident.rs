@@ -1,6 +1,6 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
-//! Other notes let the nodes take turns with their snapshots, compare their fitness to lead, and report their room for the history.
+//! Other notes let the nodes take turns with their snapshots, compare their fitness to lead, and report their free memory for the history.
 //! A node also fetches lost history with notes.
 
 use std::time::Duration;
@@ -98,7 +98,7 @@ pub struct StorageCapacity {
     pub is_limited_by_disk: bool,
 }
 
-/// The history that the sender holds, and its room.
+/// The history that the sender holds, and its free memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryReport {
     pub sent: Moment,
@@ -107,14 +107,14 @@ pub struct HistoryReport {
     pub oldest: Revision,
     pub plain_bytes: u64,
     pub stored_bytes: u64,
-    /// The sender needs a trim up to this revision. Zero: it has room.
+    /// The sender needs a trim up to this revision. Zero: it has enough memory.
     pub wanted_oldest: Revision,
 }
 
-/// A place among the past versions. It is the same on all nodes.
+/// A position among the past versions. It is the same on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryCursor {
-    /// The place follows all versions that were replaced up to this revision.
+    /// The position follows all versions that were replaced up to this revision.
     pub after: Revision,
     /// It also follows this many later versions.
     pub skipped: u64,

@@ -134,7 +134,7 @@ pub struct MemberStatus {
     pub profile: Option<MemberProfile>,
 }
 
-/// The place of a member in the cluster.
+/// The role of a member in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberRole {

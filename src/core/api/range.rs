@@ -214,10 +214,10 @@ mod tests {
         let all = KeyRange::default;
         for (named, key) in keys.iter().flat_map(|named| keys.iter().map(move |key| (named, key))) {
             assert_eq!(KeyRange::prefix(named).contains(key), key.starts_with(named));
-            for (order, place) in [(Order::Ascending, key.cmp(named)), (Order::Descending, named.cmp(key))] {
-                assert_eq!(all().starting_at(named, order).contains(key), place.is_ge());
-                assert_eq!(all().after(named, order).contains(key), place.is_gt());
-                assert_eq!(all().before(named, order).contains(key), place.is_lt());
+            for (order, ordering) in [(Order::Ascending, key.cmp(named)), (Order::Descending, named.cmp(key))] {
+                assert_eq!(all().starting_at(named, order).contains(key), ordering.is_ge());
+                assert_eq!(all().after(named, order).contains(key), ordering.is_gt());
+                assert_eq!(all().before(named, order).contains(key), ordering.is_lt());
             }
         }
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | base |
 //!         | list of: key, revision | list of commands, each a list of words |
-//! cursor  | place of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
+//! cursor  | position of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
 //! ```
 
 use core::net::IpAddr;
@@ -108,23 +108,23 @@ impl ScriptCall {
     }
 }
 
-/// Stands for the key with which a `SCAN` goes on. Any node can search for that key near its place. JavaScript holds 53 bits.
+/// Stands for the key with which a `SCAN` goes on. Any node can search for that key near its position. JavaScript holds 53 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(pub u64);
 
 impl Cursor {
     /// The beginning of a scan, and its end.
     pub const ZERO: Cursor = Cursor(0);
-    const PLACE_UNIT: usize = 64;
-    const PLACE_UNITS_MAX: usize = (1 << 21) - 1;
+    const POSITION_UNIT: usize = 64;
+    const POSITION_UNITS_MAX: usize = (1 << 21) - 1;
 
-    pub fn of(key: &[u8], place: usize) -> Cursor {
-        let units = (place / Cursor::PLACE_UNIT).min(Cursor::PLACE_UNITS_MAX);
+    pub fn of(key: &[u8], position: usize) -> Cursor {
+        let units = (position / Cursor::POSITION_UNIT).min(Cursor::POSITION_UNITS_MAX);
         Cursor((units as u64) << 32 | u64::from(Cursor::hash_of(key)))
     }
 
-    pub fn place(self) -> usize {
-        ((self.0 >> 32) as usize).min(Cursor::PLACE_UNITS_MAX) * Cursor::PLACE_UNIT
+    pub fn position(self) -> usize {
+        ((self.0 >> 32) as usize).min(Cursor::POSITION_UNITS_MAX) * Cursor::POSITION_UNIT
     }
 
     pub fn may_stand_for(self, key: &[u8]) -> bool {
@@ -142,6 +142,6 @@ impl Cursor {
 pub enum Resume {
     /// This node has given out the cursor, and knows its key.
     Key(Bytes),
-    /// If no key near its place fits the cursor, the scan begins again. Redis's clients expect duplicates.
+    /// If no key near its position fits the cursor, the scan begins again. Redis's clients expect duplicates.
     Cursor(Cursor),
 }

@@ -85,7 +85,7 @@ pub enum Request {
     /// A write, a list of writes, a transaction or a lease command that takes effect once, however often it is sent. Each copy gets the answer
     /// of the first.
     Once { id: WriteId, write: Box<Request> },
-    /// Grants, keeps or ends a lease. It makes a revision only if it deletes keys.
+    /// Grants, keeps or revokes a lease. It makes a revision only if it deletes keys.
     Lease(LeaseCommand),
     /// Reads how long a lease has left.
     LeaseTimeLeft(LeaseId),
@@ -356,7 +356,7 @@ pub enum Outcome {
         revision: Revision,
         result: LeaseResult,
     },
-    /// `None`: the key is absent or permanent, or the lease has ended.
+    /// `None`: the key is absent or permanent, or the lease has expired or was revoked.
     TimeLeft {
         revision: Revision,
         left: Option<TimeLeft>,
@@ -457,7 +457,7 @@ pub struct ScrubStatus {
     /// Bytes that the current search has read. Equal to `bytes_total` if there is none.
     pub bytes_done: u64,
     pub bytes_total: u64,
-    /// The number of damaged places that the node has found since it started. Those found by the start itself count,
+    /// The number of damaged locations that the node has found since it started. Those found by the start itself count,
     /// too.
     pub damaged: u64,
 }

@@ -21,7 +21,7 @@ pub const SHORT_REVISION_MAX: Revision = Revision(99_999_999_999_999);
 pub const SHORT_REVISIONS_PER_MS: u64 = 150;
 /// The clock that has dated the source may be this far ahead of a right clock.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
-/// The same for a source that has room below the short scale. A gap would put the cluster months ahead of later restores.
+/// The same for a source that has headroom below the short scale. A gap would put the cluster months ahead of later restores.
 const SHORT_SCALE_SKEW_MS_MAX: u64 = 24 * 3_600_000;
 const YEAR_2020_MS: u64 = 1_577_836_800_000;
 const YEAR_2026_MS: u64 = 1_767_225_600_000;
@@ -51,12 +51,12 @@ impl RevisionFloor {
         let (short, long) = (short_scale(self.now_ms), long_scale(self.now_ms));
         let by_age = long_scale(self.now_ms.saturating_sub(taken_ms));
         let is_clock_plausible = self.now_ms >= taken_ms.saturating_sub(CLOCK_SKEW_MS_MAX).max(YEAR_2020_MS);
-        // The old cluster went on after its backup, so it needs room below the scale. It gets at least half the rate: with the
+        // The old cluster went on after its backup, so it needs headroom below the scale. It gets at least half the rate: with the
         // whole rate, a backup right after a restore and a quick import would never return to the short scale.
-        let has_short_room = source < short.midpoint(short_scale(taken_ms.min(self.now_ms)));
-        if self.now_ms >= taken_ms.saturating_sub(SHORT_SCALE_SKEW_MS_MAX).max(YEAR_2026_MS) && has_short_room {
+        let fits_short_scale = source < short.midpoint(short_scale(taken_ms.min(self.now_ms)));
+        if self.now_ms >= taken_ms.saturating_sub(SHORT_SCALE_SKEW_MS_MAX).max(YEAR_2026_MS) && fits_short_scale {
             Some(short)
-        } else if is_clock_plausible && !has_short_room && long > source.saturating_add(by_age) {
+        } else if is_clock_plausible && !fits_short_scale && long > source.saturating_add(by_age) {
             Some(long)
         } else {
             Some(source.checked_add(RESTORE_REVISION_GAP.saturating_add(by_age))?.max(short))
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_ahead_of_the_short_scale_gets_the_long_one_or_a_gap() {
+    fn a_source_ahead_of_the_short_scale_gets_the_long_scale_or_a_gap() {
         for source in [restore(7, 0, 2), SHORT_REVISION_MAX.0, at(0) * 1000] {
             assert_eq!(restore(source, 1, 2), at(2) * 1000);
         }

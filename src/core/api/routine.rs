@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, COMPARISONS_ENVELOPE_VERSION,
     ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
-    LABELS_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION,
+    OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION, REDIS_ENVELOPE_VERSION,
     REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX,
     VALUE_BYTES_MAX,
 };
@@ -43,7 +43,7 @@ pub enum Instruction {
     Get(Bytes),
     /// Returns the length of the value, or nothing.
     Length(Bytes),
-    /// Returns the remaining life of the key in ms, -1 for a permanent key, or nothing.
+    /// Returns the remaining TTL of the key in ms, -1 for a permanent key, or nothing.
     TimeLeft(Bytes),
     /// Returns the number of all keys.
     CountKeys,
@@ -62,12 +62,12 @@ pub enum Instruction {
         value: Bytes,
         end: Expiry,
     },
-    /// Writes the present value again, with another end. Returns 1, or 0 for an absent key.
+    /// Writes the present value again, with another expiry. Returns 1, or 0 for an absent key.
     Retime {
         key: Bytes,
         end: Expiry,
     },
-    /// Copies the value and its end. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
+    /// Copies the value and its expiry. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
     Copy {
         from: Bytes,
         to: Bytes,
@@ -153,7 +153,7 @@ pub enum Instruction {
         scan: Box<Scan>,
         from: Resume,
     },
-    /// Returns an answer about the past. It must be the whole routine, and needs `LABELS_LEVEL`.
+    /// Returns an answer about the past. It must be the whole routine, and needs `CHANGE_METADATA_LEVEL`.
     QueryPast(Box<PastQuery>),
     /// Returns the survey of a prefix. It has the same restrictions.
     Survey(Bytes),
@@ -192,7 +192,7 @@ pub enum Expiry {
 pub enum RoutineCondition {
     Exists(Bytes),
     Absent(Bytes),
-    /// Compares the remaining life of an existing key. `None` stands for a permanent key, and is the longest life.
+    /// Compares the remaining TTL of an existing key. `None` stands for a permanent key, and is the longest TTL.
     Life {
         key: Bytes,
         how: Comparison,
@@ -210,7 +210,7 @@ pub enum RoutineCondition {
         attribute: Attribute,
     },
     // All later conditions need `REDIS_LEVEL`. A script's effects hold under the first three.
-    /// The key exists, and its value and its end have this hash.
+    /// The key exists, and its value and its expiry have this hash.
     Holds {
         key: Bytes,
         hash: u64,
@@ -515,7 +515,7 @@ impl RoutineBounds {
             }
             QueryPast(_) | Survey(_) => {
                 (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
-                self.require(LABELS_ENVELOPE_VERSION);
+                self.require(PAST_QUERIES_ENVELOPE_VERSION);
             }
             DeleteList(part) => {
                 self.writes = true;

@@ -95,12 +95,12 @@ impl WriteRun {
     #[inline]
     #[must_use]
     pub fn push_simple(&mut self, write: &impl BorrowedWrite) -> bool {
-        let has_room = self.take_room(write.cost_bytes(), write.keys_max(), write.version());
-        if has_room {
+        let has_capacity = self.take_capacity(write.cost_bytes(), write.keys_max(), write.version());
+        if has_capacity {
             self.numbered += usize::from(write.is_numbered());
             write.append_to(&mut self.encoded);
         }
-        has_room
+        has_capacity
     }
 
     /// Adds a valid request. Returns the request if the run is full, or does not accept it.
@@ -109,7 +109,7 @@ impl WriteRun {
             return Err(request);
         }
         let command = Command::of_write(request);
-        if !self.take_room(command.cost_bytes(), command.keys_max(), command.version()) {
+        if !self.take_capacity(command.cost_bytes(), command.keys_max(), command.version()) {
             return Err(command.into_request());
         }
         self.numbered += usize::from(command.session != 0);
@@ -120,17 +120,17 @@ impl WriteRun {
     }
 
     #[inline]
-    fn take_room(&mut self, cost_bytes: usize, keys: usize, version: u32) -> bool {
-        let has_room = self.writes < RUN_WRITES_MAX
+    fn take_capacity(&mut self, cost_bytes: usize, keys: usize, version: u32) -> bool {
+        let has_capacity = self.writes < RUN_WRITES_MAX
             && self.cost_bytes + cost_bytes <= BATCH_BYTES_MAX
             && self.keys + keys <= ENVELOPE_OPERATIONS_MAX;
-        if has_room {
+        if has_capacity {
             self.writes += 1;
             self.cost_bytes += cost_bytes;
             self.keys += keys;
             self.version = self.version.max(version);
         }
-        has_room
+        has_capacity
     }
 
     /// Prepares for further writes of about this size, so that the run need not move while it grows.
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_from_outside_can_hold_only_what_a_client_may_ask() {
+    fn bytes_from_outside_can_hold_only_the_writes_of_clients() {
         let numbered = |sequence| Command { session: 1, sequence, ..delete("k") };
         let transaction = |action| Command::from(CommandKind::Transaction(Transaction::new().then(action).into()));
         let routine = |instruction| Command::of_write(Request::from(instruction));

@@ -98,7 +98,7 @@ pub enum SpanKind {
     /// The client's loop has answered a read itself.
     ReadByLease,
     ApplyToReply,
-    /// The answer waits for room in the client's socket.
+    /// The answer waits for space in the client's socket.
     Unread,
     /// The request waits for its turn, because the node's admission window is full.
     AdmissionWait,

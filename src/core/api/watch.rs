@@ -1,7 +1,7 @@
 //! Watches, and the changes that they deliver.
 //!
-//! A watch is a series of *polls*. Each poll asks for the changes from a place in the history, and its answer names the next
-//! place. So only the watcher knows how far it has come, and any node can answer the next poll.
+//! A watch is a series of *polls*. Each poll asks for the changes from a position in the history, and its answer names the next
+//! position. So only the watcher knows how far it has come, and any node can answer the next poll.
 
 use std::time::Duration;
 

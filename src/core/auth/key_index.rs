@@ -46,9 +46,9 @@ pub struct KeyIndex {
     /// The high half of a head with these bits is `shared` after `& shared_mask`.
     shared_mask: u64,
     shared: u64,
-    /// The marks of the starts, as a search tree: the children of place `n` are at `2n` and `2n + 1`. Place 0 is no range.
+    /// The marks of the starts, as a search tree: the children of slot `n` are at `2n` and `2n + 1`. Slot 0 is no range.
     starts: Vec<u64>,
-    /// The marks of the ends, in the same places.
+    /// The marks of the ends, in the same slots.
     ends: Vec<u64>,
 }
 
@@ -59,33 +59,33 @@ impl KeyIndex {
         let (least, greatest) =
             (KeyHead::of(&first.start), last.end.as_deref().map_or(KeyHead(u128::MAX), KeyHead::of));
         let shared_bits = (least.high() ^ greatest.high()).leading_zeros().min(63);
-        let (shared_mask, places) = (!(u64::MAX >> shared_bits), vec![0; ranges.len() + 1]);
+        let (shared_mask, slots) = (!(u64::MAX >> shared_bits), vec![0; ranges.len() + 1]);
         let shared = least.high() & shared_mask;
-        let mut index = KeyIndex { shared_bits, shared_mask, shared, starts: places.clone(), ends: places };
+        let mut index = KeyIndex { shared_bits, shared_mask, shared, starts: slots.clone(), ends: slots };
         index.fill(1, &mut ranges.iter());
         index
     }
 
-    fn fill(&mut self, place: usize, ranges: &mut std::slice::Iter<'_, KeyRange>) {
-        if place >= self.starts.len() {
+    fn fill(&mut self, slot: usize, ranges: &mut std::slice::Iter<'_, KeyRange>) {
+        if slot >= self.starts.len() {
             return;
         }
-        self.fill(2 * place, ranges);
-        let range = ranges.next().expect("each place has a range");
-        self.starts[place] = KeyHead::of(&range.start).mark(self.shared_bits);
-        self.ends[place] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::of(end).mark(self.shared_bits));
-        self.fill(2 * place + 1, ranges);
+        self.fill(2 * slot, ranges);
+        let range = ranges.next().expect("each slot has a range");
+        self.starts[slot] = KeyHead::of(&range.start).mark(self.shared_bits);
+        self.ends[slot] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::of(end).mark(self.shared_bits));
+        self.fill(2 * slot + 1, ranges);
     }
 
     #[inline(always)]
     pub fn surely_contains(&self, head: KeyHead) -> bool {
-        let (mark, mut place) = (head.mark(self.shared_bits), 1);
-        while let Some(start) = self.starts.get(place) {
-            place = 2 * place + usize::from(*start < mark);
+        let (mark, mut slot) = (head.mark(self.shared_bits), 1);
+        while let Some(start) = self.starts.get(slot) {
+            slot = 2 * slot + usize::from(*start < mark);
         }
         // The last turn to the right was at the greatest start below the mark.
-        let place = place >> place.trailing_zeros() >> 1;
-        self.ends.get(place).is_some_and(|end| mark < *end) && head.high() & self.shared_mask == self.shared
+        let slot = slot >> slot.trailing_zeros() >> 1;
+        self.ends.get(slot).is_some_and(|end| mark < *end) && head.high() & self.shared_mask == self.shared
     }
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | new | a pending attempt has the same address, user and password | shares its answer |
 //! | new | its queue is full | it, or an attempt of a more suspect address, is refused as busy |
-//! | new, paced | its buckets have room, and the password is the remembered one | right |
+//! | new, paced | its buckets have capacity, and the password is the remembered one | right |
 //! | new, paced | the same, with another password, at a known address of the user | wrong |
 //! | new, paced | the same, otherwise | hashing |
 //! | hashing | the result | right, which refunds its buckets; or wrong |
@@ -214,7 +214,7 @@ impl<W> Logins<W> {
             _ => vec![RateBucket::Address(attempt.address), RateBucket::User(attempt.user.clone())],
         };
         let pending = PendingAttempt { attempt, digest, buckets, waiters: vec![waiter], deadline };
-        if !self.find_place_for(&pending) {
+        if !self.find_slot_for(&pending) {
             return self.answer(pending, PasswordVerdict::Busy);
         }
         // Only a tick gives out the turns for which others wait.
@@ -239,7 +239,7 @@ impl<W> Logins<W> {
         self.hashing.push(pending);
     }
 
-    fn find_place_for(&mut self, new: &PendingAttempt<W>) -> bool {
+    fn find_slot_for(&mut self, new: &PendingAttempt<W>) -> bool {
         let count = |is_counted: &dyn Fn(&PendingAttempt<W>) -> bool| {
             self.paced.iter().filter(|pending| is_counted(pending)).count()
         };
@@ -273,8 +273,8 @@ impl<W> Logins<W> {
     }
 
     fn examine(&mut self, now: Moment, pending: PendingAttempt<W>) {
-        let has_room = pending.buckets.iter().all(|bucket| self.debt(now, bucket) < BURST * bucket.cost());
-        if !has_room || (!pending.is_known() && self.hashing.len() >= HASHING_MAX) {
+        let has_capacity = pending.buckets.iter().all(|bucket| self.debt(now, bucket) < BURST * bucket.cost());
+        if !has_capacity || (!pending.is_known() && self.hashing.len() >= HASHING_MAX) {
             return self.paced.push(pending);
         }
         if pending.digest == self.rescue {

@@ -1,4 +1,4 @@
-//! Answers the questions about users, roles and quotas. No answer holds a hash or a token.
+//! Answers the queries about users, roles and quotas. No answer holds a hash or a token.
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;

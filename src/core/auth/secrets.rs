@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! a program's token   rkv_  | 32 random bytes |                                    in hexadecimal
-//! a signed login      rkvs_ | caller u64 | end, Unix seconds u64 | keyed BLAKE2b-256 of both |
+//! a signed login      rkvs_ | caller u64 | expiry, Unix seconds u64 | keyed BLAKE2b-256 of both |
 //! ```
 //!
 //! The state keeps only the BLAKE2b-256 of a program's token. Nobody can guess such a token, so it needs no slow hash.
@@ -98,7 +98,7 @@ impl TokenRules {
         now_unix_ms.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)).div_ceil(1000)
     }
 
-    /// A lifetime also ends the tokens that were signed without an expiry.
+    /// A lifetime also expires the tokens that were signed without an expiry.
     pub(crate) fn allows_expiry(&self, until_s: u64) -> bool {
         self.lifetime.is_none() || until_s < u64::MAX
     }

@@ -45,18 +45,18 @@ impl<T: Clone> ChunkedQueue<T> {
     }
 
     pub fn get(&self, at: usize) -> Option<&T> {
-        let (chunk, within) = self.place_of(at);
+        let (chunk, within) = self.locate(at);
         self.chunks.get(chunk)?.get(within)
     }
 
     pub fn get_mut(&mut self, at: usize) -> Option<&mut T> {
-        let (chunk, within) = self.place_of(at);
+        let (chunk, within) = self.locate(at);
         Arc::make_mut(self.chunks.get_mut(chunk)?).get_mut(within)
     }
 
     /// The items from position `at` on.
     pub fn iter_from(&self, at: usize) -> impl Iterator<Item = &T> {
-        let (first, within) = self.place_of(at.min(self.len()));
+        let (first, within) = self.locate(at.min(self.len()));
         let chunks = self.chunks.range(first.min(self.chunks.len())..).enumerate();
         chunks.flat_map(move |(number, chunk)| chunk.range(if number == 0 { within } else { 0 }..))
     }
@@ -75,7 +75,7 @@ impl<T: Clone> ChunkedQueue<T> {
 
     /// Drops at most `count` items from the front.
     pub fn drop_front(&mut self, count: usize) {
-        let (chunks, within) = self.place_of(count);
+        let (chunks, within) = self.locate(count);
         self.chunks.drain(..chunks.min(self.chunks.len()));
         match self.chunks.front_mut() {
             Some(first) if within >= first.len() => self.chunks.clear(),
@@ -85,7 +85,7 @@ impl<T: Clone> ChunkedQueue<T> {
     }
 
     /// The chunk of position `at`, and the position within that chunk. `at` may be past the end.
-    fn place_of(&self, at: usize) -> (usize, usize) {
+    fn locate(&self, at: usize) -> (usize, usize) {
         let first = self.chunks.front().map_or(0, |chunk| chunk.len());
         match at.checked_sub(first) {
             Some(behind) => (1 + behind / CHUNK, behind % CHUNK),
@@ -141,7 +141,7 @@ mod tests {
     use crate::Random;
 
     #[test]
-    fn it_does_what_a_queue_of_the_standard_library_does() {
+    fn a_chunked_queue_behaves_like_a_queue_of_the_standard_library() {
         for seed in 0..8 {
             let mut random = Random::new(seed);
             let (mut queue, mut model) = (ChunkedQueue::default(), VecDeque::new());
@@ -162,18 +162,18 @@ mod tests {
                         }
                     }
                 }
-                let place = format!("seed {seed}, round {round}");
-                assert_eq!((queue.len(), queue.is_empty()), (model.len(), model.is_empty()), "{place}");
-                assert_eq!((queue.front(), queue.back()), (model.front(), model.back()), "{place}");
+                let context = format!("seed {seed}, round {round}");
+                assert_eq!((queue.len(), queue.is_empty()), (model.len(), model.is_empty()), "{context}");
+                assert_eq!((queue.front(), queue.back()), (model.front(), model.back()), "{context}");
                 let at = random.below(model.len() as u64 + 2) as usize;
-                assert_eq!(queue.get(at), model.get(at), "{place}, {at}");
-                assert!(queue.iter_from(at).eq(model.range(at.min(model.len())..)), "{place}, from {at}");
+                assert_eq!(queue.get(at), model.get(at), "{context}, {at}");
+                assert!(queue.iter_from(at).eq(model.range(at.min(model.len())..)), "{context}, from {at}");
             }
         }
     }
 
     #[test]
-    fn no_chunk_ever_grows_and_what_is_empty_is_given_back() {
+    fn no_chunk_ever_grows_and_empty_chunks_are_freed() {
         let mut queue: ChunkedQueue<usize> = (0..10 * CHUNK).collect();
         let capacity = queue.chunks[0].capacity();
         assert_eq!(queue.chunks.len(), 10);

@@ -30,7 +30,7 @@ impl Entry {
 }
 
 /// Identifies the content of an entry: two logs with the same term at an index have the same entry there, and the same
-/// entries before it (Log Matching, Raft paper, section 5.3). The default is the place before the first entry.
+/// entries before it (Log Matching, Raft paper, section 5.3). The default is the position before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {
     pub index: LogIndex,

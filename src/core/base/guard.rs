@@ -200,7 +200,7 @@ guards! {
     ShortWriteNoticed,
     /// After an error, the wal refuses the next batch.
     FailureRemembered,
-    /// A node starts even if the disk has no room for another segment.
+    /// A node starts even if the disk has no space for another segment.
     StartWithoutRoom,
     /// A write that the full disk refused is made again.
     RefusedWriteRepeated,
@@ -210,7 +210,7 @@ guards! {
     FollowerReadsApplied,
     /// A further loop answers the reads of a round only after consensus has confirmed that round.
     RoundConfirmed,
-    /// A sector's checksum covers the place of the sector.
+    /// A sector's checksum covers the offset of the sector.
     PlaceSealed,
     /// Each start uses a new incarnation number.
     IncarnationRaised,
@@ -222,11 +222,11 @@ guards! {
     RecoveryRewrites,
     /// The rest of a batch that was cut is removed from the disk.
     CutZeroed,
-    /// Each life of a reused segment ends its sectors with another mark than the life before.
+    /// Each use of a reused segment ends its sectors with another mark than the previous use.
     SectorMarkAlternates,
-    /// A sector of a reused segment counts as unwritten only if it is valid for the recorded earlier life.
+    /// A sector of a reused segment counts as unwritten only if it is valid for the recorded previous use.
     EarlierLifeChecked,
-    /// Before a segment is reused, its older lives and its damaged sectors are zeroed.
+    /// Before a segment is reused, its damaged sectors and the sectors of its older uses are zeroed.
     SpareChecked,
     /// A segment with a second link is not reused.
     SpareUnshared,
@@ -255,7 +255,7 @@ guards! {
     ChunkChecked,
     /// A damaged snapshot that had replaced the log still says, by its name, which part of the log counts.
     ReplacedLogNamed,
-    /// A snapshot for which the full disk has no room is given up, and the node goes on.
+    /// A snapshot for which the full disk has no space is given up, and the node goes on.
     SnapshotGivenUp,
     /// A start continues after the last entry of the snapshot that it has loaded.
     AppliedIsLoaded,
@@ -400,17 +400,17 @@ guards! {
     PollFollowsRevision,
     /// A watcher gets a shared page only if it lacks every change in that page.
     SharedPageFits,
-    /// While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
+    /// While anything can expire, the leader appends a timestamp to the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,
-    /// The leader proposes an expiry as soon as it is due, and not with the next periodic stamp.
+    /// The leader proposes an expiry as soon as it is due, and not with the next periodic timestamp.
     ExpiryWhenDue,
     /// Keys expire by the leader's entry, and never by a member's own clock.
     ExpiryByEntry,
-    /// One command ends a bounded number of keys.
+    /// One command expires a bounded number of keys.
     ExpiredKeysBounded,
-    /// A follower sets its cluster time to each applied stamp, also backwards.
+    /// A follower sets its cluster time to each applied timestamp, also backwards.
     TimeFromLastStamp,
-    /// A new leader uses its cluster time only after it has applied all stamps of earlier terms.
+    /// A new leader uses its cluster time only after it has applied all timestamps of earlier terms.
     StampAfterOwnEntry,
     /// A keep-alive never revives a lease that has begun to lose its keys.
     EndedLeaseStaysEnded,

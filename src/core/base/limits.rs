@@ -16,7 +16,7 @@ pub const fn data_format_of(level: u32) -> u32 {
         PROFILES_LEVEL => 14,
         LEAN_STORAGE_LEVEL => 13,
         KEY_LISTS_LEVEL => 12,
-        LABELS_LEVEL => 11,
+        CHANGE_METADATA_LEVEL => 11,
         REDIS_LEVEL => 10,
         ACCESS_LEVEL => 9,
         ETCD_LEVEL => 8,
@@ -52,8 +52,11 @@ pub const ACCESS_ENVELOPE_VERSION: u32 = 8;
 pub const REDIS_ENVELOPE_VERSION: u32 = 9;
 /// Like [`ACCESS_ENVELOPE_VERSION`], for the prefix of Redis's clients.
 pub const REDIS_PREFIX_ENVELOPE_VERSION: u32 = 10;
-/// The version that a question about the past counts as. Such a routine only reads, so no entry needs this version.
-pub const LABELS_ENVELOPE_VERSION: u32 = 11;
+/// The version that a query about the past counts as. Such a routine only reads, so no entry needs this version.
+pub const PAST_QUERIES_ENVELOPE_VERSION: u32 = 11;
+/// The released name of [`PAST_QUERIES_ENVELOPE_VERSION`].
+#[doc(hidden)]
+pub const LABELS_ENVELOPE_VERSION: u32 = PAST_QUERIES_ENVELOPE_VERSION;
 /// Version of an envelope with a part of a list of keys to delete.
 pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 /// Version of an envelope with a routine that compares large ranges.
@@ -63,9 +66,12 @@ pub const ENVELOPE_VERSION_MAX: u32 = COMPARISONS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
 pub const PEER_PROTOCOL_LEVEL: u32 = 17;
-/// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
-/// sends no question to a leader of a lower level, because an unknown message would break the link.
-pub const READ_QUESTIONS_LEVEL: u32 = 2;
+/// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
+/// sends no such request to a leader of a lower level, because an unknown message would break the link.
+pub const READ_INDEX_LEVEL: u32 = 2;
+/// The released name of [`READ_INDEX_LEVEL`].
+#[doc(hidden)]
+pub const READ_QUESTIONS_LEVEL: u32 = READ_INDEX_LEVEL;
 /// The first level with lists of writes. A node does not forward a list to a leader of a lower level: it refuses the
 /// list with `bad_frame`, and the client sends the writes one by one.
 pub const WRITE_LISTS_LEVEL: u32 = 3;
@@ -95,7 +101,10 @@ pub const ACCESS_LEVEL: u32 = 11;
 /// The first level with Redis's scripts, databases and channels.
 pub const REDIS_LEVEL: u32 = 12;
 /// The first level whose history has the date and the author of each change, and the deadlines of past versions.
-pub const LABELS_LEVEL: u32 = 13;
+pub const CHANGE_METADATA_LEVEL: u32 = 13;
+/// The released name of [`CHANGE_METADATA_LEVEL`].
+#[doc(hidden)]
+pub const LABELS_LEVEL: u32 = CHANGE_METADATA_LEVEL;
 /// The first level that deletes a long list of keys at one revision.
 pub const KEY_LISTS_LEVEL: u32 = 14;
 /// The first level at which nodes tell each other how many subscribers they have.
@@ -129,7 +138,7 @@ pub const COMMAND_OPERATIONS_MAX: usize = 1024;
 /// Most keys that one log entry touches, over the commands of all its clients. A transaction with a range counts as
 /// [`TRANSACTION_KEYS_MAX`] keys. Reached: the leader begins another entry.
 pub const ENVELOPE_OPERATIONS_MAX: usize = 16 * 1024;
-/// Longest data of one log entry: the largest transaction, and room for the envelope.
+/// Longest data of one log entry: the largest transaction, and space for the envelope.
 pub const ENTRY_DATA_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + 1024;
 /// Most conditions and actions of a transaction. Also the most keys that it touches: each condition, each action on one key
 /// and each key in a range counts. Reached: `too_many_keys`.
@@ -179,14 +188,14 @@ pub const SESSION_RESULTS_MAX: usize = 1024;
 pub const RESULT_OVERHEAD_BYTES: usize = 64;
 /// Most bytes of unconfirmed results of one session. Reached: as for [`SESSION_RESULTS_MAX`].
 pub const SESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Shortest time to live of a key or a lease. A shorter one could not end within twice its time. Reached: `bad_arguments`.
+/// Shortest time to live of a key or a lease. A shorter one could not expire within twice its time. Reached: `bad_arguments`.
 pub const TTL_MIN: Duration = Duration::from_millis(100);
 /// Longest time to live. Reached: `bad_arguments`.
 pub const TTL_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// Most leases of clients below [`MANY_LEASES_LEVEL`]. Reached there: `upgrade_needed`, or `too_many_leases` for a grant
 /// that is in the log already.
 pub const LEASES_MAX: usize = 100_000;
-/// Most keys that one command deletes because their time or lease has ended. Reached: the leader proposes another one.
+/// Most keys that one command deletes because they or their lease have expired. Reached: the leader proposes another one.
 pub const EXPIRED_KEYS_MAX: usize = TRANSACTION_KEYS_MAX;
 
 /// The longest promise that a node gives to its leader: until it ends, the node helps no other node to lead. A node
@@ -248,7 +257,7 @@ pub const HISTORY_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a replaced version stays readable, in cluster time. The default of a setting.
 pub const HISTORY_AGE: Duration = Duration::from_secs(60 * 60);
 /// The fixed share of the history, in percent of the budget for the data, and on top of it. From [`LEAN_STORAGE_LEVEL`] on, the
-/// history may also use the room that the data leave.
+/// history may also use the memory that the data leave.
 pub const HISTORY_DATA_PERCENT: u64 = 15;
 
 // ---- expiry and watches ------------------------------------------------------------------------------------
@@ -301,7 +310,7 @@ pub const CONNECTION_BUFFERED_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// would take its connection above that size gets `busy`. Reached: the node reads from no client.
 pub const BUFFERED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// A connection that buffers at most this much is still served while the buffers of all connections are nearly full. It
-/// is enough for one or two reads, with room to grow.
+/// is enough for one or two reads, with headroom.
 pub const SMALL_CLIENT_BYTES: usize = 256 * 1024;
 /// An answer of at least this size counts towards [`BUFFERED_BYTES_MAX`] as soon as it arrives, since one turn may
 /// bring many of them. Smaller answers are counted when their connection is served next.
@@ -389,7 +398,7 @@ pub const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
 pub const SEGMENT_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Most tree nodes of an old state that the background thread frees in one step.
 pub const FREED_NODES_MAX: usize = 1024;
-/// Longest chunk of a snapshot that a node accepts, in bytes: the largest record, with room for the members of a cluster
+/// Longest chunk of a snapshot that a node accepts, in bytes: the largest record, with space for the members of a cluster
 /// and for headers. A longer chunk is damaged.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64 * 1024;
 /// Size of the parts in which a snapshot goes to another node, in bytes. The node asks for one part after the other, so

@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_decodes_to_the_same() {
+    fn encoded_members_decode_to_the_same_members() {
         for members in [members(), with_joining(), with_moved(), with_retired(), with_profiles()] {
             assert_eq!(Members::decode(&members.encode()), Ok(members));
         }

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_drawn_stays_within_its_bounds() {
+    fn drawn_numbers_stay_within_their_bounds() {
         let mut random = Random::new(1);
         let (low, high) = (Duration::from_millis(150), Duration::from_millis(300));
         let drawn: Vec<_> = (0..1000).map(|_| random.between(low, high)).collect();

@@ -1,6 +1,6 @@
-//! How much room the disk of a node has for the log.
+//! How much free space the disk of a node has for the log.
 
-/// Whether the disk and the prepared segments have room for more entries. `disk::wal` shows when each level begins.
+/// Whether the disk and the prepared segments have space for more entries. `disk::wal` shows when each level begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
     #[default]
@@ -14,7 +14,7 @@ pub enum Space {
 /// Why a node can't prepare the next log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceShortage {
-    /// True if the disk is full. Otherwise another error is the cause, and more room would not help.
+    /// True if the disk is full. Otherwise another error is the cause, and more space would not help.
     pub is_full: bool,
     /// The cause, as a part of a sentence.
     pub what: String,

@@ -71,7 +71,7 @@ pub struct Decoder {
     encoding: Encoding,
     /// The first bytes of an incomplete mark or code unit.
     begun: Vec<u8>,
-    /// The place of `begun` in the input.
+    /// The offset of `begun` in the input.
     offset: u64,
     /// The first half of a surrogate pair.
     high: Option<u16>,
@@ -122,9 +122,9 @@ impl Decoder {
         let begun = std::mem::take(&mut self.begun);
         let mut units = begun.chunks_exact(unit_bytes);
         for unit in &mut units {
-            let number = unit.iter().enumerate().fold(0, |number, (place, byte)| {
-                let place = if endian == Endian::Little { place } else { unit_bytes - 1 - place };
-                number | u32::from(*byte) << (8 * place)
+            let number = unit.iter().enumerate().fold(0, |number, (position, byte)| {
+                let position = if endian == Endian::Little { position } else { unit_bytes - 1 - position };
+                number | u32::from(*byte) << (8 * position)
             });
             self.take_unit(number, unit_bytes, out)?;
             self.offset += unit_bytes as u64;
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn text_with_a_mark_becomes_utf_8_whatever_its_pieces() {
+    fn text_with_a_mark_becomes_utf_8_from_pieces_of_any_size() {
         for (unit_bytes, end) in [(2, Endian::Little), (2, Endian::Big), (4, Endian::Little), (4, Endian::Big)] {
             let input = written(TEXT, unit_bytes, end);
             for piece_bytes in 1..=input.len() {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_character_is_reported_with_its_place() {
+    fn an_invalid_character_is_reported_with_its_offset() {
         let lone_half = [&written("\u{feff}a", 2, Endian::Little)[..], b"\x00\xd8", b"b\0"].concat();
         let second_half = [&written("\u{feff}a", 2, Endian::Big)[..], b"\xdc\x00"].concat();
         let cut = [&written("\u{feff}a", 2, Endian::Little)[..], b"b"].concat();

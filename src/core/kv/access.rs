@@ -13,7 +13,7 @@ use raftkv_base::limits::REDIS_LEVEL;
 use super::backlog::Backlog;
 use super::expiry::OrphanCleanup;
 use super::expiry::tables::{Expiries, KeyExpiry};
-use super::history::labels::AuthorId;
+use super::history::metadata::AuthorId;
 use super::key_lists::StagedLists;
 use super::result::CommandResult;
 use super::store::{Store, author_without_caller};
@@ -65,7 +65,7 @@ impl Store {
             if free > 0 {
                 self.apply_unchecked(&commands[..free], results.as_deref_mut());
             } else if let Some(named) = first.named_caller() {
-                self.label(began, author);
+                self.note_metadata(began, author);
                 began = self.revision;
                 author = self.author_of(named);
                 caller = named;
@@ -84,7 +84,7 @@ impl Store {
             }
             commands = &commands[free.max(1)..];
         }
-        self.label(began, author);
+        self.note_metadata(began, author);
     }
 
     pub(super) fn author_of(&self, caller: Caller) -> AuthorId {

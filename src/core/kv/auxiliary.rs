@@ -20,9 +20,9 @@
 //! a session or a lease with an owner ends with the id of that user
 //! users, roles and quotas     | 13 to 17 |                            see `raftkv_auth`
 //!
-//! from `LABELS_LEVEL` on:
-//! past version with a deadline   | 19 | as 2, with the deadline after `is indexed` |
-//! label, after the past versions | 20 | revision | date, in ms since 1970 | id of the author |
+//! from `CHANGE_METADATA_LEVEL` on:
+//! past version with a deadline             | 19 | as 2, with the deadline after `is indexed` |
+//! change metadata, after the past versions | 20 | revision | date, in ms since 1970 | id of the author |
 //!
 //! from `KEY_LISTS_LEVEL` on:
 //! staged part of a list   | 21 | caller | id of the list | cluster time, in ms | key | key | ... |
@@ -53,8 +53,8 @@ use super::builder::BadRecord;
 use super::digest::{self, Digest};
 use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead};
 use super::history::block::{FrozenHistory, HistoryBlock};
-use super::history::labels::{AuthorId, Label, Labels};
 use super::history::loader::{HistoryExtent, IndexEntry};
+use super::history::metadata::{AuthorId, ChangeMetadata, MetadataQueue};
 use super::history::{PastVersions, Replacement};
 use super::key_lists::PackedPart;
 use super::result::CommandResult;
@@ -74,7 +74,7 @@ const COMPACTION: u8 = 10;
 const URL: u8 = 11;
 const OLDEST_KEYS: u8 = 12;
 const VERSION_WITH_DEADLINE: u8 = 19;
-const LABEL: u8 = 20;
+const CHANGE_METADATA: u8 = 20;
 pub(super) const STAGED_PART: u8 = 21;
 const HISTORY_EXTENT: u8 = 22;
 const INDEX_ENTRY: u8 = 23;
@@ -92,7 +92,7 @@ pub(super) struct AuxiliaryState {
     /// The index of the versions before `versions`.
     pub lost_index: Arc<Vec<IndexEntry>>,
     pub blocks: Option<FrozenHistory>,
-    pub labels: Labels,
+    pub metadata: MetadataQueue,
     pub sessions: Tree<Arc<StoredSession>>,
     pub expiries: ExpiryTrees,
     /// Whether the items tell which leases are extended.
@@ -115,7 +115,7 @@ pub struct AuxiliaryCursor {
     has_extent: bool,
     lost_entries: usize,
     versions: usize,
-    labels: usize,
+    metadata_items: usize,
     /// The lowest id of the sessions that are left, and how many items of the first of them are done.
     session: u64,
     session_items: usize,
@@ -150,9 +150,9 @@ impl AuxiliaryState {
             Some(extent) => self.offer_index(extent, cursor, &mut offer)?,
             None => self.offer_versions(cursor, &mut offer)?,
         }
-        for label in self.labels.iter_from(cursor.labels) {
-            offer(label_item(label).bytes())?;
-            cursor.labels += 1;
+        for metadata in self.metadata.iter_from(cursor.metadata_items) {
+            offer(metadata_item(metadata).bytes())?;
+            cursor.metadata_items += 1;
         }
         for session in self.sessions.iter_from(Bound::Included(&cursor.session.to_be_bytes())) {
             let head = session_item(session.head);
@@ -169,7 +169,7 @@ impl AuxiliaryState {
             cursor.lease = lease.head.id.0;
         }
         for expiring in self.expiries.keys.iter_from(Bound::Excluded(&cursor.key)) {
-            with_expiring_item(expiring.end, &expiring.key, &mut offer)?;
+            with_expiring_item(expiring.expiry, &expiring.key, &mut offer)?;
             expiring.key[..].clone_into(&mut cursor.key);
         }
         for item in &self.others[cursor.others..] {
@@ -278,15 +278,15 @@ impl Counters {
 
 #[inline]
 fn version_head(replacement: Replacement) -> ShortItem {
-    let (tag, end) = match replacement.end() {
+    let (tag, expiry) = match replacement.expiry() {
         None => (VERSION, None),
         Some(KeyExpiry::Lease(id)) => (VERSION_WITH_LEASE, Some(id.0)),
         Some(KeyExpiry::DeadlineMs(deadline_ms)) => (VERSION_WITH_DEADLINE, Some(deadline_ms)),
     };
     let mut head = ShortItem::of(tag, &[replacement.revision.0]);
     head.raw(&replacement.time_s.to_be_bytes()).tag(replacement.is_indexed.into());
-    if let Some(end) = end {
-        head.number(end);
+    if let Some(expiry) = expiry {
+        head.number(expiry);
     }
     head
 }
@@ -305,13 +305,13 @@ pub(super) fn unpack_version(item: &[u8]) -> Option<(Replacement, RecordParts<'_
     let tag = from.tag()?;
     let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
     let is_indexed = from.flag()?;
-    let end = match tag {
+    let expiry = match tag {
         VERSION => None,
         VERSION_WITH_LEASE => Some(KeyExpiry::Lease(LeaseId(from.number().filter(|id| *id != 0)?))),
         VERSION_WITH_DEADLINE => Some(KeyExpiry::DeadlineMs(from.number()?)),
         _ => return None,
     };
-    let replacement = Replacement::new(revision, time_s, is_indexed, end);
+    let replacement = Replacement::new(revision, time_s, is_indexed, expiry);
     let (key, value) = (from.sized()?, from.sized()?);
     let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
     let version = from.number()?;
@@ -319,13 +319,13 @@ pub(super) fn unpack_version(item: &[u8]) -> Option<(Replacement, RecordParts<'_
 }
 
 #[inline]
-fn label_item(Label { from, date_ms, author }: Label) -> ShortItem {
-    ShortItem::of(LABEL, &[from.0, date_ms, author.0])
+fn metadata_item(ChangeMetadata { from, date_ms, author }: ChangeMetadata) -> ShortItem {
+    ShortItem::of(CHANGE_METADATA, &[from.0, date_ms, author.0])
 }
 
 #[inline]
-pub(super) fn label_digest(label: Label) -> Digest {
-    item_digest(label_item(label).bytes())
+pub(super) fn metadata_digest(metadata: ChangeMetadata) -> Digest {
+    item_digest(metadata_item(metadata).bytes())
 }
 
 pub(super) fn compaction_item(revision: Revision) -> Vec<u8> {
@@ -353,19 +353,19 @@ fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
-fn with_expiring_item<T>(end: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
+fn with_expiring_item<T>(expiry: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
     const KEY_BYTES_ON_STACK: usize = 96;
-    fn pack<P: Pack>(mut item: P, end: KeyExpiry, key: &[u8]) -> P {
-        match end {
+    fn pack<P: Pack>(mut item: P, expiry: KeyExpiry, key: &[u8]) -> P {
+        match expiry {
             KeyExpiry::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
             KeyExpiry::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
         };
         item
     }
     if key.len() <= KEY_BYTES_ON_STACK {
-        take(pack(ShortItem::<{ 16 + KEY_BYTES_ON_STACK }>::empty(), end, key).bytes())
+        take(pack(ShortItem::<{ 16 + KEY_BYTES_ON_STACK }>::empty(), expiry, key).bytes())
     } else {
-        take(&pack(Vec::with_capacity(16 + key.len()), end, key))
+        take(&pack(Vec::with_capacity(16 + key.len()), expiry, key))
     }
 }
 
@@ -392,8 +392,8 @@ pub(super) fn extension_digest(head: LeaseHead) -> Digest {
     if head.is_extended { item_digest(lease_item(EXTENDED_LEASE, head).bytes()) } else { Digest::default() }
 }
 
-pub(super) fn expiring_digest(end: KeyExpiry, key: &[u8]) -> Digest {
-    with_expiring_item(end, key, item_digest)
+pub(super) fn expiring_digest(expiry: KeyExpiry, key: &[u8]) -> Digest {
+    with_expiring_item(expiry, key, item_digest)
 }
 
 /// For all items except past versions.
@@ -407,7 +407,7 @@ pub(super) enum AuxiliaryItem<'a> {
     Extent(HistoryExtent),
     IndexEntry(Revision, &'a [u8]),
     Block(HistoryBlock<'a>),
-    Label(Label),
+    ChangeMetadata(ChangeMetadata),
     Session(SessionHead),
     /// `write` is the fingerprint of the write.
     Result {
@@ -442,7 +442,7 @@ impl AuxiliaryItem<'_> {
             }),
             INDEX_ENTRY => AuxiliaryItem::IndexEntry(from.revision()?, from.sized()?),
             HISTORY_BLOCK => return HistoryBlock::unpack(item).map(AuxiliaryItem::Block),
-            LABEL => AuxiliaryItem::Label(Label {
+            CHANGE_METADATA => AuxiliaryItem::ChangeMetadata(ChangeMetadata {
                 from: from.revision()?,
                 date_ms: from.number()?,
                 author: AuthorId(from.number()?),

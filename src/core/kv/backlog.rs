@@ -40,7 +40,7 @@ pub(super) enum Backlog {
 #[derive(Debug)]
 pub(super) struct PendingChanges {
     changes: BTreeMap<Bytes, Option<Record>>,
-    ends: BTreeMap<Bytes, KeyExpiry>,
+    expiries: BTreeMap<Bytes, KeyExpiry>,
     /// The ranges whose keys are deleted, the first one last.
     cleared: Vec<KeyRange>,
 }
@@ -48,11 +48,11 @@ pub(super) struct PendingChanges {
 impl PendingChanges {
     pub fn new(
         changes: BTreeMap<Bytes, Option<Record>>,
-        ends: BTreeMap<Bytes, KeyExpiry>,
+        expiries: BTreeMap<Bytes, KeyExpiry>,
         mut cleared: Vec<KeyRange>,
     ) -> PendingChanges {
         cleared.sort_unstable_by(|one, other| other.start.cmp(&one.start));
-        PendingChanges { changes, ends, cleared }
+        PendingChanges { changes, expiries, cleared }
     }
 }
 
@@ -115,7 +115,7 @@ impl Store {
             Backlog::Deletion(deletion) => self.delete_next_key(deletion),
             Backlog::Extension(extension) => self.extend_next_lease(extension),
             Backlog::Measurement(measurement) => self.measure_next_keys(measurement),
-            Backlog::OrphanCleanup(disowning) => self.end_next_orphan(disowning),
+            Backlog::OrphanCleanup(disowning) => self.remove_next_orphan(disowning),
             Backlog::Trim => {
                 let Some(history) = &mut self.history else { return false };
                 // Most versions need no work of their own, so the usual trim fits into one slice.
@@ -128,7 +128,7 @@ impl Store {
     fn step_changes(&mut self, pending: &mut PendingChanges) -> bool {
         let Some(range) = pending.cleared.pop() else {
             self.take_changes_until(pending, None);
-            pending.ends.iter().for_each(|(key, end)| self.expiries.set_end(key, *end));
+            pending.expiries.iter().for_each(|(key, expiry)| self.expiries.set_expiry(key, *expiry));
             return false;
         };
         let in_range = self.records.iter_from(Bound::Included(&range.start));

@@ -179,17 +179,19 @@ impl StoreBuilder {
                     loader.add_block(history, block, maker);
                 }
             }
-            AuxiliaryItem::Label(label) => require(label.from <= *revision && history.restore_label(label))?,
+            AuxiliaryItem::ChangeMetadata(metadata) => {
+                require(metadata.from <= *revision && history.restore_metadata(metadata))?
+            }
             AuxiliaryItem::Session(head) => require(sessions.restore(head))?,
             AuxiliaryItem::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,
             AuxiliaryItem::Lease(head) => {
                 require(head.id.0 > 0 && expiries.lease(head.id).is_none())?;
                 expiries.set_lease(head);
             }
-            AuxiliaryItem::Expiring(end, key) => {
-                require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.end_of(key).is_none())?;
-                require(if let KeyExpiry::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
-                expiries.set_end(key, end);
+            AuxiliaryItem::Expiring(expiry, key) => {
+                require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.expiry_of(key).is_none())?;
+                require(if let KeyExpiry::Lease(id) = expiry { expiries.lease(id).is_some() } else { true })?;
+                expiries.set_expiry(key, expiry);
             }
             AuxiliaryItem::Compaction(compacted) => {
                 require(compacted <= *revision && retention.compacted.replace(compacted).is_none())?;

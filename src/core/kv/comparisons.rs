@@ -199,7 +199,7 @@ impl Store {
         self.current_caller = pending.caller;
         let result = decided.and_then(|routine| self.run_routine(&routine));
         self.current_caller = CurrentCaller::default();
-        self.label(began, self.author_of(pending.caller.caller));
+        self.note_metadata(began, self.author_of(pending.caller.caller));
         pending.result = Some(CommandResult::Routine(result.map(Box::new).map_err(Box::new)));
         false
     }

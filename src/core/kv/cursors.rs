@@ -9,15 +9,15 @@ use super::draft::Draft;
 use super::result::TransactionError;
 use super::view::View;
 
-/// The search for the key of a cursor covers this many keys on each side of its place. A client that deletes each page moves the key
-/// by 1,000 places at most. A format constant.
+/// The search for the key of a cursor covers this many keys on each side of its position. A client that deletes each page moves the key
+/// by 1,000 positions at most. A format constant.
 const SEARCHED_KEYS: usize = 1200;
 
 impl<'a> View<'a> {
     /// If another key has the same hash, the lesser key wins. So the scan skips nothing.
     fn key_of(self, cursor: Cursor, range: &KeyRange) -> Option<&'a [u8]> {
         let records = &self.store.records;
-        let first = records.at(records.count_below(&range.start) + cursor.place().saturating_sub(SEARCHED_KEYS))?;
+        let first = records.at(records.count_below(&range.start) + cursor.position().saturating_sub(SEARCHED_KEYS))?;
         let keys = records.iter_from(Bound::Included(first.key())).map(Record::key);
         keys.take(2 * SEARCHED_KEYS).take_while(|key| range.contains(key)).find(|key| cursor.may_stand_for(key))
     }
@@ -34,14 +34,14 @@ impl<'a> View<'a> {
 }
 
 impl Draft<'_> {
-    /// A place counts from the start of the range, so that it tells nothing about other keys.
+    /// A position counts from the start of the range, so that it tells nothing about other keys.
     pub fn scan_on(&self, scan: &Scan, from: &Resume) -> Result<InstructionResult, TransactionError> {
         if matches!(from, Resume::Cursor(cursor) if *cursor != Cursor::ZERO) {
             self.visit(2 * SEARCHED_KEYS)?;
         }
         let page = self.scan(&Scan::keys(self.stored.rest_of(&scan.range, from)).limit(scan.limit))?;
-        let place_of = |key| self.stored.count(&scan.range.clone().before(key, Order::Ascending));
-        let cursor = page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::of(key, place_of(key)));
+        let position_of = |key| self.stored.count(&scan.range.clone().before(key, Order::Ascending));
+        let cursor = page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::of(key, position_of(key)));
         let page = InstructionResult::Page { page: Box::new(page), leases: Vec::new() };
         Ok(InstructionResult::Branch {
             held: true,

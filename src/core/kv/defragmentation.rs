@@ -13,7 +13,7 @@ use raftkv_base::Revision;
 use super::store::Store;
 use crate::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
-/// The place at which a pass goes on. Writes between two steps don't disturb it.
+/// The position at which a pass goes on. Writes between two steps don't disturb it.
 #[derive(Debug)]
 pub enum Defragmentation {
     Records {
@@ -43,10 +43,10 @@ pub(super) struct MoveBudget {
 impl MoveBudget {
     /// Returns false if the step is over. The first record always fits.
     pub fn take(&mut self, value_bytes: usize) -> bool {
-        let has_room = self.records > 0 && self.bytes > 0;
+        let fits = self.records > 0 && self.bytes > 0;
         self.records = self.records.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(value_bytes);
-        has_room
+        fits
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
         store.records.iter_from(Bound::Unbounded).chain(history.shared_records()).cloned().collect()
     }
 
-    fn places(records: &[Record]) -> BTreeSet<*const u8> {
+    fn addresses(records: &[Record]) -> BTreeSet<*const u8> {
         records.iter().map(|record| record.key().as_ptr()).collect()
     }
 
@@ -137,17 +137,17 @@ mod tests {
     fn a_pass_moves_every_record_once_in_bounded_steps() {
         let (mut store, _) = filled(1);
         let (before, mut pass) = (held(&store), Defragmentation::default());
-        let (old, mut left, mut percent) = (places(&before), places(&before).len(), 0);
+        let (old, mut left, mut percent) = (addresses(&before), addresses(&before).len(), 0);
         while !matches!(pass, Defragmentation::Done) {
             store.defragment(&mut pass);
-            let unmoved = places(&held(&store)).intersection(&old).count();
+            let unmoved = addresses(&held(&store)).intersection(&old).count();
             assert!(left - unmoved <= DEFRAGMENTATION_STEP_RECORDS, "one step moved {} records", left - unmoved);
             assert!(store.defragmented_percent(&pass) >= percent);
             (left, percent) = (unmoved, store.defragmented_percent(&pass));
         }
         assert_eq!((left, percent), (0, 100));
         assert_eq!(held(&store), before);
-        assert_eq!(places(&held(&store)).len(), old.len(), "records that shared their memory still do");
+        assert_eq!(addresses(&held(&store)).len(), old.len(), "records that shared their memory still do");
     }
 
     #[test]
@@ -166,6 +166,6 @@ mod tests {
         }
         assert_eq!(held(&store), held(&control));
         assert_eq!((store.view().digest(), store.view().bytes()), (control.view().digest(), control.view().bytes()));
-        assert!(places(&held(&store)).is_disjoint(&places(&before)), "a record has escaped the pass");
+        assert!(addresses(&held(&store)).is_disjoint(&addresses(&before)), "a record has escaped the pass");
     }
 }

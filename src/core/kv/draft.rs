@@ -33,7 +33,7 @@ pub struct Draft<'a> {
     /// Hints for some `changes`, by the address of their key. A wrong path costs only a search.
     paths: SmallVec<[(usize, Path); PATHS_MAX]>,
     /// The changed keys that will expire.
-    pub ends: BTreeMap<Bytes, KeyExpiry>,
+    pub expiries: BTreeMap<Bytes, KeyExpiry>,
     /// The number of all keys, with the changes.
     pub keys: usize,
     /// The share of [`TRANSACTION_KEYS_MAX`] that the command takes by its size.
@@ -51,12 +51,12 @@ impl Store {
         let maker = std::mem::take(&mut self.maker);
         let mut draft = Draft { maker, ..Draft::over(self.view()) };
         let result = step(&mut draft);
-        let Draft { maker, changes, cleared, paths, ends, visited_keys, worked_bytes, .. } = draft;
+        let Draft { maker, changes, cleared, paths, expiries, visited_keys, worked_bytes, .. } = draft;
         self.maker = maker;
         self.hidden_work += (visited_keys.get() + worked_bytes / KEY_WORK_BYTES) as u64;
         if result.is_ok() && !cleared.is_empty() {
             self.revision = self.revision.next();
-            self.begin_backlog(Backlog::Changes(PendingChanges::new(changes, ends, cleared)));
+            self.begin_backlog(Backlog::Changes(PendingChanges::new(changes, expiries, cleared)));
         } else if result.is_ok() && !changes.is_empty() {
             self.revision = self.revision.next();
             for (key, record) in &changes {
@@ -64,7 +64,7 @@ impl Store {
                 self.next_path = hint.map_or_else(Path::default, |(_, path)| *path);
                 self.set(key, record.as_ref());
             }
-            ends.iter().for_each(|(key, end)| self.expiries.set_end(key, *end));
+            expiries.iter().for_each(|(key, expiry)| self.expiries.set_expiry(key, *expiry));
         }
         result
     }
@@ -72,14 +72,14 @@ impl Store {
 
 impl<'a> Draft<'a> {
     pub fn over(stored: View<'a>) -> Draft<'a> {
-        let (maker, changes, cleared, ends, visited_keys) = Default::default();
+        let (maker, changes, cleared, expiries, visited_keys) = Default::default();
         Draft {
             stored,
             maker,
             changes,
             cleared,
             paths: SmallVec::new(),
-            ends,
+            expiries,
             keys: stored.len(),
             named_keys: 0,
             visited_keys,
@@ -98,16 +98,16 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub fn end_of(&self, key: &[u8]) -> Option<KeyExpiry> {
+    pub fn expiry_of(&self, key: &[u8]) -> Option<KeyExpiry> {
         if self.changes.contains_key(key) || self.is_cleared(key) {
-            self.ends.get(key).copied()
+            self.expiries.get(key).copied()
         } else {
-            self.stored.store.expiries.end_of(key)
+            self.stored.store.expiries.expiry_of(key)
         }
     }
 
-    pub fn end_for(&self, lifetime: Lifetime) -> Result<KeyExpiry, TransactionError> {
-        self.stored.store.expiries.end_for(lifetime, self.stored.store.time_ms)
+    pub fn expiry_for(&self, lifetime: Lifetime) -> Result<KeyExpiry, TransactionError> {
+        self.stored.store.expiries.expiry_for(lifetime, self.stored.store.time_ms)
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
         for key in changed {
             hidden += usize::from(self.is_stored(&key));
             added += usize::from(self.changes.remove(&key).flatten().is_some());
-            self.ends.remove(&key);
+            self.expiries.remove(&key);
         }
         let mut pieces = self.uncleared(range);
         pieces.retain(|piece| self.stored.count(piece) > 0);
@@ -168,7 +168,7 @@ impl<'a> Draft<'a> {
         stored.cloned()
     }
 
-    pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyExpiry>) {
+    pub fn put(&mut self, key: &Bytes, value: &[u8], expiry: Option<KeyExpiry>) {
         let record = match self.get_for_put(key) {
             Some(mut record) => {
                 self.replaced_bytes += record.value().len();
@@ -182,9 +182,9 @@ impl<'a> Draft<'a> {
             }
         };
         self.changes.insert(key.clone(), Some(record));
-        match end {
-            Some(end) => self.ends.insert(key.clone(), end),
-            None => self.ends.remove(key),
+        match expiry {
+            Some(expiry) => self.expiries.insert(key.clone(), expiry),
+            None => self.expiries.remove(key),
         };
     }
 
@@ -193,7 +193,7 @@ impl<'a> Draft<'a> {
         let Some(record) = self.get(key) else { return false };
         self.replaced_bytes += record.value().len();
         self.changes.insert(key.clone(), None);
-        self.ends.remove(key);
+        self.expiries.remove(key);
         self.keys -= 1;
         true
     }

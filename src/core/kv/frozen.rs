@@ -89,7 +89,7 @@ impl Frozen {
 
     /// `None`: the key is absent or permanent.
     pub fn expiry_of(&self, key: &[u8]) -> Option<KeyExpiry> {
-        self.auxiliary.expiries.keys.get(key).map(|expiring| expiring.end)
+        self.auxiliary.expiries.keys.get(key).map(|expiring| expiring.expiry)
     }
 
     /// Hands the records from `start` on to [`Frozen::take_records`]. The copy is empty for all other readers from then on.
@@ -206,9 +206,9 @@ mod tests {
         for _ in 0..expected.len() {
             let end = found.len() + 7;
             frozen.take_records(|record| {
-                let has_room = found.len() < end;
-                found.extend(has_room.then(|| format!("{record:?}")));
-                has_room
+                let fits = found.len() < end;
+                found.extend(fits.then(|| format!("{record:?}")));
+                fits
             });
             (0..10).for_each(|_| write(&mut store, &mut random));
         }

@@ -102,8 +102,8 @@ impl StagedLists {
     }
 
     fn take(&mut self, list: (Caller, u64)) -> Vec<PackedPart> {
-        let place = self.lists.iter().position(|parts| parts[0].list == list);
-        let parts = place.and_then(|place| self.lists.remove(place)).unwrap_or_default();
+        let position = self.lists.iter().position(|parts| parts[0].list == list);
+        let parts = position.and_then(|position| self.lists.remove(position)).unwrap_or_default();
         self.digest = parts.iter().map(|part| part.digest).fold(self.digest, Digest::minus);
         parts
     }
@@ -122,7 +122,7 @@ impl StagedLists {
 #[derive(Debug, Default)]
 pub(super) struct ListDeletion {
     parts: Vec<Bytes>,
-    /// The least remaining key of each part, with the place of that part.
+    /// The least remaining key of each part, with the position of that part.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
     deleted: i64,
 }
@@ -131,16 +131,16 @@ impl ListDeletion {
     fn of(parts: Vec<PackedPart>) -> ListDeletion {
         let parts = parts.into_iter().map(|part| part.keys).collect();
         let mut deletion = ListDeletion { parts, ..ListDeletion::default() };
-        (0..deletion.parts.len()).for_each(|place| deletion.advance(place));
+        (0..deletion.parts.len()).for_each(|position| deletion.advance(position));
         deletion
     }
 
-    fn advance(&mut self, place: usize) {
-        let keys = &self.parts[place];
+    fn advance(&mut self, position: usize) {
+        let keys = &self.parts[position];
         let mut from = Unpacker(keys);
         if let Some(key) = from.sized() {
-            self.heads.push(Reverse((keys.slice_ref(key), place)));
-            self.parts[place] = keys.slice_ref(from.0);
+            self.heads.push(Reverse((keys.slice_ref(key), position)));
+            self.parts[position] = keys.slice_ref(from.0);
         }
     }
 
@@ -181,8 +181,8 @@ impl Store {
 
     /// Returns whether keys are left.
     pub(super) fn delete_next_key(&mut self, deletion: &mut ListDeletion) -> bool {
-        let Some(Reverse((key, place))) = deletion.heads.pop() else { return false };
-        deletion.advance(place);
+        let Some(Reverse((key, position))) = deletion.heads.pop() else { return false };
+        deletion.advance(position);
         deletion.deleted += i64::from(self.set(&key, None));
         self.hidden_work += 1;
         !deletion.heads.is_empty()

@@ -275,7 +275,7 @@ impl<K: Keyed> Keys<K> {
         assert!(self.slots.is_sorted_by(|a, b| a.keyed.key() < b.keyed.key()), "keys out of order");
         assert_eq!((self.prefix_bytes, self.prefix_near), (anew.prefix_bytes, anew.prefix_near), "wrong prefix");
         assert!(self.slots.iter().map(|slot| slot.head).eq(anew.slots.iter().map(|slot| slot.head)), "wrong heads");
-        assert!(self.slots.capacity() <= self.slots.len() + 2 * lists::ROOM, "unused capacity is not freed");
+        assert!(self.slots.capacity() <= self.slots.len() + 2 * lists::SPARE_SLOTS, "unused capacity is not freed");
     }
 }
 
@@ -295,7 +295,7 @@ impl<'a, K: Keyed> KeySearch<'a, '_, K> {
 
     /// The position of the item if the node has it. `None`: no item or several items have the same head.
     #[inline]
-    pub fn only_place(&self) -> Option<usize> {
+    pub fn only_position(&self) -> Option<usize> {
         (self.alike.len() == 1).then_some(self.alike.start)
     }
 
@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_is_the_8_bytes_behind_the_prefix_and_zeros_for_what_lacks() {
+    fn a_head_is_the_8_bytes_behind_the_prefix_padded_with_zeros() {
         assert_eq!(head_of(b"abcdefghij", 1), u64::from_be_bytes(*b"bcdefghi"));
         assert_eq!(head_of(b"abcdefghij", 7), u64::from_be_bytes(*b"hij\0\0\0\0\0"));
         assert_eq!(head_of(b"abcdefghij", 10), 0);

@@ -28,7 +28,7 @@
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `auxiliary` | the copy for a snapshot; its loader; the format of the state besides the records |
 //! | `backup_item` | decodes the auxiliary items of a backup for other crates |
-//! | `snapshot` | the place of a state in the log |
+//! | `snapshot` | the position of a state in the log |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |

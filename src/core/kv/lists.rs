@@ -1,19 +1,19 @@
 //! Changes to a `Vec` that leave little unused capacity. Most keys of a store are in lists that rarely change.
 
-/// Free places that a full list gets when it grows.
-pub const ROOM: usize = 4;
+/// Free slots that a full list gets when it grows.
+pub const SPARE_SLOTS: usize = 4;
 
 pub fn insert<T>(list: &mut Vec<T>, at: usize, item: T) {
     if list.len() == list.capacity() {
-        list.reserve_exact(ROOM);
+        list.reserve_exact(SPARE_SLOTS);
     }
     list.insert(at, item);
 }
 
 pub fn remove<T>(list: &mut Vec<T>, at: usize) -> T {
     let item = list.remove(at);
-    if list.capacity() - list.len() > 2 * ROOM {
-        renew(list, list.len() + ROOM);
+    if list.capacity() - list.len() > 2 * SPARE_SLOTS {
+        renew(list, list.len() + SPARE_SLOTS);
     }
     item
 }

@@ -1,4 +1,4 @@
-//! Answers questions about the past from the history. `api::past` defines them. Pure.
+//! Answers queries about the past from the history. `api::past` defines them. Pure.
 //!
 //! A page visits at most [`SCAN_VISITS_MAX`] versions, and ends after the element that reaches [`SCAN_PAGE_BYTES_MAX`].
 
@@ -17,7 +17,7 @@ use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 
 use super::expiry::tables::KeyExpiry;
 use super::history::History;
-use super::history::labels::{AuthorId, DatePosition, Label};
+use super::history::metadata::{AuthorId, ChangeMetadata, DatePosition};
 use super::ranges::merged;
 use super::stored::Version;
 use super::view::{RevisionError, View};
@@ -58,13 +58,13 @@ impl<'a> View<'a> {
             let Some(revision) = found.as_ref().map(|found| found.mod_revision).or_else(deletion) else {
                 return Ok(page);
             };
-            let label = self.history().and_then(|history| history.labels().label_of(revision));
-            let author = label.map_or(Author::Unknown, |label| {
-                names.entry(label.author.0).or_insert_with(|| self.author(label.author, &mut visits)).clone()
+            let metadata = self.history().and_then(|history| history.metadata().of_revision(revision));
+            let author = metadata.map_or(Author::Unknown, |metadata| {
+                names.entry(metadata.author.0).or_insert_with(|| self.author(metadata.author, &mut visits)).clone()
             });
             let version = KeyVersion {
                 revision,
-                date_ms: label.and_then(date_of),
+                date_ms: metadata.and_then(date_of),
                 author,
                 value: found.map(|found| found.value),
             };
@@ -93,19 +93,20 @@ impl<'a> View<'a> {
     /// The state at a date is the state before the first change with a later date.
     fn revision_at(self, date_ms: u64) -> DatedRevision {
         let Some(history) = self.history() else { return DatedRevision::TooOld { oldest_date_ms: None } };
-        let labels = history.labels();
-        let DatePosition { first_after, last_until } = labels.place_of(date_ms);
-        let before = |label: Option<Label>| label.map_or(self.revision(), |label| label.from.prev());
+        let queue = history.metadata();
+        let DatePosition { first_after, last_until } = queue.position_of(date_ms);
+        let before =
+            |metadata: Option<ChangeMetadata>| metadata.map_or(self.revision(), |metadata| metadata.from.prev());
         let first = before(first_after);
         match last_until {
-            Some(label) if label.from > first => {
-                DatedRevision::Ambiguous { first, last: before(labels.label_after(label.from)) }
+            Some(metadata) if metadata.from > first => {
+                DatedRevision::Ambiguous { first, last: before(queue.after_revision(metadata.from)) }
             }
             Some(_) if first >= history.oldest() => DatedRevision::Found(first),
             None if self.is_unchanged_until(history, first) && !is_restored_after(self.readable_from(), date_ms) => {
                 DatedRevision::Found(first)
             }
-            _ => DatedRevision::TooOld { oldest_date_ms: labels.iter_from(0).next().and_then(date_of) },
+            _ => DatedRevision::TooOld { oldest_date_ms: queue.iter_from(0).next().and_then(date_of) },
         }
     }
 
@@ -148,15 +149,15 @@ impl<'a> View<'a> {
     }
 
     fn state_of(self, version: Version<'a>, visits: &mut usize) -> Result<KeyState, RevisionError> {
-        let end = match self.end_of_version(version) {
+        let expiry = match self.expiry_of_version(version) {
             None => PastExpiry::Never,
             Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastExpiry::DeadlineMs(deadline_ms),
             Some(KeyExpiry::Lease(id)) => PastExpiry::Lease(id),
         };
-        Ok(KeyState { value: self.plain(version, visits)?.found().value, end })
+        Ok(KeyState { value: self.plain(version, visits)?.found().value, end: expiry })
     }
 }
 
-fn date_of(label: Label) -> Option<u64> {
-    Some(label.date_ms).filter(|date_ms| *date_ms > 0)
+fn date_of(metadata: ChangeMetadata) -> Option<u64> {
+    Some(metadata.date_ms).filter(|date_ms| *date_ms > 0)
 }

@@ -32,13 +32,13 @@ pub fn merged<'a, T>(
     let mut records = records.take_while(|record| range.contains(record.key())).peekable();
     let mut others = others.peekable();
     std::iter::from_fn(move || {
-        let place = match (records.peek(), others.peek(), order) {
+        let ordering = match (records.peek(), others.peek(), order) {
             (Some(record), Some((key, _)), Order::Ascending) => record.key().cmp(key),
             (Some(record), Some((key, _)), Order::Descending) => record.key().cmp(key).reverse(),
             _ => Ordering::Equal,
         };
-        let record = records.next_if(|_| place.is_le());
-        let (key, other) = others.next_if(|_| place.is_ge()).unzip();
+        let record = records.next_if(|_| ordering.is_le());
+        let (key, other) = others.next_if(|_| ordering.is_ge()).unzip();
         Some((record.map(Record::key).or(key)?, record, other))
     })
 }
@@ -47,13 +47,13 @@ pub fn merged<'a, T>(
 pub struct PageFiller {
     page: ScanPage,
     limit: u64,
-    room_bytes: usize,
+    free_bytes: usize,
 }
 
 impl PageFiller {
     pub fn new(scan: &Scan, bytes_max: usize) -> PageFiller {
         let limit = if scan.limit == 0 { u64::MAX } else { scan.limit };
-        PageFiller { page: ScanPage { content: scan.content, ..ScanPage::default() }, limit, room_bytes: bytes_max }
+        PageFiller { page: ScanPage { content: scan.content, ..ScanPage::default() }, limit, free_bytes: bytes_max }
     }
 
     /// Whether [`PageFiller::add`] reads the value of the next record.
@@ -61,7 +61,7 @@ impl PageFiller {
         self.page.content == ScanContent::Pairs && self.page.count < self.limit
     }
 
-    /// Returns false if the page has no room for `record`.
+    /// Returns false if the page has no space for `record`.
     pub fn add(&mut self, record: &PlainRecord<'_>) -> bool {
         if self.page.count == self.limit {
             return false;
@@ -74,10 +74,10 @@ impl PageFiller {
             };
             let key = record.parts().key;
             let bytes = key.len() + found.cost_bytes();
-            if bytes > self.room_bytes && self.page.count > 0 {
+            if bytes > self.free_bytes && self.page.count > 0 {
                 return false;
             }
-            self.room_bytes = self.room_bytes.saturating_sub(bytes);
+            self.free_bytes = self.free_bytes.saturating_sub(bytes);
             self.page.pairs.push((Bytes::copy_from_slice(key), found));
         }
         self.page.count += 1;

@@ -220,19 +220,19 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Length(key) => draft.get(key).map_or(InstructionResult::Nothing, |record| number(record.value().len())),
             TimeLeft(key) => draft
                 .get(key)
-                .map_or(InstructionResult::Nothing, |_| InstructionResult::Number(self.life_ms(key).unwrap_or(-1))),
+                .map_or(InstructionResult::Nothing, |_| InstructionResult::Number(self.ttl_ms(key).unwrap_or(-1))),
             CountKeys => number(draft.keys),
             Scan { scan, at: None } => self.scan_draft(scan)?,
             Scan { scan, at: Some(at) } => self.scan_past(scan, *at)?,
             Page { scan, at } => self.page(scan, at.unwrap_or(draft.stored.revision()), SCAN_PAGE_BYTES_MAX)?,
-            Put { key, value, end } => {
-                self.draft.put(key, value, self.end(key, *end)?);
+            Put { key, value, end: expiry } => {
+                self.draft.put(key, value, self.expiry(key, *expiry)?);
                 InstructionResult::Done
             }
-            Retime { key, end } => self.copy(key, key, self.end(key, *end)?),
-            Copy { from, to } => self.copy(from, to, self.end_for_copy(from)),
+            Retime { key, end: expiry } => self.copy(key, key, self.expiry(key, *expiry)?),
+            Copy { from, to } => self.copy(from, to, self.expiry_for_copy(from)),
             Move { from, to } => {
-                self.copy(from, to, self.end_for_copy(from));
+                self.copy(from, to, self.expiry_for_copy(from));
                 number(self.draft.delete(from).into())
             }
             Splice { key, offset, bytes } => {
@@ -313,7 +313,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             RoutineCondition::Exists(key) => self.draft.get(key).is_some(),
             RoutineCondition::Absent(key) => self.draft.get(key).is_none(),
             RoutineCondition::Life { key, how, ms } => {
-                let [stored, claimed] = [self.life_ms(key), *ms].map(|ms| ms.map_or(i128::MAX, i128::from));
+                let [stored, claimed] = [self.ttl_ms(key), *ms].map(|ms| ms.map_or(i128::MAX, i128::from));
                 self.draft.get(key).is_some() && how.accepts(stored.cmp(&claimed))
             }
             RoutineCondition::Unchanged { key, since } => self.draft.stored.is_unchanged(key, *since),
@@ -322,7 +322,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 let record = self.draft.stored.get(key);
                 self.draft.worked_bytes += record.map_or(0, |record| record.value().len());
                 self.check_limits()?;
-                record.map(|record| hash_of_key(record, self.draft.stored.store.expiries.end_of(key))) == Some(*hash)
+                record.map(|record| hash_of_key(record, self.draft.stored.store.expiries.expiry_of(key))) == Some(*hash)
             }
             RoutineCondition::Lists { range, hash } => {
                 let listed = Draft::over(self.draft.stored).scan(&Scan::keys(range.clone()))?;
@@ -354,14 +354,14 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     // ---- reads ---------------------------------------------------------------------------------------------
 
-    fn life_ms(&self, key: &[u8]) -> Option<i64> {
-        let left = self.draft.stored.time_left(self.draft.end_of(key)?, self.now_ms)?;
+    fn ttl_ms(&self, key: &[u8]) -> Option<i64> {
+        let left = self.draft.stored.time_left(self.draft.expiry_of(key)?, self.now_ms)?;
         Some(whole_ms(left.time).try_into().unwrap_or(i64::MAX))
     }
 
     fn scan_draft(&self, scan: &Scan) -> Result<InstructionResult, RoutineError> {
         let page = self.draft.scan(scan)?;
-        let leases = page.pairs.iter().map(|(key, _)| self.draft.end_of(key)?.lease()).collect();
+        let leases = page.pairs.iter().map(|(key, _)| self.draft.expiry_of(key)?.lease()).collect();
         Ok(InstructionResult::Page { page: Box::new(page), leases })
     }
 
@@ -412,35 +412,35 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     // ---- writes --------------------------------------------------------------------------------------------
 
-    fn end(&self, key: &[u8], end: Expiry) -> Result<Option<KeyExpiry>, TransactionError> {
-        match end {
+    fn expiry(&self, key: &[u8], expiry: Expiry) -> Result<Option<KeyExpiry>, TransactionError> {
+        match expiry {
             Expiry::Never => Ok(None),
-            Expiry::Kept => Ok(self.draft.end_of(key)),
-            Expiry::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
+            Expiry::Kept => Ok(self.draft.expiry_of(key)),
+            Expiry::AfterMs(ms) => self.draft.expiry_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
             Expiry::AtMs(ms) => Ok(Some(KeyExpiry::DeadlineMs(ms))),
-            Expiry::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
+            Expiry::Lease(id) => self.draft.expiry_for(Lifetime::Lease(id)).map(Some),
         }
     }
 
-    /// A copy gets only the present deadline of another user's lease. A foreign key would keep the owner from ending its lease.
-    fn end_for_copy(&self, from: &[u8]) -> Option<KeyExpiry> {
-        let end = self.draft.end_of(from)?;
-        let lease = end.lease().and_then(|id| self.draft.stored.store.expiries.lease(id));
+    /// A copy gets only the present deadline of another user's lease. A foreign key would keep the owner from revoking its lease.
+    fn expiry_for_copy(&self, from: &[u8]) -> Option<KeyExpiry> {
+        let expiry = self.draft.expiry_of(from)?;
+        let lease = expiry.lease().and_then(|id| self.draft.stored.store.expiries.lease(id));
         let foreign = lease.filter(|lease| self.listed_owner.is_some_and(|user| user != lease.head.owner));
-        Some(foreign.map_or(end, |lease| KeyExpiry::DeadlineMs(lease.head.deadline_ms)))
+        Some(foreign.map_or(expiry, |lease| KeyExpiry::DeadlineMs(lease.head.deadline_ms)))
     }
 
-    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyExpiry>) -> InstructionResult {
+    fn copy(&mut self, from: &Bytes, to: &Bytes, expiry: Option<KeyExpiry>) -> InstructionResult {
         let Some(record) = self.draft.get(from).cloned() else { return InstructionResult::Number(0) };
         self.draft.worked_bytes += record.value().len();
-        self.draft.put(to, record.value(), end);
+        self.draft.put(to, record.value(), expiry);
         InstructionResult::Number(1)
     }
 
-    /// Gives `key` a value that follows from its present one. The key keeps its end.
+    /// Gives `key` a value that follows from its present one. The key keeps its expiry.
     fn update(&mut self, key: &Bytes, value: &[u8]) {
         self.draft.worked_bytes += value.len();
-        self.draft.put(key, value, self.draft.end_of(key));
+        self.draft.put(key, value, self.draft.expiry_of(key));
     }
 
     fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, InstructionFault> {
@@ -477,7 +477,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         if id.0 == 0 || store.expiries.lease(id).is_some() || self.grants.contains_key(&id) {
             return Ok(InstructionResult::Number(0));
         }
-        if !store.has_room_for_lease(self.grants.len(), self.listed_owner) {
+        if !store.has_capacity_for_lease(self.grants.len(), self.listed_owner) {
             return Err(TransactionError::TooManyLeases);
         }
         self.grants.insert(id, ttl_ms);

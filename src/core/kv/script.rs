@@ -30,8 +30,8 @@ use super::view::View;
 const READS_MAX: usize = 2 * TRANSACTION_KEYS_MAX;
 
 /// See [`RoutineCondition::Holds`]. It is part of the data format, like the next function.
-pub(super) fn hash_of_key(record: &Record, end: Option<KeyExpiry>) -> u64 {
-    let (kind, number) = match end {
+pub(super) fn hash_of_key(record: &Record, expiry: Option<KeyExpiry>) -> u64 {
+    let (kind, number) = match expiry {
         None => (0, 0),
         Some(KeyExpiry::DeadlineMs(deadline_ms)) => (1, deadline_ms),
         Some(KeyExpiry::Lease(id)) => (2, id.0),
@@ -47,14 +47,14 @@ pub(super) fn hash_of_names(page: &ScanPage) -> u64 {
 struct ScriptKey {
     /// `None`: the key is absent.
     record: Option<Record>,
-    end: Option<KeyExpiry>,
+    expiry: Option<KeyExpiry>,
 }
 
 impl ScriptKey {
     fn apply_to(&self, key: &Bytes, draft: &mut Draft<'_>) {
         draft.changes.insert(key.clone(), self.record.clone());
-        draft.ends.remove(key);
-        draft.ends.extend(self.end.map(|end| (key.clone(), end)));
+        draft.expiries.remove(key);
+        draft.expiries.extend(self.expiry.map(|expiry| (key.clone(), expiry)));
     }
 
     /// Compares the addresses. A put makes a new record even with the same value, and `WATCH` must notice that put.
@@ -167,9 +167,9 @@ impl ScriptDraft {
 
     fn conditions(&self) -> Vec<RoutineCondition> {
         let of_keys =
-            self.seen.iter().filter(|_| holds(Guard::ScriptConditions)).map(|(key, ScriptKey { record, end })| {
+            self.seen.iter().filter(|_| holds(Guard::ScriptConditions)).map(|(key, ScriptKey { record, expiry })| {
                 match record {
-                    Some(record) => RoutineCondition::Holds { key: key.clone(), hash: hash_of_key(record, *end) },
+                    Some(record) => RoutineCondition::Holds { key: key.clone(), hash: hash_of_key(record, *expiry) },
                     None => RoutineCondition::Absent(key.clone()),
                 }
             });
@@ -180,14 +180,14 @@ impl ScriptDraft {
 
     fn write_of(&self, key: &Bytes, state: &ScriptKey) -> Instruction {
         let Some(record) = &state.record else { return Instruction::Delete(key.clone()) };
-        let end = match state.end {
+        let expiry = match state.expiry {
             None => Expiry::Never,
             Some(KeyExpiry::DeadlineMs(deadline_ms)) => Expiry::AtMs(deadline_ms),
             // Keeping a lease needs no right on it.
-            end if self.seen.get(key).is_some_and(|seen| seen.end == end) => Expiry::Kept,
+            expiry if self.seen.get(key).is_some_and(|seen| seen.expiry == expiry) => Expiry::Kept,
             Some(KeyExpiry::Lease(id)) => Expiry::Lease(id),
         };
-        Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), end }
+        Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), end: expiry }
     }
 
     /// Bounds the memory of a script. The routine has the exact limits.
@@ -292,7 +292,7 @@ impl<'v> Layers<'_, 'v> {
                 *has_seen_pending = true;
                 state.clone()
             }
-            None => ScriptKey { record: self.view.get(key).cloned(), end: self.view.store.expiries.end_of(key) },
+            None => ScriptKey { record: self.view.get(key).cloned(), expiry: self.view.store.expiries.expiry_of(key) },
         };
         written.get(key).unwrap_or_else(|| seen.entry(key.clone()).or_insert_with(below)).apply_to(key, draft);
     }
@@ -303,7 +303,7 @@ impl<'v> Layers<'_, 'v> {
         let listed_owner = self.view.authorizer(self.own.caller).listed_owner();
         let result = RoutineRunner::new(&mut draft, self.own.now_ms, listed_owner).run(instruction)?;
         for (key, record) in draft.changes {
-            let state = ScriptKey { record, end: draft.ends.get(&key).copied() };
+            let state = ScriptKey { record, expiry: draft.expiries.get(&key).copied() };
             if before.remove(&key).is_none_or(|old| !state.has_record(&old)) {
                 self.own.effects_bytes += state.bytes(&key);
                 self.own.effects_bytes -= self.own.written.insert(key.clone(), state).map_or(0, |old| old.bytes(&key));

@@ -8,8 +8,9 @@
 //! | is known | has a result of another write | refuses the write |
 //! | is known | is new | runs the write, and keeps its result |
 //!
-//! Numbers may arrive in any order and with gaps. Sessions expire only to make room, the least recently used first. A
-//! user with many sessions makes room among its own. The limits are format constants, so all nodes drop the same sessions at the same entry.
+//! Numbers may arrive in any order and with gaps. The store evicts sessions only at its limits, the least recently used
+//! first. A user with many sessions evicts its own. The limits are format constants, so all nodes drop the same sessions at
+//! the same entry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -97,7 +98,7 @@ impl StoredSession {
         self.results_digest.plus(self.head_digest)
     }
 
-    fn place_of(&self, number: u64) -> Result<usize, usize> {
+    fn position_of(&self, number: u64) -> Result<usize, usize> {
         if self.results.back().is_none_or(|last| last.number < number) {
             return Err(self.results.len());
         }
@@ -105,7 +106,7 @@ impl StoredSession {
     }
 
     fn add(&mut self, number: u64, item: &[u8]) {
-        let Err(at) = self.place_of(number) else { return };
+        let Err(at) = self.position_of(number) else { return };
         let digest = auxiliary::item_digest(item);
         self.results_bytes += item.len() + RESULT_OVERHEAD_BYTES;
         self.results_digest = self.results_digest.plus(digest);
@@ -154,7 +155,7 @@ impl Sessions {
         {
             self.remove(oldest);
         }
-        self.make_room();
+        self.evict_excess();
         SessionId(id)
     }
 
@@ -178,7 +179,7 @@ impl Sessions {
         if number <= session.head.forgotten {
             return holds(Guard::ForgottenNumberRefused).then(|| barred(SessionRefusal::Forgotten));
         }
-        let at = session.place_of(number).ok().filter(|_| holds(Guard::ResendRecognized))?;
+        let at = session.position_of(number).ok().filter(|_| holds(Guard::ResendRecognized))?;
         let Some(AuxiliaryItem::Result { write, result, .. }) = AuxiliaryItem::unpack(&session.results[at].item) else {
             unreachable!("the item was packed here, or checked when it was loaded")
         };
@@ -199,7 +200,7 @@ impl Sessions {
             item.clear();
             self.item = item;
         }
-        self.make_room();
+        self.evict_excess();
     }
 
     /// Takes a session of a snapshot. Returns false if no state can have it.
@@ -294,12 +295,12 @@ impl Sessions {
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict_excess(&mut self) {
         while self.table.len() > SESSIONS_MAX {
             let (_, &id) = self.by_use.first_key_value().expect("a session exceeds the limit");
             self.remove(id);
         }
-        // Small sessions would free next to nothing, so a few large answers must not end them.
+        // Small sessions would free next to nothing, so a few large answers must not evict them.
         while self.bytes > SESSIONS_BYTES_MAX {
             let (_, &id) = self.large_by_use.first_key_value().expect("a session exceeds its share");
             self.change(id, |session| session.forget(session.results.back().map_or(0, |result| result.number)));

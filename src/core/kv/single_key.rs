@@ -18,7 +18,7 @@ use super::history::{Lineage, Replaced};
 use super::quotas::value_bytes;
 use super::result::{CommandResult, TransactionError};
 use super::size::record_bytes;
-use super::store::{Store, noted_end};
+use super::store::{Store, noted_expiry};
 use super::transaction::unmet_by;
 
 /// The result of a [`SimpleWrite`]. Unlike a [`CommandResult`], it needs no allocation if the write succeeds.
@@ -51,7 +51,7 @@ impl Store {
             }
             SimpleWrite::PutExpiring { key, value, ttl_ms } => {
                 let put = self.put_expiring(key, value, Lifetime::Ttl(Duration::from_millis(ttl_ms)));
-                put.expect("only a lease can have ended");
+                put.expect("only a lease can have expired");
                 SimpleResult::PutExpiring
             }
             SimpleWrite::Add { key, amount } => SimpleResult::Sum(self.add(key, |value| redis_sum(value, amount))),
@@ -99,8 +99,8 @@ impl Store {
         value: &[u8],
         lifetime: Lifetime,
     ) -> Result<(), TransactionError> {
-        let end = self.expiries.end_for(lifetime, self.time_ms)?;
-        self.change_value(key, SimpleExpiry::Until(end), |_| Some(value));
+        let expiry = self.expiries.expiry_for(lifetime, self.time_ms)?;
+        self.change_value(key, SimpleExpiry::Until(expiry), |_| Some(value));
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl Store {
         Written::Deleted { existed: self.set(key, None) }
     }
 
-    /// Stores the number that `sum` makes of the present value. The key keeps its end.
+    /// Stores the number that `sum` makes of the present value. The key keeps its expiry.
     pub(super) fn add<E>(&mut self, key: &[u8], sum: impl FnOnce(&[u8]) -> Result<i64, E>) -> Result<i64, E> {
         let (mut digits, mut result) = (itoa::Buffer::new(), None);
         let digits = &mut digits;
@@ -127,7 +127,7 @@ impl Store {
     fn change_value<'v>(
         &mut self,
         key: &[u8],
-        life: SimpleExpiry,
+        new_expiry: SimpleExpiry,
         new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>,
     ) {
         let Store {
@@ -148,10 +148,10 @@ impl Store {
         } = self;
         records.upsert_at(std::mem::take(next_path), key, |record| {
             let value = new_value(record.as_deref())?;
-            let old_end = match life {
+            let old_expiry = match new_expiry {
                 SimpleExpiry::Permanent => expiries.detach(key),
-                SimpleExpiry::Until(end) => expiries.replace_end(key, end),
-                SimpleExpiry::Kept => expiries.end_of(key),
+                SimpleExpiry::Until(expiry) => expiries.replace_expiry(key, expiry),
+                SimpleExpiry::Kept => expiries.expiry_of(key),
             };
             if !access.quotas().is_empty() {
                 access
@@ -174,7 +174,7 @@ impl Store {
             *bytes -= record_bytes(key.len(), old_parts.value.len());
             *hidden_work += (old_parts.value.len() / KEY_WORK_BYTES) as u64;
             if let Some(history) = history {
-                let old = Replaced { record, hash, end: noted_end(old_end, *level) };
+                let old = Replaced { record, hash, expiry: noted_expiry(old_expiry, *level) };
                 history.add(old, Some(Lineage::of(record).next()), *revision, *time_ms);
             }
             maker.change(record, value, *revision);

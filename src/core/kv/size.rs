@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_of_16_bytes_with_a_value_of_128_bytes_takes_what_was_measured() {
+    fn a_key_of_16_bytes_with_a_value_of_128_bytes_takes_214_bytes() {
         assert_eq!(record_bytes(16, 128), 214);
     }
 }

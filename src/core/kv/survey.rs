@@ -58,23 +58,23 @@ impl<'a> View<'a> {
 
     fn sizes(self, prefix: &'a [u8]) -> PrefixGroups<'a> {
         let records = &self.store.records;
-        let mut place = records.count_below(prefix);
-        let end = place + self.count(&KeyRange::prefix(prefix));
+        let mut position = records.count_below(prefix);
+        let end = position + self.count(&KeyRange::prefix(prefix));
         let (mut groups, mut stride) = (PrefixGroups::new(), 1);
         for step in 0.. {
-            let Some(record) = records.at(place).filter(|_| place < end) else { break };
+            let Some(record) = records.at(position).filter(|_| position < end) else { break };
             if step == STEPS {
-                stride = (end - place).div_ceil(STEPS);
+                stride = (end - position).div_ceil(STEPS);
             }
             let mut covered = 0;
             if let Some(name) = group_of(record.key(), prefix) {
                 let group = groups.entry(name).or_insert(self.measure_group(name));
-                covered = records.count_below(name) + group.keys as usize - place;
+                covered = records.count_below(name) + group.keys as usize - position;
             }
             // This record stands for the keys that the stride skips.
-            let skipped = stride.min(end - place).saturating_sub(covered);
+            let skipped = stride.min(end - position).saturating_sub(covered);
             groups.entry(prefix).or_default().bytes += (skipped * (record.key().len() + record.value().len())) as u64;
-            place += covered + skipped;
+            position += covered + skipped;
         }
         groups
     }
@@ -103,7 +103,7 @@ fn leading<'a>(groups: &PrefixGroups<'a>) -> BTreeSet<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use raftkv_api::Operation;
-    use raftkv_base::limits::LABELS_LEVEL;
+    use raftkv_base::limits::CHANGE_METADATA_LEVEL;
 
     use crate::Store;
 
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_few_large_values_and_a_busy_key_show_among_many_keys_and_groups() {
         let mut store = Store::new();
-        store.on_level(LABELS_LEVEL);
+        store.on_level(CHANGE_METADATA_LEVEL);
         (0..3).for_each(|at| put(&mut store, format!("/a/{at}"), 100_000));
         (0..5000).for_each(|at| put(&mut store, format!("b{at:04}:x"), 1));
         (0..4000).for_each(|at| put(&mut store, format!("c:{at:04}"), 10));

@@ -20,7 +20,7 @@ use super::store::Store;
 use super::tree::PREFETCHED_MAX;
 use super::view::View;
 
-/// The key of each put and delete, and the place of that action in its list.
+/// The key of each put and delete, and the position of that action in its list.
 type SortedWrites<'a> = SmallVec<[(&'a [u8], usize); PREFETCHED_MAX]>;
 
 // So many writes can't replace too much.
@@ -94,16 +94,16 @@ impl Store {
         let began = self.revision;
         let mut results: Vec<_> = actions.iter().map(|_| ActionResult::Put).collect();
         let mut has_changed = false;
-        for (&(key, place), path) in writes.iter().zip(self.records.prefetch(writes.iter().map(|(key, _)| *key))) {
+        for (&(key, position), path) in writes.iter().zip(self.records.prefetch(writes.iter().map(|(key, _)| *key))) {
             // Each write advances the revision, and all must get the same one.
             self.revision = began;
             self.next_path = path;
-            if let Action::Put { value, .. } = &actions[place] {
+            if let Action::Put { value, .. } = &actions[position] {
                 self.put(key, value);
                 has_changed = true;
             } else {
                 let existed = self.delete(key) == Written::Deleted { existed: true };
-                results[place] = ActionResult::Deleted { existed };
+                results[position] = ActionResult::Deleted { existed };
                 has_changed |= existed;
             }
         }
@@ -148,14 +148,14 @@ fn independent_writes(actions: &[Action]) -> Option<SortedWrites<'_>> {
         return None;
     }
     let mut writes = SortedWrites::new();
-    for (place, action) in actions.iter().enumerate() {
+    for (position, action) in actions.iter().enumerate() {
         let (Action::Put { key, .. } | Action::Delete { key }) = action else { return None };
         let key = &key[..];
         if writes.last().is_none_or(|(last, _)| *last < key) {
-            writes.push((key, place));
+            writes.push((key, position));
         } else {
             let at = writes.binary_search_by_key(&key, |(other, _)| other).err()?;
-            writes.insert(at, (key, place));
+            writes.insert(at, (key, position));
         }
     }
     Some(writes)
@@ -169,7 +169,7 @@ impl Draft<'_> {
                 ActionResult::Put
             }
             ActionView::PutExpiring { key, value, lifetime } => {
-                self.put(key, value, Some(self.end_for(*lifetime)?));
+                self.put(key, value, Some(self.expiry_for(*lifetime)?));
                 ActionResult::Put
             }
             ActionView::Delete { key } => ActionResult::Deleted { existed: self.delete(key) },
@@ -191,7 +191,7 @@ impl Draft<'_> {
 
     fn add(&mut self, key: &Bytes, amount: i64) -> Result<i64, TransactionError> {
         let sum = sum(key, self.get(key).map_or(b"0", Record::value), amount)?;
-        self.put(key, itoa::Buffer::new().format(sum).as_bytes(), self.end_of(key));
+        self.put(key, itoa::Buffer::new().format(sum).as_bytes(), self.expiry_of(key));
         Ok(sum)
     }
 }

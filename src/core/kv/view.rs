@@ -247,14 +247,14 @@ impl<'a> View<'a> {
     /// 0: the version has no lease.
     #[inline]
     pub fn lease_of_version(self, version: Version<'_>) -> LeaseId {
-        self.end_of_version(version).and_then(KeyExpiry::lease).unwrap_or(LeaseId(0))
+        self.expiry_of_version(version).and_then(KeyExpiry::lease).unwrap_or(LeaseId(0))
     }
 
     #[inline]
-    pub(super) fn end_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
+    pub(super) fn expiry_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
         match version.replacement {
-            Some(replacement) => replacement.end(),
-            None => self.store.expiries.end_of(version.record.key()),
+            Some(replacement) => replacement.expiry(),
+            None => self.store.expiries.expiry_of(version.record.key()),
         }
     }
 

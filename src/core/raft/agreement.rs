@@ -40,7 +40,7 @@ pub struct Check {
 pub(super) struct Agreement {
     /// The digests after the last applied entries, ascending.
     known: VecDeque<StateDigest>,
-    /// On a leader: the entry in question, and the answers so far, including this node's own.
+    /// On a leader: the entry that it checks, and the answers so far, including this node's own.
     asked: LogIndex,
     answers: BTreeMap<NodeId, u64>,
     /// Heartbeats since the leader first asked about this entry.
@@ -61,8 +61,8 @@ const ROUNDS_MAX: u32 = 20;
 impl Agreement {
     fn digest_of(&self, index: LogIndex) -> Option<u64> {
         let first = self.known.front()?.index;
-        let place = usize::try_from(index.0.checked_sub(first.0)?).ok()?;
-        self.known.get(place).map(|known| known.digest)
+        let position = usize::try_from(index.0.checked_sub(first.0)?).ok()?;
+        self.known.get(position).map(|known| known.digest)
     }
 
     pub fn diverged(&self) -> Option<LogIndex> {
@@ -86,7 +86,7 @@ impl Agreement {
         self.differing.clear();
     }
 
-    /// A new leader starts with a new question.
+    /// A new leader starts with a new check.
     pub fn on_leading(&mut self) {
         self.asked = LogIndex::ZERO;
         self.answers.clear();

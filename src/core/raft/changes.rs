@@ -150,13 +150,13 @@ impl Raft {
     pub(super) fn measure_learners(&mut self, now: Moment) {
         let last = self.log.last_index();
         // A learner's disk need not be faster than the leader's. An entry waits for the current fsync, and for its own.
-        let patience = self.config.election_timeout_min + 2 * self.durability.write_time();
+        let timeout = self.config.election_timeout_min + 2 * self.durability.write_time();
         let silence = self.config.election_timeout_max;
         let RoleState::Leader(leading) = &mut self.state else { return };
         for learner in &self.membership.current().learners {
             let Some(progress) = leading.peers.get_mut(&learner.id) else { continue };
             let is_silent = progress.heard_at.is_none_or(|at| now.since(at) > silence);
-            let is_late = |catch_up: &CatchUpRound| is_silent || now.since(catch_up.since) > patience;
+            let is_late = |catch_up: &CatchUpRound| is_silent || now.since(catch_up.since) > timeout;
             match &mut progress.catch_up {
                 Some(catch_up) if progress.matched >= catch_up.goal => {
                     progress.catch_up =

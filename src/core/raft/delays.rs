@@ -2,7 +2,7 @@
 //!
 //! Silence alone is weak evidence. On a busy machine a heartbeat is late because the leader, the network or this node's own
 //! thread has to wait. So each node remembers how late the others were at worst, and waits longer by [`DELAY_FACTOR`] times as
-//! much, up to [`PATIENCE_MAX`]. Without delays, the settings count alone.
+//! much, up to [`ADAPTIVE_TIMEOUT_MAX`]. Without delays, the settings count alone.
 //!
 //! | node | learns from |
 //! |---|---|
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use raftkv_base::Moment;
 
-use crate::limits::PATIENCE_MAX;
+use crate::limits::ADAPTIVE_TIMEOUT_MAX;
 
 /// A delay may repeat, and be longer.
 const DELAY_FACTOR: u32 = 3;
@@ -53,7 +53,7 @@ impl Delays {
     pub fn extra(&self, least: Duration) -> Duration {
         let mut all = self.longest.as_flattened().to_vec();
         all.sort_unstable_by(|one, other| other.cmp(one));
-        (all[DELAYS_MIN - 1] * DELAY_FACTOR).min(PATIENCE_MAX.saturating_sub(least))
+        (all[DELAYS_MIN - 1] * DELAY_FACTOR).min(ADAPTIVE_TIMEOUT_MAX.saturating_sub(least))
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn no_delay_makes_a_node_wait_longer_than_the_bound() {
-        let most = (PATIENCE_MAX - LEAST).as_millis();
+        let most = (ADAPTIVE_TIMEOUT_MAX - LEAST).as_millis();
         assert_eq!(extra_ms(&[(1, 4000), (2, 4000), (3, 4000)]), most);
         assert_eq!(extra_ms(&[(1, 9_000_000), (2, 9_000_000), (3, 9_000_000)]), 0, "the machine slept");
     }

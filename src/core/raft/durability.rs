@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_of_what_is_durable_takes_it_back() {
+    fn a_truncation_of_durable_entries_lowers_the_durable_index() {
         let mut durability = Durability::new(LogIndex(9), HardState::default());
         durability.on_truncated(LogIndex(5));
         assert_eq!(durability.durable_index(), LogIndex(4));

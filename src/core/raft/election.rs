@@ -24,7 +24,7 @@ use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term}
 
 use super::transfer::CampaignReason;
 use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
-use crate::limits::{CAMPAIGN_STAGGER, PATIENCE_MAX};
+use crate::limits::{ADAPTIVE_TIMEOUT_MAX, CAMPAIGN_STAGGER};
 
 /// A candidate that has lost a vote waits for up to this many round trips.
 const BACKOFF_ROUND_TRIPS_MAX: u32 = 4;
@@ -48,9 +48,9 @@ struct Grant {
 }
 
 impl Ballot {
-    /// The time that an answer which arrives `now` has taken, up to [`PATIENCE_MAX`].
+    /// The time that an answer which arrives `now` has taken, up to [`ADAPTIVE_TIMEOUT_MAX`].
     pub fn round_trip(&self, now: Moment) -> Duration {
-        self.requested_at.map_or(Duration::ZERO, |at| now.since(at).min(PATIENCE_MAX))
+        self.requested_at.map_or(Duration::ZERO, |at| now.since(at).min(ADAPTIVE_TIMEOUT_MAX))
     }
 
     pub fn instance_of(&self, id: NodeId) -> Option<InstanceId> {

@@ -34,7 +34,7 @@ use super::progress::Progress;
 use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead};
 
 /// How long this node waits for a part of a snapshot before it asks again. Slow links need most of this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PART_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many requests without an answer, the node asks another node, and the transfer begins anew.
 const UNANSWERED_MAX: u32 = 5;
 /// After this many requests without an answer, a node with a wrong state applies nothing more. Before that, a peer may have
@@ -144,7 +144,7 @@ impl Raft {
         let RoleState::Leader(leading) = &self.state else { return false };
         let lacks = |progress: &Progress| self.hears(now, progress) && progress.matched < leading.first_index;
         let leads_for = now.since(leading.since);
-        let is_waiting = leads_for < PATIENCE && leading.peers.values().any(lacks);
+        let is_waiting = leads_for < PART_TIMEOUT && leading.peers.values().any(lacks);
         self.commit >= leading.first_index && !is_waiting || leads_for >= LENDS_FOR_MAX
     }
 
@@ -267,7 +267,7 @@ impl Raft {
         let header = self.header();
         let (delivered, is_wrong) = (self.delivery.delivered, self.agreement.diverged().is_some());
         let Some(needed) = &mut self.install.needed else { return };
-        needed.ask_at = now + PATIENCE;
+        needed.ask_at = now + PART_TIMEOUT;
         needed.unanswered = needed.unanswered.saturating_add(1);
         if is_wrong && needed.source.is_none() {
             needed.at_least = needed.at_least.max(delivered);

@@ -88,7 +88,7 @@ pub struct Config {
     pub window_messages_max: usize,
     pub log_memory_bytes_max: usize,
     pub uncommitted_bytes_max: usize,
-    /// The seed for election timeouts and for the first numbers of questions to peers.
+    /// The seed for election timeouts and for the first numbers of requests to peers.
     pub seed: u64,
 }
 
@@ -237,7 +237,7 @@ pub struct Outputs {
     /// has a wrong state. Clients can safely repeat them.
     pub reads_failed: Vec<ReadId>,
     pub fetches: Vec<Fetch>,
-    /// Entries that the disk has lost, to be written back in their old places.
+    /// Entries that the disk has lost, to be written back in their old positions.
     pub refilled: Vec<Entry>,
     /// No entry is missing, and the end of the log is certain. The driver can remove the mark.
     pub cleared: bool,
@@ -318,7 +318,7 @@ pub struct Persist {
     pub messages: Vec<Message>,
 }
 
-/// The place of a proposal in the log. Index, term, and the position inside the entry identify a waiting client.
+/// The position of a proposal in the log. Index, term, and the position inside the entry identify a waiting client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposed {
     pub index: LogIndex,

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_drift_bound_shortens_what_was_promised() {
+    fn the_drift_bound_shortens_the_promise() {
         let lease = LeaderLeaseConfig { promise: Duration::from_millis(120), drift_percent: 10 };
         assert_eq!(lease.less_drift(Duration::from_millis(120)), Duration::from_millis(108));
         let senseless = LeaderLeaseConfig { drift_percent: 120, ..lease };

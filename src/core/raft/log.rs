@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_position_of_a_term_not_above_is_the_one_a_scan_would_find() {
+    fn the_last_position_at_or_below_a_term_agrees_with_a_linear_scan() {
         let log = log(&[1, 1, 3, 3, 6, 8, 8]);
         for index in 0..10 {
             for term in 0..10 {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_begins_later_knows_only_what_is_behind_its_beginning() {
+    fn a_log_that_begins_later_knows_only_the_entries_after_its_beginning() {
         for first_term in [3, 4] {
             let start = EntryId { index: LogIndex(5), term: Term(3) };
             let mut log = Log::new(LogTail { start, last_index: LogIndex(5), ..LogTail::default() });
@@ -229,16 +229,16 @@ mod tests {
             log.append(entry(7, 6));
             let terms: Vec<_> = (4..=8).map(|index| log.term(LogIndex(index)).map(|term| term.0)).collect();
             assert_eq!(terms, [None, Some(3), Some(first_term), Some(6), None]);
-            let place = |index, term| log.last_at_or_below(LogIndex(index), Term(term));
-            assert_eq!(place(7, 5), (LogIndex(6), Term(first_term)));
-            assert_eq!([place(2, 3), place(7, 2)], [(LogIndex(5), Term(3)); 2], "nothing before it is known");
+            let position = |index, term| log.last_at_or_below(LogIndex(index), Term(term));
+            assert_eq!(position(7, 5), (LogIndex(6), Term(first_term)));
+            assert_eq!([position(2, 3), position(7, 2)], [(LogIndex(5), Term(3)); 2], "nothing before it is known");
             log.truncate(LogIndex(6));
             assert_eq!((log.start(), log.last_index(), log.last_term()), (start, LogIndex(5), Term(3)));
         }
     }
 
     #[test]
-    fn a_truncation_below_what_is_held_leaves_a_log_that_can_be_appended_to() {
+    fn a_truncation_below_the_held_entries_leaves_a_log_that_can_be_appended_to() {
         let mut log = log(&[1, 1, 2, 3]);
         log.forget(LogIndex(3), 0);
         assert_eq!(log.first_held(), LogIndex(4));

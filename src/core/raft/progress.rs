@@ -212,10 +212,10 @@ impl Progress {
         self.in_flight.is_empty()
     }
 
-    /// Whether appends are in flight, but the peer has acknowledged none for `patience`. A slow peer that still
+    /// Whether appends are in flight, but the peer has acknowledged none for `timeout`. A slow peer that still
     /// acknowledges appends has lost nothing.
-    pub fn is_unanswered(&self, now: Moment, patience: Duration) -> bool {
-        let waits = |message: &InFlight| now.since(message.sent_at.max(self.acked_at)) >= patience;
+    pub fn is_unanswered(&self, now: Moment, timeout: Duration) -> bool {
+        let waits = |message: &InFlight| now.since(message.sent_at.max(self.acked_at)) >= timeout;
         !matches!(self.mode, Mode::Probe(_)) && self.in_flight.front().is_some_and(waits)
     }
 }

@@ -39,7 +39,7 @@ use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::reads::Reader;
 use super::{Body, Message, Outputs, Raft, ReadId, ReadReady, RoleState};
-use crate::limits::READ_QUESTION_ASKS_MAX;
+use crate::limits::READ_INDEX_ATTEMPTS_MAX;
 
 /// The token of a commit notice. The tokens of requests begin in the lower half of the range.
 const NOTICE_TOKEN: u64 = u64::MAX;
@@ -168,7 +168,7 @@ impl Raft {
         if now.since(request.asked_at) < self.config.heartbeat {
             return;
         }
-        if request.asks >= READ_QUESTION_ASKS_MAX {
+        if request.asks >= READ_INDEX_ATTEMPTS_MAX {
             let request = self.read_index_requests.close();
             out.reads_failed.extend(request.into_iter().flat_map(|request| request.reads));
             return;

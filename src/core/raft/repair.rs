@@ -13,7 +13,7 @@
 //!
 //! **Refill.** Index and term identify the content of an entry (Log Matching, paper, section 5.3). So any peer can
 //! supply a missing entry, whatever its role and term. The node asks its peers in turn, and writes the entry back to
-//! its old place. Appends from the leader also supply missing entries.
+//! its old position. Appends from the leader also supply missing entries.
 //!
 //! **Entries that were never committed.** A peer *denies* an entry if its log is intact and has no such entry at that
 //! index. Then the peer never acknowledged the entry, or has replaced it since. Committed entries are never replaced.
@@ -39,13 +39,13 @@
 //!
 //! **The end of the repair.** The node is intact again when no entry is missing and the end of its log is certain. An
 //! uncertain end becomes certain in three steps:
-//! 1. The node asks the leader where the leader's log ends now. This index is the *barrier*.
-//! 2. The node's log becomes equal to the leader's up to the barrier, and durable.
+//! 1. The node asks the leader where the leader's log ends now. This index is the *catch-up target*.
+//! 2. The node's log becomes equal to the leader's up to the catch-up target, and durable.
 //! 3. An entry of the leader's own term is committed in the node's log.
 //!
 //! The log then has all entries that the node may have acknowledged before the damage. Those for this leader are not
-//! after the barrier. Those for earlier leaders are in this leader's log if they were committed. Step 3 alone is not
-//! enough: the node may have acknowledged later entries to this leader, which still counts them.
+//! after the catch-up target. Those for earlier leaders are in this leader's log if they were committed. Step 3 alone is
+//! not enough: the node may have acknowledged later entries to this leader, which still counts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -60,7 +60,7 @@ use super::{Body, LogDamage, MissingEntry, Outputs, Raft, RoleState, quorum};
 use crate::limits::REFILL_WAITING_MAX;
 
 /// The time in which other nodes can send a missing entry before a snapshot replaces it.
-const REPLACE_PATIENCE: Duration = Duration::from_secs(5);
+const REPLACE_DELAY: Duration = Duration::from_secs(5);
 
 /// Why a peer can't send an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,12 +87,12 @@ pub(super) struct Repair {
     /// When a snapshot is to replace the first missing entry.
     replace_at: Option<Moment>,
     asked_last: Option<NodeId>,
-    /// Changes with each new damage, so that late answers to earlier questions don't count.
+    /// Changes with each new damage, so that late answers to earlier requests don't count.
     nonce: u64,
     /// All voters would vote for this node, but none of them is sure of the end of its own log.
     nobody_is_intact: bool,
     /// The end of the log of this term's leader, at some time after the damage.
-    barrier: Option<(Term, LogIndex)>,
+    catch_up_target: Option<(Term, LogIndex)>,
     /// Peers that wait for an entry which this node is reading from its segments.
     waiting: BTreeMap<EntryId, BTreeSet<NodeId>>,
 }
@@ -168,9 +168,9 @@ impl Repair {
         }
     }
 
-    /// After new damage, the old barrier is too early.
-    fn forget_barrier(&mut self) {
-        self.barrier = None;
+    /// After new damage, the old catch-up target is too early.
+    fn forget_catch_up_target(&mut self) {
+        self.catch_up_target = None;
         self.nonce = self.nonce.wrapping_add(1);
     }
 
@@ -252,7 +252,7 @@ impl Raft {
     /// The scrub of this running node has found damage on the disk.
     pub(super) fn on_damaged(&mut self, now: Moment, found: Vec<MissingEntry>, out: &mut Outputs) {
         self.repair.suspect = true;
-        self.repair.forget_barrier();
+        self.repair.forget_catch_up_target();
         if found.iter().any(|missing| missing.index > self.log.last_index()) {
             self.queue_cut(now, out); // the log was cut before this damage: the disk need not restore these entries
         }
@@ -323,11 +323,11 @@ impl Raft {
             return;
         };
         let is_alone = self.membership.is_alone();
-        let patience = if is_alone { Duration::ZERO } else { REPLACE_PATIENCE };
-        if now < *self.repair.replace_at.get_or_insert(now + patience) {
+        let delay = if is_alone { Duration::ZERO } else { REPLACE_DELAY };
+        if now < *self.repair.replace_at.get_or_insert(now + delay) {
             return;
         }
-        self.repair.replace_at = Some(now + REPLACE_PATIENCE);
+        self.repair.replace_at = Some(now + REPLACE_DELAY);
         // Only another node could help with an entry that is not applied.
         if !is_alone || first <= self.delivery.delivered {
             self.replace_lost_log(first, out);
@@ -360,7 +360,7 @@ impl Raft {
     }
 
     fn leader_to_ask(&self) -> Option<NodeId> {
-        let known = self.repair.barrier.is_some_and(|(term, _)| term == self.hard_state.term);
+        let known = self.repair.catch_up_target.is_some_and(|(term, _)| term == self.hard_state.term);
         self.other_leader().filter(|_| self.repair.end_uncertain && !known)
     }
 
@@ -431,7 +431,7 @@ impl Raft {
         if let Some(Barrier { nonce, index }) = barrier
             && nonce == self.repair.nonce
         {
-            self.repair.barrier = Some((term, index));
+            self.repair.catch_up_target = Some((term, index));
         }
         let took = out.refilled.len();
         for entry in &entries {
@@ -467,7 +467,7 @@ impl Raft {
         };
         let Some(from) = self.repair.missing.iter().find(never).map(|(index, _)| *index) else { return };
         self.repair.end_uncertain = true;
-        self.repair.forget_barrier();
+        self.repair.forget_catch_up_target();
         self.truncate(from, out);
         self.queue_cut(now, out);
     }
@@ -522,17 +522,17 @@ impl Raft {
         out.cleared = true;
     }
 
-    /// Whether this log equals the current leader's up to the barrier, and has a committed entry of the leader's term.
-    /// A leader's own log needs no barrier: a majority of intact nodes elected it, or all voters.
+    /// Whether this log equals the current leader's up to the catch-up target, and has a committed entry of the leader's term.
+    /// A leader's own log needs no catch-up target: a majority of intact nodes elected it, or all voters.
     fn is_end_settled(&self) -> bool {
         let settled = self.settled();
         let term = self.hard_state.term;
         if settled == LogIndex::ZERO || !self.log.matches(settled, term) {
             return false;
         }
-        let beyond = |(of, barrier): (Term, LogIndex)| of == term && barrier <= self.verified.min(self.held_index());
+        let beyond = |(of, target): (Term, LogIndex)| of == term && target <= self.verified.min(self.held_index());
         !holds(Guard::EndSettledLate)
             || matches!(self.state, RoleState::Leader(_))
-            || self.repair.barrier.is_some_and(beyond)
+            || self.repair.catch_up_target.is_some_and(beyond)
     }
 }

@@ -252,10 +252,10 @@ impl Raft {
         if !self.is_handing_over() {
             self.maybe_end_change(now, out);
         }
-        let patience = self.config.election_timeout_max;
+        let timeout = self.config.election_timeout_max;
         let RoleState::Leader(leading) = &mut self.state else { return };
         for progress in leading.peers.values_mut() {
-            if progress.is_unanswered(now, patience) {
+            if progress.is_unanswered(now, timeout) {
                 leading.round += 1;
                 progress.start_probe(leading.round);
             }

@@ -16,7 +16,7 @@
 //! time.
 //!
 //! **Limit.** If the other nodes also can't reach each other, the new leader depends on the full node. Then reads wait,
-//! too, until there is room or the nodes are connected.
+//! too, until there is space or the nodes are connected.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -34,12 +34,12 @@ impl Raft {
         if self.short_of_room().next().is_none() {
             return Space::Plenty;
         }
-        self.space.max(self.room_of_majority(now, leading))
+        self.space.max(self.space_of_majority(now, leading))
     }
 
     /// Whether neither this leader nor a majority has space to write. Then another leader could not write either.
-    pub(super) fn nobody_has_room(&self, now: Moment, leading: &LeaderState) -> bool {
-        self.space == Space::Exhausted && self.room_of_majority(now, leading) == Space::Exhausted
+    pub(super) fn is_cluster_full(&self, now: Moment, leading: &LeaderState) -> bool {
+        self.space == Space::Exhausted && self.space_of_majority(now, leading) == Space::Exhausted
     }
 
     /// Why this leader must give up the lead to a node with more space, if it must. Runs with every tick.
@@ -48,7 +48,7 @@ impl Raft {
         // A node with a full disk can't campaign. So the leader first brings another node up to date: with a shorter log,
         // that node would not get this node's vote, and might need it.
         let is_replaceable = self.space < Space::Exhausted || self.commit == self.log.last_index();
-        let is_short = self.space > self.room_of_majority(now, leading) && is_replaceable;
+        let is_short = self.space > self.space_of_majority(now, leading) && is_replaceable;
         let keeps_lead = self.handed_over_at.is_some_and(|at| now.since(at) < HAND_OVER_PAUSE);
         let RoleState::Leader(leading) = &mut self.state else { return None };
         if !is_short || keeps_lead {
@@ -71,7 +71,7 @@ impl Raft {
         if is_able { Duration::ZERO } else { self.config.election_timeout_max }
     }
 
-    fn room_of_majority(&self, now: Moment, leading: &LeaderState) -> Space {
+    fn space_of_majority(&self, now: Moment, leading: &LeaderState) -> Space {
         let space = |member: &Member| {
             if member.id == self.config.id {
                 return Some(Reverse(self.space));

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A leader transfers its leadership at the operator's request, before its process stops, when its own disk hangs or has
-//! less room than those of a majority, and when a change of the members has taken its vote. The replica also asks for a transfer
+//! less free space than those of a majority, and when a change of the members has taken its vote. The replica also asks for a transfer
 //! when another member is much faster, or has a higher priority.
 //!
 //! If no successor leads after an election timeout, the leader accepts proposals again. `TakeOver` may still arrive later,
@@ -107,7 +107,7 @@ impl Raft {
     pub(super) fn why_hung(&self, now: Moment) -> Option<String> {
         let RoleState::Leader(leading) = &self.state else { return None };
         let stall = self.durability.stall(now, self.config.persist_stall)?;
-        (!self.nobody_has_room(now, leading) && holds(Guard::HungDiskStepsDown))
+        (!self.is_cluster_full(now, leading) && holds(Guard::HungDiskStepsDown))
             .then(|| format!("its own disk has not answered for {} ms", stall.as_millis()))
     }
 

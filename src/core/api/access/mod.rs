@@ -35,7 +35,7 @@ pub const TOKEN_STEM: &str = TOKEN_PREFIX.split_at(TOKEN_PREFIX.len() - 1).0;
 /// Names the credential with which a client has logged in: a password, a certificate's name, or a token. Each credential has
 /// its own number, and no number is used twice. So a caller ends with its credential.
 ///
-/// Only nodes send this number. No protocol of clients has a place for it.
+/// Only nodes send this number. No protocol of clients has a field for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Caller(pub u64);
 

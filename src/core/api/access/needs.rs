@@ -132,7 +132,7 @@ impl Needs for Request {
                 meet(power("make a backup", Privilege::Backup))
             }
             Request::WholeImage | Request::Log(_) => meet(power("make a continuous backup", Privilege::Backup)),
-            // The member judges the question again.
+            // The member judges the query again.
             Request::OfMember { .. } => meet(power("ask another node", Privilege::Monitor)),
             Request::Report => meet(power("read the node's log", Privilege::Root)),
             Request::Scrub => meet(power("start a scrub", Privilege::Root)),

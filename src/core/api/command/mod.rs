@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_base::limits::{
-    ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES,
+    ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, CHANGE_METADATA_LEVEL, COMMAND_OVERHEAD_BYTES,
     COMPARISONS_ENVELOPE_VERSION, COMPARISONS_LEVEL, ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL,
     EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, KEY_LISTS_ENVELOPE_VERSION, KEY_LISTS_LEVEL,
-    LABELS_ENVELOPE_VERSION, LABELS_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL,
-    OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION, REDIS_LEVEL, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINES_ENVELOPE_VERSION,
-    ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
+    NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION,
+    REDIS_ENVELOPE_VERSION, REDIS_LEVEL, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL,
+    SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{LeaseId, Revision, SessionId};
 use smallvec::{SmallVec, smallvec};
@@ -30,7 +30,7 @@ pub struct Envelope {
     /// Cluster time in milliseconds. The history ages by it, and keys expire by it. 0: the leader did not know it yet.
     pub cluster_time_ms: u64,
     pub commands: Vec<Command>,
-    /// The leader's wall clock, in ms since 1970, or 0. It is only a label. The state ignores it below [`LABELS_LEVEL`], so
+    /// The leader's wall clock, in ms since 1970, or 0. It only dates the changes. The state ignores it below [`CHANGE_METADATA_LEVEL`], so
     /// an envelope of any version may have it.
     pub date_ms: u64,
 }
@@ -55,7 +55,7 @@ impl Envelope {
             ETCD_ENVELOPE_VERSION => ETCD_LEVEL,
             CALLERS_ENVELOPE_VERSION | ACCESS_ENVELOPE_VERSION => ACCESS_LEVEL,
             REDIS_ENVELOPE_VERSION | REDIS_PREFIX_ENVELOPE_VERSION => REDIS_LEVEL,
-            LABELS_ENVELOPE_VERSION => LABELS_LEVEL,
+            PAST_QUERIES_ENVELOPE_VERSION => CHANGE_METADATA_LEVEL,
             KEY_LISTS_ENVELOPE_VERSION => KEY_LISTS_LEVEL,
             COMPARISONS_ENVELOPE_VERSION.. => COMPARISONS_LEVEL,
         }
@@ -109,7 +109,7 @@ pub enum CommandKind {
         command: LeaseCommand,
         after: SessionId,
     },
-    /// Ends a bounded number of the keys and leases whose time is over.
+    /// Deletes a bounded number of the expired keys and leases.
     Expire,
     Routine(Arc<Routine>),
     /// Names the caller of the following commands of this envelope. The commands before the first one are anonymous. It has no
@@ -193,7 +193,7 @@ impl Command {
         }
     }
 
-    /// The lease that the command ends.
+    /// The lease that the command revokes.
     #[inline]
     pub fn ended_lease(&self) -> Option<LeaseId> {
         if let CommandKind::Lease { command: LeaseCommand::End(id), .. } = self.kind { Some(id) } else { None }

@@ -1,4 +1,4 @@
-//! Questions about the past and their answers as bytes. `packing` describes the single values.
+//! Queries about the past and their answers as bytes. `packing` describes the single values.
 //!
 //! ```text
 //! query       | 0 versions | key | option: revision |      | 1 revision at | date |

@@ -1,4 +1,4 @@
-//! Questions about the history, and their answers: who has changed a key, which revision a date has, and which keys differ
+//! Queries about the history, and their answers: who has changed a key, which revision a date has, and which keys differ
 //! between two revisions. They travel as a routine. `kv::past_queries` answers them.
 
 mod codec;
@@ -15,7 +15,7 @@ pub enum PastQuery {
     Versions { key: Bytes, until: Option<Revision> },
     /// The revision that was current at a date, in ms since 1970.
     RevisionAt { date_ms: u64 },
-    /// One page of the keys whose value or end differs between two revisions. Without `from`, the old state is empty.
+    /// One page of the keys whose value or expiry differs between two revisions. Without `from`, the old state is empty.
     /// Without `to`, the new state is the present one.
     Differences { range: KeyRange, from: Option<Revision>, to: Option<Revision> },
 }

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_answer_stands_with_a_read_and_is_the_leader_unless_it_is_known_to_be_any() {
+    fn only_the_leader_may_answer_a_read_unless_the_read_allows_any_node() {
         let key = || Bytes::from_static(b"k");
         for (by, no_forward, meant) in [
             (0, false, IfNotLeading::Forward),
@@ -281,7 +281,7 @@ mod tests {
 
     /// The bytes follow from the field numbers and wire types that clients of the original program use.
     #[test]
-    fn the_original_programs_bytes_stay_what_they_are() {
+    fn the_original_programs_bytes_stay_unchanged() {
         let request = b"\x08\x04\x72\x09\x0a\x05GET k\x10\x07";
         let expected = ClientRequest {
             id: 7,
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_read_but_not_done_is_answered_and_not_cut_off() {
+    fn a_readable_but_invalid_request_gets_an_answer_and_keeps_its_connection() {
         let code = |frame: Bytes| {
             let asked = decode_request(frame).unwrap();
             (asked.style, asked.request.unwrap_err().code)
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_client_sends_is_a_bad_frame() {
+    fn a_message_that_no_client_sends_is_a_bad_frame() {
         for frame in
             [&b""[..], b"\x72\x00", b"\x08\x05\x72\x00", b"\x08\x04", b"\x08\x04\x72\x00\x7a\x00", b"GET / HTTP"]
         {

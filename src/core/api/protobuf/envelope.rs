@@ -41,7 +41,7 @@ pub struct LoggedEnvelope<'a> {
 }
 
 impl LoggedCommand<'_> {
-    /// Whether the commands of an entry only end keys and leases whose time is over.
+    /// Whether the commands of an entry only delete expired keys and leases.
     #[inline]
     pub fn is_expiry(commands: &[LoggedCommand<'_>]) -> bool {
         matches!(commands, [LoggedCommand::Other(only)] if matches!(only.kind, CommandKind::Expire))
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_an_error_and_never_skipped() {
+    fn unknown_content_is_an_error_and_never_skipped() {
         let mut later = envelope(vec![delete(1)]);
         later.version = ENVELOPE_VERSION_MAX + 1;
         assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains(&format!("version {}", later.version)));
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_client_could_have_asked_is_accepted() {
+    fn only_commands_that_a_client_could_have_sent_are_accepted() {
         let decode_as =
             |version, operations| decode_envelope(encode_envelope(&Envelope { version, ..envelope(operations) }));
         let decode = |operations| decode_as(ENVELOPE_VERSION_MAX, operations);

@@ -116,12 +116,12 @@ fn tag(field: u32, form: WireType) -> u64 {
     u64::from(field << 3 | form as u32)
 }
 
-/// Writes `message` over `place`, which has exactly its length.
+/// Writes `message` over `target`, which has exactly its length.
 #[inline(always)]
-pub fn write_over(place: &mut [u8], message: &impl Message) {
-    let mut place = SliceWriter(place);
-    message.write(&mut place);
-    debug_assert!(place.0.is_empty(), "the message was measured");
+pub fn write_over(target: &mut [u8], message: &impl Message) {
+    let mut target = SliceWriter(target);
+    message.write(&mut target);
+    debug_assert!(target.0.is_empty(), "the message was measured");
 }
 
 struct LengthCounter(usize);
@@ -150,8 +150,8 @@ struct SliceWriter<'a>(&'a mut [u8]);
 impl Fields for SliceWriter<'_> {
     #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) {
-        let place = self.0.split_off_mut(..bytes.len()).expect("the message was measured");
-        place.copy_from_slice(bytes);
+        let target = self.0.split_off_mut(..bytes.len()).expect("the message was measured");
+        target.copy_from_slice(bytes);
     }
 }
 
@@ -281,7 +281,7 @@ fn long_varint(bytes: &[u8]) -> Option<(u64, NonZeroUsize)> {
         let byte = *bytes.get(at)?;
         value |= u64::from(byte & 0x7f) << (7 * at);
         if byte < 0x80 {
-            // The tenth byte has room for the highest bit only.
+            // The tenth byte holds only the highest bit.
             return (at < 9 || byte < 2).then_some((value, NonZeroUsize::new(at + 1)?));
         }
     }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_frame_waits_whatever_its_half() {
+    fn a_partial_frame_of_any_length_waits() {
         let whole = b"\0\0\0\x05hello";
         for length in 0..whole.len() {
             let mut half = buffer(&whole[..length]);

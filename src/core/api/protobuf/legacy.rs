@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_lead_names_the_leader_or_nobody() {
+    fn a_node_that_does_not_lead_names_the_leader_if_it_is_known() {
         let refused = Error::new(ErrorCode::NotLeader, "node 3 leads");
         assert_eq!(shown(Err(refused)), (false, String::new(), "Not leader".to_string(), 3));
         let nobody = answer(&Reply::refused(ErrorCode::NoLeader, "nobody leads", None)).unwrap();

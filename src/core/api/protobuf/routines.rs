@@ -6,7 +6,7 @@
 //! instruction  | 0 if | list of conditions | list of instructions | list of instructions |
 //!              | 1 refuse | sentence |
 //!              | 2 get, 3 length, 4 time left, 14 delete | key |      | 5 count keys, 18 leases |
-//!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | end |      | 9 retime | key | end |
+//!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | expiry |      | 9 retime | key | expiry |
 //!              | 10 copy, 20 move | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
 //!              | 13 add decimal | key | i128 |      | 15 delete range | range |      | 16 grant | id | ms |
 //!              | 17 lease | id | with keys, one byte |      | 19 trim, 23 require, 24 compact | revision |
@@ -17,8 +17,8 @@
 //!              | 35 scan on | scan | cursor |      | 36 past | query |        | 37 survey | prefix |
 //!              | 38 delete list | id of the list | number of the part | is the last one, one byte | list of keys |
 //!              | 39 compare in slices |
-//! end          | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
-//! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
+//! expiry       | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
+//! condition        | 0 exists, 1 absent | key |      | 2 ttl | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
 //!              | 5 holds | key | hash |      | 6 lists, 7 counts | range | number |      | 8 prefix of Redis | prefix |
 //! attribute    | 0 | value |      | 1 version, 2 created, 3 modified, 4 lease | number |
@@ -98,7 +98,7 @@ pub(super) fn decode_simple(code: &[u8]) -> Option<SimpleWrite<'_>> {
     let write = match from.tag()? {
         8 => {
             let (key, value) = (from.sized()?, from.sized()?);
-            let Expiry::AfterMs(ttl_ms) = unpack_end(&mut from)? else { return None };
+            let Expiry::AfterMs(ttl_ms) = unpack_expiry(&mut from)? else { return None };
             SimpleWrite::PutExpiring { key, value, ttl_ms }
         }
         12 => SimpleWrite::Add { key: from.sized()?, amount: from.signed()? },
@@ -134,8 +134,8 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         CountKeys => out.tag(5),
         Scan { scan, at } => out.tag(6).scan(scan).option(at.map(|at| at.0), Pack::number),
         Page { scan, at } => out.tag(7).scan(scan).option(at.map(|at| at.0), Pack::number),
-        Put { key, value, end } => pack_end(out.tag(8).sized(key).sized(value), *end),
-        Retime { key, end } => pack_end(out.tag(9).sized(key), *end),
+        Put { key, value, end } => pack_expiry(out.tag(8).sized(key).sized(value), *end),
+        Retime { key, end } => pack_expiry(out.tag(9).sized(key), *end),
         Copy { from, to } => out.tag(10).sized(from).sized(to),
         Splice { key, offset, bytes } => out.tag(11).sized(key).option(*offset, Pack::number).sized(bytes),
         Add { key, amount } => out.tag(12).sized(key).signed(*amount),
@@ -172,7 +172,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
     }
 }
 
-fn pack_end(out: &mut Vec<u8>, end: Expiry) -> &mut Vec<u8> {
+fn pack_expiry(out: &mut Vec<u8>, end: Expiry) -> &mut Vec<u8> {
     match end {
         Expiry::Never => out.tag(0),
         Expiry::Kept => out.tag(1),
@@ -253,8 +253,8 @@ impl ElementBudget {
             5 => CountKeys,
             6 => Scan { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
             7 => Page { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
-            8 => Put { key: from.bytes()?, value: from.bytes()?, end: unpack_end(from)? },
-            9 => Retime { key: from.bytes()?, end: unpack_end(from)? },
+            8 => Put { key: from.bytes()?, value: from.bytes()?, end: unpack_expiry(from)? },
+            9 => Retime { key: from.bytes()?, end: unpack_expiry(from)? },
             10 => Copy { from: from.bytes()?, to: from.bytes()? },
             11 => Splice { key: from.bytes()?, offset: from.option(Unpacker::number)?, bytes: from.bytes()? },
             12 => Add { key: from.bytes()?, amount: from.signed()? },
@@ -333,7 +333,7 @@ fn unpack_lease(from: &mut Unpacker<'_>) -> Option<LeaseId> {
     from.number().map(LeaseId)
 }
 
-fn unpack_end(from: &mut Unpacker<'_>) -> Option<Expiry> {
+fn unpack_expiry(from: &mut Unpacker<'_>) -> Option<Expiry> {
     match from.tag()? {
         0 => Some(Expiry::Never),
         1 => Some(Expiry::Kept),

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_plain_is_bare() {
+    fn a_plain_word_gets_no_quotes() {
         for plain in ["a", "user:17", "naïve", "a\\b", "it's", "a\"b", "(", "OK", "PONG", "END1", "Error", "日本"] {
             let expected = if plain == "(" { "\"(\"" } else { plain };
             assert_eq!(key(plain.as_bytes()), expected.as_bytes());
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_misread_is_quoted() {
+    fn an_ambiguous_word_is_quoted() {
         for (bytes, quoted) in [
             (&b""[..], &b"\"\""[..]),
             (b" a", b"\" a\""),

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_character_that_nobody_sees_is_hidden() {
+    fn an_invisible_character_is_hidden() {
         let hidden = [
             "200b", "200c", "200d", "2060", "feff", "ad", "34f", "61c", "200e", "200f", "202a", "202e", "2066", "2069",
             "a0", "2003", "202f", "3000", "1680", "2028", "2029", "85", "9b", "7f", "1b", "fe0f", "fe00", "e0100",

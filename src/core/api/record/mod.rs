@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_tells_what_it_was_made_of() {
+    fn a_record_returns_its_key_value_and_numbers() {
         let mut maker = RecordMaker::default();
         let mut record = maker.create(b"key", b"value", Revision(3));
         assert_eq!((record.key(), record.value(), about(&record)), (&b"key"[..], &b"value"[..], (3, 3, 1)));
@@ -400,14 +400,18 @@ mod tests {
     fn a_record_changes_where_it_is_unless_somebody_else_has_it() {
         let mut maker = RecordMaker::default();
         let mut record = maker.create(b"key", b"value", Revision(1));
-        let place = record.value().as_ptr();
+        let address = record.value().as_ptr();
         maker.change(&mut record, b"other", Revision(2));
-        assert_eq!((record.value(), record.value().as_ptr(), about(&record)), (&b"other"[..], place, (1, 2, 2)));
+        assert_eq!((record.value(), record.value().as_ptr(), about(&record)), (&b"other"[..], address, (1, 2, 2)));
         let answered = Value::from(record.clone());
         maker.change(&mut record, b"third", Revision(3));
-        assert_eq!((&answered[..], answered.as_ptr()), (&b"other"[..], place), "a value that was read must not change");
+        assert_eq!(
+            (&answered[..], answered.as_ptr()),
+            (&b"other"[..], address),
+            "a value that was read must not change"
+        );
         assert_eq!((record.value(), about(&record)), (&b"third"[..], (1, 3, 3)));
-        assert_ne!(record.value().as_ptr(), place);
+        assert_ne!(record.value().as_ptr(), address);
     }
 
     #[test]
@@ -417,7 +421,7 @@ mod tests {
         let lengths = [1024, 1024, 1000, 900, 1024, 5, 4096];
         assert_eq!(lengths.map(|bytes| is_kept_apart(3, bytes)), [true, true, true, false, true, false, true]);
         for (version, bytes) in (2..).zip(lengths) {
-            let (value, place) = (vec![version as u8; bytes], record.value().as_ptr());
+            let (value, address) = (vec![version as u8; bytes], record.value().as_ptr());
             let stays = record.value().len() == bytes;
             maker.change(&mut record, &value, Revision(10 * version));
             let (create_revision, mod_revision) = (Revision(1), Revision(10 * version));
@@ -427,7 +431,7 @@ mod tests {
                 (record.key(), record.value(), about(&record)),
                 (parts.key, parts.value, (1, 10 * version, version))
             );
-            assert_eq!(record.value().as_ptr() == place, stays);
+            assert_eq!(record.value().as_ptr() == address, stays);
         }
         let answered = Value::from(record.clone());
         maker.change(&mut record, &[0; 4096], Revision(100));
@@ -468,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_large_record_was_made_in_is_given_back() {
+    fn the_buffer_for_a_large_record_is_freed() {
         let mut maker = RecordMaker::default();
         maker.create(b"key", &[0; 2 * KEPT_BYTES + 1], Revision(1));
         assert_eq!(maker.buffer.capacity(), 0);

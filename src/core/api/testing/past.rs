@@ -1,4 +1,4 @@
-//! Random questions about the past and about the log, and their answers.
+//! Random queries about the past and about the log, and their answers.
 
 use std::time::Duration;
 

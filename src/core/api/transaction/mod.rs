@@ -81,7 +81,7 @@ impl Comparison {
 
 /// One operation of a transaction.
 // This enum is frozen, like `Operation`: a new command is a routine (`routine.rs`). Each variant costs code in every
-// codec, a version of the log entry, and a place in the released interface.
+// codec, a version of the log entry, and a variant in the released interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -103,7 +103,7 @@ pub enum Action {
     },
     /// The result is a single page with all keys up to the scan's limit.
     Scan(Scan),
-    /// A put whose key the cluster deletes later. A lease that has ended fails the whole transaction.
+    /// A put whose key the cluster deletes later. An expired or revoked lease fails the whole transaction.
     PutExpiring {
         key: Bytes,
         value: Bytes,

@@ -5,15 +5,15 @@
 //! | unknown | grant | live |
 //! | live | keep-alive | live, with a later deadline |
 //! | live | the first extension after a grant or keep-alive | live, for at least the lesser of its TTL and 5 s |
-//! | live | any with a stamp at or after the deadline | over |
-//! | live | end | over; loses a piece of its keys |
+//! | live | any with a timestamp at or after the deadline | over |
+//! | live | revoke | over; loses a piece of its keys |
 //! | live, without keys | the removal of its owner | unknown |
 //! | over | expire | loses a piece of its keys; unknown after the last key |
-//! | over, unknown | keep-alive, end, put | the command is refused |
+//! | over, unknown | keep-alive, revoke, put | the command is refused |
 //!
 //! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
 
-mod by_end;
+mod by_expiry;
 pub(crate) mod tables;
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, StoredLease};
 use super::backlog::Backlog;
 use super::result::TransactionError;
-use super::store::{Store, noted_end};
+use super::store::{Store, noted_expiry};
 use super::view::View;
 
 /// After an outage, a lease has at least this time, or its TTL if that is less. A format constant.
@@ -43,7 +43,7 @@ pub(super) struct Extension {
     after: (u64, LeaseId),
 }
 
-/// Ends the leases without keys of a removed user, in the order of their ids. Its other leases keep their keys until their end.
+/// Removes the leases without keys of a removed user, in the order of their ids. Its other leases keep their keys until they expire.
 #[derive(Debug)]
 pub(super) struct OrphanCleanup {
     pub owner: UserId,
@@ -58,7 +58,7 @@ struct ExpiryBatch {
 }
 
 impl ExpiryBatch {
-    fn has_room_for(&self, keys: usize) -> bool {
+    fn has_capacity_for(&self, keys: usize) -> bool {
         let fits = self.keys.len() + self.leases + keys <= EXPIRED_KEYS_MAX;
         (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || !holds(Guard::ExpiredKeysBounded)
     }
@@ -70,8 +70,8 @@ impl Expiries {
         self.lease(id).filter(is_live).ok_or(TransactionError::LeaseExpired(id))
     }
 
-    /// The end of a key that gets `lifetime` at the cluster time `time_ms`.
-    pub(super) fn end_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyExpiry, TransactionError> {
+    /// The expiry of a key that gets `lifetime` at the cluster time `time_ms`.
+    pub(super) fn expiry_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyExpiry, TransactionError> {
         match lifetime.view() {
             LifetimeView::Ttl(ttl) => Ok(KeyExpiry::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
             LifetimeView::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyExpiry::Lease(id)),
@@ -79,7 +79,7 @@ impl Expiries {
     }
 }
 
-/// Stamps are rounded down. Without the further millisecond, a lifetime could end that much too early.
+/// Timestamps are rounded down. Without the further millisecond, a key or a lease could expire that much too early.
 pub(super) fn deadline_ms(time_ms: u64, ttl_ms: u64) -> u64 {
     time_ms.saturating_add(ttl_ms).saturating_add(1)
 }
@@ -113,7 +113,7 @@ impl Store {
     }
 
     fn grant(&mut self, ttl_ms: u64, after: SessionId) -> Result<LeaseId, TransactionError> {
-        if !self.has_room_for_lease(0, self.current_caller.listed_owner) {
+        if !self.has_capacity_for_lease(0, self.current_caller.listed_owner) {
             return Err(TransactionError::TooManyLeases);
         }
         // The leases of a restored backup have ids of another series.
@@ -125,8 +125,8 @@ impl Store {
 
     /// From [`MANY_LEASES_LEVEL`] on, the leader refuses grants before the log. The limit follows from the memory, which differs
     /// between the nodes.
-    pub(super) fn has_room_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
-        self.level >= MANY_LEASES_LEVEL || self.expiries.has_room_for_lease(pending, confined)
+    pub(super) fn has_capacity_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
+        self.level >= MANY_LEASES_LEVEL || self.expiries.has_capacity_for_lease(pending, confined)
     }
 
     pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64) {
@@ -139,7 +139,7 @@ impl Store {
         });
     }
 
-    /// The entry must have no stamp, and `now_ms` is the time at which the outage has ended. A stamp would end the leases first.
+    /// The entry must have no timestamp, and `now_ms` is the time at which the outage has ended. A timestamp would expire the leases first.
     pub(super) fn extend_leases(&mut self, now_ms: u64) {
         let after = (self.time_ms, LeaseId(u64::MAX));
         self.begin_backlog(Backlog::Extension(Extension { now_ms, after }));
@@ -158,7 +158,7 @@ impl Store {
     }
 
     /// Returns whether further leases may be left.
-    pub(super) fn end_next_orphan(&mut self, OrphanCleanup { owner, after }: &mut OrphanCleanup) -> bool {
+    pub(super) fn remove_next_orphan(&mut self, OrphanCleanup { owner, after }: &mut OrphanCleanup) -> bool {
         let Some(&StoredLease { head, keys, .. }) = self.expiries.next_by_id(Some(*owner), *after) else {
             return false;
         };
@@ -170,23 +170,25 @@ impl Store {
         true
     }
 
-    /// Ends one piece of the keys and leases whose time is over, the earliest first.
+    /// Deletes one piece of the keys and leases whose time is over, the earliest first.
     pub(super) fn expire(&mut self) {
         let mut batch = ExpiryBatch::default();
-        while let Some((_, end)) = self.expiries.next_end().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms) {
-            let keys = self.view().time_left(end, 0).map_or(0, |left| left.keys as usize);
+        while let Some((_, expiry)) =
+            self.expiries.next_expiry().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms)
+        {
+            let keys = self.view().time_left(expiry, 0).map_or(0, |left| left.keys as usize);
             let is_first = batch.keys.is_empty() && batch.leases == 0;
-            if !(is_first || batch.has_room_for(keys.max(1)) && self.values_fit(&batch, end)) {
+            if !(is_first || batch.has_capacity_for(keys.max(1)) && self.values_fit(&batch, expiry)) {
                 break;
             }
-            self.fill(&mut batch, end);
+            self.fill(&mut batch, expiry);
         }
         self.delete_batch(batch);
     }
 
-    fn values_fit(&self, batch: &ExpiryBatch, end: KeyExpiry) -> bool {
-        let values = self.expiries.keys_with(end).map(|expiring| self.value_bytes(&expiring.key));
-        matches!(end, KeyExpiry::DeadlineMs(_))
+    fn values_fit(&self, batch: &ExpiryBatch, expiry: KeyExpiry) -> bool {
+        let values = self.expiries.keys_with(expiry).map(|expiring| self.value_bytes(&expiring.key));
+        matches!(expiry, KeyExpiry::DeadlineMs(_))
             || batch.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
     }
 
@@ -194,17 +196,17 @@ impl Store {
         self.records.get(key).map_or(0, |record| record.value().len())
     }
 
-    /// Moves the keys with this `end` into `batch`, while it has room. Forgets a lease after its last key.
-    fn fill(&mut self, batch: &mut ExpiryBatch, end: KeyExpiry) {
-        while let Some(expiring) = self.expiries.first_key(end) {
-            if !batch.has_room_for(1) {
+    /// Moves the keys with this `expiry` into `batch`, while it has capacity. Forgets a lease after its last key.
+    fn fill(&mut self, batch: &mut ExpiryBatch, expiry: KeyExpiry) {
+        while let Some(expiring) = self.expiries.first_key(expiry) {
+            if !batch.has_capacity_for(1) {
                 return;
             }
             self.expiries.detach(&expiring.key);
             batch.values_bytes += self.value_bytes(&expiring.key);
             batch.keys.push(expiring);
         }
-        if let KeyExpiry::Lease(id) = end {
+        if let KeyExpiry::Lease(id) = expiry {
             self.expiries.remove_lease(id);
             batch.leases += 1;
         }
@@ -217,7 +219,7 @@ impl Store {
         }
         keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         for expiring in keys {
-            self.set_detached(&expiring.key, None, noted_end(Some(expiring.end), self.level));
+            self.set_detached(&expiring.key, None, noted_expiry(Some(expiring.expiry), self.level));
         }
     }
 }
@@ -225,7 +227,7 @@ impl Store {
 impl View<'_> {
     /// The cluster time from which a key or a lease is due to expire.
     pub fn next_deadline_ms(self) -> Option<u64> {
-        self.store.expiries.next_end().map(|(deadline_ms, _)| deadline_ms)
+        self.store.expiries.next_expiry().map(|(deadline_ms, _)| deadline_ms)
     }
 
     /// The number of keys in `range` that will expire.
@@ -272,9 +274,9 @@ impl View<'_> {
         Some(after)
     }
 
-    /// The remaining life of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.
+    /// The remaining TTL of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.
     pub fn key_time_left(self, key: &[u8], now_ms: u64) -> Option<TimeLeft> {
-        self.time_left(self.store.expiries.end_of(key)?, now_ms)
+        self.time_left(self.store.expiries.expiry_of(key)?, now_ms)
     }
 
     /// The remaining time of a lease. `None`: no keep-alive can succeed any more.
@@ -287,18 +289,18 @@ impl View<'_> {
     pub(super) fn lease_of(self, key: &[u8], revision: Revision) -> Option<LeaseId> {
         self.store
             .expiries
-            .end_of(key)?
+            .expiry_of(key)?
             .lease()
             .filter(|_| self.get(key).is_some_and(|record| record.mod_revision() == revision))
     }
 
-    pub(super) fn time_left(self, end: KeyExpiry, now_ms: u64) -> Option<TimeLeft> {
-        let (end_ms, lease, keys) = match end {
+    pub(super) fn time_left(self, expiry: KeyExpiry, now_ms: u64) -> Option<TimeLeft> {
+        let (expires_at_ms, lease, keys) = match expiry {
             KeyExpiry::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
             KeyExpiry::Lease(id) => {
                 self.store.expiries.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?
             }
         };
-        Some(TimeLeft::new(Duration::from_millis(end_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
+        Some(TimeLeft::new(Duration::from_millis(expires_at_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
     }
 }

@@ -12,7 +12,7 @@ use raftkv_api::access::limits::OWN_LEASES_PER_FREE;
 use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX};
 
-use super::by_end::KeysByEnd;
+use super::by_expiry::KeysByExpiry;
 use crate::auxiliary;
 use crate::digest::Digest;
 use crate::keys::Keyed;
@@ -34,7 +34,7 @@ impl KeyExpiry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringKey {
-    pub end: KeyExpiry,
+    pub expiry: KeyExpiry,
     pub key: Box<[u8]>,
 }
 
@@ -42,7 +42,7 @@ pub struct ExpiringKey {
 pub struct LeaseHead {
     pub id: LeaseId,
     pub ttl_ms: u64,
-    /// In cluster time. 0: the lease has ended, and only waits for the deletion of its last keys.
+    /// In cluster time. 0: the lease was revoked, and only waits for the deletion of its last keys.
     pub deadline_ms: u64,
     /// A new leader has raised the deadline since the last keep-alive.
     pub is_extended: bool,
@@ -81,7 +81,7 @@ pub struct Expiries {
     leases_by_deadline: BTreeSet<(u64, LeaseId)>,
     /// The leases of each user. Leases without an owner are left out.
     owned: BTreeMap<UserId, BTreeSet<LeaseId>>,
-    keys_by_end: KeysByEnd,
+    keys_by_expiry: KeysByExpiry,
     /// The length of all keys together.
     keys_bytes: usize,
     digest: Digest,
@@ -125,8 +125,8 @@ impl Expiries {
         self.owned.get(&owner).map_or(0, BTreeSet::len)
     }
 
-    /// Whether [`LEASES_MAX`] allows one more lease after `pending` others. A `confined` user must leave room for other users.
-    pub fn has_room_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
+    /// Whether [`LEASES_MAX`] allows one more lease after `pending` others. A `confined` user must leave capacity for other users.
+    pub fn has_capacity_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
         let free = LEASES_MAX.saturating_sub(self.lease_count() + pending);
         let own = confined.map_or(0, |user| self.owned_count(user) + pending);
         own < OWN_LEASES_PER_FREE * free
@@ -144,7 +144,7 @@ impl Expiries {
         self.trees.leases.get(&id.0.to_be_bytes())
     }
 
-    /// At most `count_max` of the leases that last beyond `time_ms`, the earliest end first. With an `owner`, it visits only
+    /// At most `count_max` of the leases that last beyond `time_ms`, the earliest deadline first. With an `owner`, it visits only
     /// that user's leases.
     pub fn leases_after(&self, time_ms: u64, owner: Option<UserId>, count_max: usize) -> Vec<LeaseId> {
         let Some(owner) = owner else {
@@ -152,8 +152,8 @@ impl Expiries {
             return live.map(|(_, id)| *id).take(count_max).collect();
         };
         let owned = self.owned.get(&owner).into_iter().flatten();
-        let ends = owned.filter_map(|id| Some((self.lease(*id)?.head.deadline_ms, *id)));
-        let mut live = Vec::from_iter(ends.filter(|(deadline_ms, _)| *deadline_ms > time_ms).take(count_max));
+        let deadlines = owned.filter_map(|id| Some((self.lease(*id)?.head.deadline_ms, *id)));
+        let mut live = Vec::from_iter(deadlines.filter(|(deadline_ms, _)| *deadline_ms > time_ms).take(count_max));
         live.sort_unstable();
         live.into_iter().map(|(_, id)| id).collect()
     }
@@ -165,32 +165,34 @@ impl Expiries {
     }
 
     #[inline]
-    pub fn end_of(&self, key: &[u8]) -> Option<KeyExpiry> {
-        if self.keys_by_end.is_empty() {
+    pub fn expiry_of(&self, key: &[u8]) -> Option<KeyExpiry> {
+        if self.keys_by_expiry.is_empty() {
             return None;
         }
-        self.trees.keys.get(key).map(|expiring| expiring.end)
+        self.trees.keys.get(key).map(|expiring| expiring.expiry)
     }
 
-    /// The end with the earliest deadline, and that deadline.
-    pub fn next_end(&self) -> Option<(u64, KeyExpiry)> {
-        let of_key =
-            self.keys_by_end.first_deadline_ms().map(|deadline_ms| (deadline_ms, KeyExpiry::DeadlineMs(deadline_ms)));
+    /// The expiry with the earliest deadline, and that deadline.
+    pub fn next_expiry(&self) -> Option<(u64, KeyExpiry)> {
+        let of_key = self
+            .keys_by_expiry
+            .first_deadline_ms()
+            .map(|deadline_ms| (deadline_ms, KeyExpiry::DeadlineMs(deadline_ms)));
         let of_lease = self.leases_by_deadline.first().map(|(deadline_ms, id)| (*deadline_ms, KeyExpiry::Lease(*id)));
         of_key.into_iter().chain(of_lease).min()
     }
 
-    /// The least key with this end.
-    pub fn first_key(&self, end: KeyExpiry) -> Option<Arc<ExpiringKey>> {
-        self.keys_with(end).next().cloned()
+    /// The least key with this expiry.
+    pub fn first_key(&self, expiry: KeyExpiry) -> Option<Arc<ExpiringKey>> {
+        self.keys_with(expiry).next().cloned()
     }
 
-    pub fn keys_with(&self, end: KeyExpiry) -> impl Iterator<Item = &Arc<ExpiringKey>> {
-        self.keys_from(end, &[])
+    pub fn keys_with(&self, expiry: KeyExpiry) -> impl Iterator<Item = &Arc<ExpiringKey>> {
+        self.keys_from(expiry, &[])
     }
 
-    pub fn keys_from(&self, end: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
-        self.keys_by_end.with(end, start)
+    pub fn keys_from(&self, expiry: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+        self.keys_by_expiry.with(expiry, start)
     }
 
     /// Adds a lease, or changes its times.
@@ -221,48 +223,48 @@ impl Expiries {
         Some(lease)
     }
 
-    /// Gives `key` this end, in place of any other. The lease in `end` must exist.
-    pub fn set_end(&mut self, key: &[u8], end: KeyExpiry) {
-        self.replace_end(key, end);
+    /// Gives `key` this expiry, in place of any other. The lease in `expiry` must exist.
+    pub fn set_expiry(&mut self, key: &[u8], expiry: KeyExpiry) {
+        self.replace_expiry(key, expiry);
     }
 
-    /// Like [`Expiries::set_end`]. Returns the end that the key had.
-    pub fn replace_end(&mut self, key: &[u8], end: KeyExpiry) -> Option<KeyExpiry> {
-        let new = Arc::new(ExpiringKey { end, key: key.into() });
+    /// Like [`Expiries::set_expiry`]. Returns the expiry that the key had.
+    pub fn replace_expiry(&mut self, key: &[u8], expiry: KeyExpiry) -> Option<KeyExpiry> {
+        let new = Arc::new(ExpiringKey { expiry, key: key.into() });
         let old = self.trees.keys.insert(&new).map(|old| self.forget(old));
-        self.digest = self.digest.plus(auxiliary::expiring_digest(end, key));
+        self.digest = self.digest.plus(auxiliary::expiring_digest(expiry, key));
         self.keys_bytes += key.len();
-        self.count_key(end, 1);
-        self.keys_by_end.insert(new);
+        self.count_key(expiry, 1);
+        self.keys_by_expiry.insert(new);
         old
     }
 
-    /// Makes `key` permanent, and returns the end that it had. Every write calls this.
+    /// Makes `key` permanent, and returns the expiry that it had. Every write calls this.
     #[inline]
     pub fn detach(&mut self, key: &[u8]) -> Option<KeyExpiry> {
-        if self.keys_by_end.is_empty() {
+        if self.keys_by_expiry.is_empty() {
             return None;
         }
-        self.remove_end(key)
+        self.remove_expiry(key)
     }
 
     #[inline(never)]
-    fn remove_end(&mut self, key: &[u8]) -> Option<KeyExpiry> {
+    fn remove_expiry(&mut self, key: &[u8]) -> Option<KeyExpiry> {
         self.trees.keys.remove(key).map(|expiring| self.forget(expiring))
     }
 
-    /// Updates all other tables after the tree has lost `expiring`. Returns its end.
+    /// Updates all other tables after the tree has lost `expiring`. Returns its expiry.
     fn forget(&mut self, expiring: Arc<ExpiringKey>) -> KeyExpiry {
-        let end = expiring.end;
-        self.digest = self.digest.minus(auxiliary::expiring_digest(expiring.end, &expiring.key));
+        let expiry = expiring.expiry;
+        self.digest = self.digest.minus(auxiliary::expiring_digest(expiring.expiry, &expiring.key));
         self.keys_bytes -= expiring.key.len();
-        self.count_key(expiring.end, -1);
-        self.keys_by_end.remove(expiring);
-        end
+        self.count_key(expiring.expiry, -1);
+        self.keys_by_expiry.remove(expiring);
+        expiry
     }
 
-    fn count_key(&mut self, end: KeyExpiry, change: i64) {
-        let KeyExpiry::Lease(id) = end else { return };
+    fn count_key(&mut self, expiry: KeyExpiry, change: i64) {
+        let KeyExpiry::Lease(id) = expiry else { return };
         self.trees.leases.upsert(&id.0.to_be_bytes(), |lease| {
             let lease = lease.expect("a lease outlives its keys");
             lease.keys = lease.keys.strict_add_signed(change);

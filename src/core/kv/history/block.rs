@@ -75,12 +75,12 @@ impl<'a> HistoryBlock<'a> {
         let total_before = Digest::from_bytes(from.array()?);
         let mut total = total_before;
         let mut versions = Vec::new();
-        let mut last_place: (Revision, &[u8]) = (after, &[]);
+        let mut last_position: (Revision, &[u8]) = (after, &[]);
         while !from.0.is_empty() {
             let (encoding, item) = split_encoding(from.sized()?)?;
             let (replacement, parts) = auxiliary::unpack_version(item)?;
             BadRecord::check(parts, Revision(replacement.revision.0.checked_sub(1)?), None).ok()?;
-            last_place = Some((replacement.revision, parts.key)).filter(|place| *place > last_place)?;
+            last_position = Some((replacement.revision, parts.key)).filter(|position| *position > last_position)?;
             let hash = encoding.map_or_else(|| digest::hash(parts), |encoding| encoding.hash);
             versions.push(BlockVersion { replacement, parts, encoding, hash, total_before: total });
             total = total.plus(auxiliary::version_digest(replacement, hash));

@@ -32,7 +32,7 @@ impl Blocks {
     pub fn push(&mut self, first: &[u8], second: &[u8]) -> u64 {
         let bytes = first.len() + second.len();
         if self.open.len() + bytes > BLOCK_BYTES || self.open.capacity() < BLOCK_BYTES {
-            self.make_room(bytes);
+            self.reserve(bytes);
         }
         let address = self.end();
         self.open.extend_from_slice(first);
@@ -41,7 +41,7 @@ impl Blocks {
     }
 
     #[cold]
-    fn make_room(&mut self, bytes: usize) {
+    fn reserve(&mut self, bytes: usize) {
         if self.open.len() + bytes > BLOCK_BYTES {
             self.full.push_back(Arc::new(std::mem::take(&mut self.open)));
         }

@@ -29,9 +29,9 @@
 pub(super) mod block;
 mod blocks;
 pub(super) mod compression;
-pub(super) mod labels;
 pub(super) mod loader;
 mod lookup;
+pub(super) mod metadata;
 mod moving;
 pub(super) mod refill;
 mod versions;
@@ -44,8 +44,8 @@ use raftkv_base::limits::TRANSACTION_KEYS_MAX;
 use raftkv_base::{ChunkedQueue, Revision};
 
 use self::compression::buffer::CompressedRecord;
-use self::labels::{Label, Labels};
 use self::loader::IndexEntry;
+use self::metadata::{ChangeMetadata, MetadataQueue};
 use self::versions::PastVersion;
 pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
@@ -71,7 +71,7 @@ pub struct History {
     versions: PastVersions,
     creations: ChunkedQueue<Creation>,
     index: Index,
-    labels: Labels,
+    metadata: MetadataQueue,
 }
 
 /// Limits on [`History::bytes`] and on [`History::stored_bytes`].
@@ -109,11 +109,11 @@ struct Creation {
 pub(super) struct Replaced<'a> {
     pub record: &'a Record,
     pub hash: u64,
-    /// See [`Replacement::end`].
-    pub end: Option<KeyExpiry>,
+    /// See [`Replacement::expiry`].
+    pub expiry: Option<KeyExpiry>,
 }
 
-/// The place of a record among the versions of its key.
+/// The position of a record among the versions of its key.
 #[derive(Clone, Copy)]
 pub(super) struct Lineage {
     create_revision: Revision,
@@ -141,9 +141,9 @@ pub struct KeyChange<'a> {
     pub(super) is_put: bool,
 }
 
-/// The room for the oldest keys that `key` leaves.
-fn take_room(room: usize, key: &[u8]) -> Option<usize> {
-    room.checked_sub(key.len() + size_of::<Box<[u8]>>())
+/// The part of the budget for the oldest keys that is left after `key`.
+fn take_budget(budget_bytes: usize, key: &[u8]) -> Option<usize> {
+    budget_bytes.checked_sub(key.len() + size_of::<Box<[u8]>>())
 }
 
 fn whole_seconds(time_ms: u64) -> u32 {
@@ -152,7 +152,7 @@ fn whole_seconds(time_ms: u64) -> u32 {
 
 impl History {
     pub(super) fn new(oldest: Revision) -> History {
-        let (versions, creations, index, labels) = Default::default();
+        let (versions, creations, index, metadata) = Default::default();
         History {
             oldest,
             trimmed: oldest,
@@ -161,7 +161,7 @@ impl History {
             versions,
             creations,
             index,
-            labels,
+            metadata,
         }
     }
 
@@ -211,30 +211,31 @@ impl History {
     /// The memory after a trim up to `revision`, which drops this many versions and creations.
     fn bytes_after(&self, revision: Revision, (versions, creations): (usize, usize)) -> u64 {
         let creations_bytes = ((self.creations.len() - creations) * size_of::<Creation>()) as u64;
-        self.versions.bytes_from(versions) + creations_bytes + self.labels.bytes_after(revision)
+        self.versions.bytes_from(versions) + creations_bytes + self.metadata.bytes_after(revision)
     }
 
     pub(super) fn digest(&self) -> Digest {
-        self.versions.digest().plus(self.labels.digest())
+        self.versions.digest().plus(self.metadata.digest())
     }
 
-    pub(super) fn labels(&self) -> &Labels {
-        &self.labels
+    pub(super) fn metadata(&self) -> &MetadataQueue {
+        &self.metadata
     }
 
-    /// Labels the revisions from `label.from` on. Revisions that have changed no key need no label, and no trim would drop it.
+    /// Notes the date and the author of the revisions from `metadata.from` on. If these revisions have changed no key, the
+    /// history skips their metadata, because no trim would drop it.
     #[inline]
-    pub(super) fn label(&mut self, label: Label) {
-        if self.last_change() >= label.from {
-            self.labels.push(label);
+    pub(super) fn note_metadata(&mut self, metadata: ChangeMetadata) {
+        if self.last_change() >= metadata.from {
+            self.metadata.push(metadata);
         }
     }
 
-    /// Adds the next label of a loaded state. Returns false if it is out of order.
-    pub(super) fn restore_label(&mut self, label: Label) -> bool {
-        let is_in_order = self.labels.may_follow(label);
+    /// Adds the next change metadata of a loaded state. Returns false if it is out of order.
+    pub(super) fn restore_metadata(&mut self, metadata: ChangeMetadata) -> bool {
+        let is_in_order = self.metadata.may_follow(metadata);
         if is_in_order {
-            self.labels.push(label);
+            self.metadata.push(metadata);
         }
         is_in_order
     }
@@ -254,11 +255,11 @@ impl History {
     /// Keeps `old`. At `revision`, its key gets a `successor`, or is deleted.
     #[inline]
     pub(super) fn add(&mut self, old: Replaced<'_>, successor: Option<Lineage>, revision: Revision, time_ms: u64) {
-        let Replaced { record, hash, end } = old;
+        let Replaced { record, hash, expiry } = old;
         // A transaction can raise a version by more than 1, or delete a key and create it again.
         let stretch = |lineage: Lineage| (lineage.create_revision, lineage.version / INDEX_STRIDE);
         let is_indexed = successor.map(stretch) != Some(stretch(Lineage::of(record)));
-        let replacement = Replacement::new(revision, whole_seconds(time_ms), is_indexed, end);
+        let replacement = Replacement::new(revision, whole_seconds(time_ms), is_indexed, expiry);
         self.push(record.parts(), hash, replacement, || record.clone());
     }
 
@@ -330,7 +331,7 @@ impl History {
     fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
         let keys = || self.changes_from(revision, &[]).map(|change| change.key);
         let is_last = self.changes_from(revision.next(), &[]).next().is_none();
-        let fits = || keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_room).is_some();
+        let fits = || keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_budget).is_some();
         (is_last && fits()).then(|| keys().map(Box::from).collect())
     }
 
@@ -372,7 +373,7 @@ impl History {
             self.oldest = oldest;
         }
         if oldest > self.trimmed {
-            self.labels.trim(oldest);
+            self.metadata.trim(oldest);
             self.trimmed = oldest;
         }
         if self.trimmed == self.oldest && !self.lost_index.is_empty() {
@@ -407,7 +408,7 @@ impl History {
 
     /// The item of a snapshot which says that its first revision has changed exactly these `keys`. `None`: they exceed their bound.
     pub fn oldest_keys_item(keys: &BTreeSet<Box<[u8]>>) -> Option<Vec<u8>> {
-        keys.iter().map(|key| &**key).try_fold(OLDEST_KEYS_BYTES_MAX, take_room)?;
+        keys.iter().map(|key| &**key).try_fold(OLDEST_KEYS_BYTES_MAX, take_budget)?;
         Some(super::auxiliary::oldest_keys_item(&Vec::from_iter(keys.iter().cloned())))
     }
 

@@ -8,7 +8,7 @@ use crate::defragmentation::MoveBudget;
 use crate::stored::StoredRecord;
 
 impl History {
-    /// Moves the versions from `key` of `revision` on. Returns the place of the first version that is left.
+    /// Moves the versions from `key` of `revision` on. Returns the position of the first version that is left.
     pub(crate) fn move_versions(
         &mut self,
         revision: Revision,
@@ -39,10 +39,10 @@ impl History {
         if revision != moved.create_revision() || revision <= self.oldest {
             return;
         }
-        let place = (revision, moved.key());
-        let at = self.creations.partition_point(|creation| (creation.revision, creation.record.key()) < place);
+        let position = (revision, moved.key());
+        let at = self.creations.partition_point(|creation| (creation.revision, creation.record.key()) < position);
         if let Some(creation) = self.creations.get_mut(at)
-            && (creation.revision, creation.record.key()) == place
+            && (creation.revision, creation.record.key()) == position
         {
             creation.record = moved.clone();
         }

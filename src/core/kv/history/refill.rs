@@ -96,7 +96,7 @@ impl HistoryRefill {
         self.rebuilt.oldest = Revision(u64::MAX);
     }
 
-    /// The place of the next missing version.
+    /// The position of the next missing version.
     fn cursor(&self) -> HistoryCursor {
         match self.rebuilt.versions.last().map(|last| last.replacement().revision) {
             Some(last) => {

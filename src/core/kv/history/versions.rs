@@ -36,15 +36,15 @@ pub(crate) struct Replacement {
     /// Cluster time, in whole seconds.
     pub time_s: u32,
     pub is_indexed: bool,
-    /// These two fields hold [`Replacement::end`] in less memory.
+    /// These two fields hold [`Replacement::expiry`] in less memory.
     is_deadline: bool,
     deadline_or_lease: u64,
 }
 
 impl Replacement {
     #[inline]
-    pub fn new(revision: Revision, time_s: u32, is_indexed: bool, end: Option<KeyExpiry>) -> Replacement {
-        let (is_deadline, deadline_or_lease) = match end {
+    pub fn new(revision: Revision, time_s: u32, is_indexed: bool, expiry: Option<KeyExpiry>) -> Replacement {
+        let (is_deadline, deadline_or_lease) = match expiry {
             None => (false, 0),
             Some(KeyExpiry::Lease(id)) => (false, id.0),
             Some(KeyExpiry::DeadlineMs(deadline_ms)) => (true, deadline_ms),
@@ -52,9 +52,9 @@ impl Replacement {
         Replacement { revision, time_s, is_indexed, is_deadline, deadline_or_lease }
     }
 
-    /// The end that the record had. The history notes leases from `ETCD_LEVEL` on, and deadlines from `LABELS_LEVEL` on.
+    /// The expiry that the record had. The history notes leases from `ETCD_LEVEL` on, and deadlines from `CHANGE_METADATA_LEVEL` on.
     #[inline]
-    pub fn end(self) -> Option<KeyExpiry> {
+    pub fn expiry(self) -> Option<KeyExpiry> {
         match (self.is_deadline, self.deadline_or_lease) {
             (false, 0) => None,
             (false, id) => Some(KeyExpiry::Lease(LeaseId(id))),
@@ -91,7 +91,7 @@ struct VersionSlot {
     replacement: Replacement,
     /// The sums over all earlier versions.
     before: RunningTotals,
-    /// The place of the copy in `blocks`. For a shared record, a place between those of its neighbours.
+    /// The address of the copy in `blocks`. For a shared record, an address between those of its neighbours.
     address: u64,
     content: VersionContent,
 }

@@ -63,7 +63,7 @@ impl Store {
 
     fn freeze_auxiliary(&self) -> AuxiliaryState {
         assert!(self.is_settled(), "a part of a revision must not be frozen");
-        let labels = self.history.as_ref().map(|history| history.labels().clone()).unwrap_or_default();
+        let metadata = self.history.as_ref().map(|history| history.metadata().clone()).unwrap_or_default();
         let versions = self.history.as_ref().map(History::freeze).unwrap_or_default();
         let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.auxiliary_digest());
         let expiries = self.expiries.freeze();
@@ -87,7 +87,7 @@ impl Store {
             lost_index,
             blocks,
             versions,
-            labels,
+            metadata,
             sessions,
             expiries,
             with_extensions: true,

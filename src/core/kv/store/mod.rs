@@ -15,7 +15,7 @@ use raftkv_api::protobuf::{LoggedCommand, NumberedOperation};
 use raftkv_api::views::OperationView;
 use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, WriteId, Written, prefetch};
 use raftkv_auth::{Access, QuotaDelta};
-use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::{CHANGE_METADATA_LEVEL, ETCD_LEVEL, KEY_WORK_BYTES, LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{NodeId, Revision, SessionId};
 
 use super::access::CurrentCaller;
@@ -24,7 +24,7 @@ use super::backlog::Backlog;
 use super::digest::Digest;
 use super::expiry::tables::{Expiries, KeyExpiry};
 use super::fingerprint::{fingerprint, operation_fingerprint};
-use super::history::labels::{AuthorId, Label};
+use super::history::metadata::{AuthorId, ChangeMetadata};
 use super::history::{History, Lineage, Replaced};
 use super::key_lists::StagedLists;
 use super::quotas::value_bytes;
@@ -120,9 +120,9 @@ impl Store {
 
     /// Notes the date and the author of the revisions after `began`.
     #[inline]
-    pub(super) fn label(&mut self, began: Revision, author: AuthorId) {
-        if let Some(history) = self.history.as_mut().filter(|_| self.level >= LABELS_LEVEL) {
-            history.label(Label { from: began.next(), date_ms: self.date_ms, author });
+    pub(super) fn note_metadata(&mut self, began: Revision, author: AuthorId) {
+        if let Some(history) = self.history.as_mut().filter(|_| self.level >= CHANGE_METADATA_LEVEL) {
+            history.note_metadata(ChangeMetadata { from: began.next(), date_ms: self.date_ms, author });
         }
     }
 
@@ -151,7 +151,7 @@ impl Store {
         let began = self.revision;
         let author = if command.kind == CommandKind::Expire { AuthorId::EXPIRY } else { self.author_of(caller) };
         let mut result = self.begin_as(caller, command);
-        self.label(began, author);
+        self.note_metadata(began, author);
         self.settle_of(Some(&mut result));
         result
     }
@@ -209,7 +209,7 @@ impl Store {
             self.apply_authorized(commands, results);
         } else {
             self.apply_unchecked(commands, results);
-            self.label(began, author_without_caller(commands));
+            self.note_metadata(began, author_without_caller(commands));
         }
     }
 
@@ -316,10 +316,10 @@ impl Store {
         self.urls_digest = items.fold(Digest::default(), Digest::plus);
     }
 
-    /// Makes `key` permanent. Returns the end that the history notes for its present version.
+    /// Makes `key` permanent. Returns the expiry that the history notes for its present version.
     #[inline]
     pub(super) fn detach(&mut self, key: &[u8]) -> Option<KeyExpiry> {
-        noted_end(self.expiries.detach(key), self.level)
+        noted_expiry(self.expiries.detach(key), self.level)
     }
 
     /// Runs one operation at a new revision.
@@ -336,12 +336,12 @@ impl Store {
     /// Gives `key` a record of the current revision, or deletes it. Returns whether the key existed. The calls for one
     /// revision must come in ascending order of their keys, because the history relies on that order.
     pub(super) fn set(&mut self, key: &[u8], new: Option<&Record>) -> bool {
-        let end = self.detach(key);
-        self.set_detached(key, new, end)
+        let expiry = self.detach(key);
+        self.set_detached(key, new, expiry)
     }
 
-    /// Like [`Store::set`], after [`Store::detach`] has returned `end`.
-    pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, end: Option<KeyExpiry>) -> bool {
+    /// Like [`Store::set`], after [`Store::detach`] has returned `expiry`.
+    pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, expiry: Option<KeyExpiry>) -> bool {
         let old = match new {
             Some(new) => {
                 self.change_counts.puts += 1;
@@ -367,12 +367,12 @@ impl Store {
         self.bytes -= record_bytes(key.len(), old.value().len());
         self.hidden_work += (old.value().len() / KEY_WORK_BYTES) as u64;
         if let Some(history) = &mut self.history {
-            history.add(Replaced { record: &old, hash, end }, new.map(Lineage::of), self.revision, self.time_ms);
+            history.add(Replaced { record: &old, hash, expiry }, new.map(Lineage::of), self.revision, self.time_ms);
         }
         true
     }
 
-    /// Makes room for the state of a snapshot. The users stay, so that the node is protected until that state is loaded.
+    /// Frees the memory for the state of a snapshot. The users stay, so that the node is protected until that state is loaded.
     pub fn take_data(&mut self) -> Store {
         let access = std::mem::take(&mut self.access);
         std::mem::replace(self, Store { access, ..Store::default() })
@@ -394,10 +394,10 @@ impl Store {
     }
 }
 
-/// The end that the history notes for a version that had this `end`.
+/// The expiry that the history notes for a version that had this `expiry`.
 #[inline]
-pub(super) fn noted_end(end: Option<KeyExpiry>, level: u32) -> Option<KeyExpiry> {
-    end.filter(|end| level >= if end.lease().is_some() { ETCD_LEVEL } else { LABELS_LEVEL })
+pub(super) fn noted_expiry(expiry: Option<KeyExpiry>, level: u32) -> Option<KeyExpiry> {
+    expiry.filter(|expiry| level >= if expiry.lease().is_some() { ETCD_LEVEL } else { CHANGE_METADATA_LEVEL })
 }
 
 /// The leader gives each expiry an entry of its own.

@@ -49,7 +49,7 @@ fn every_command_makes_one_revision_also_a_delete_of_nothing() {
 }
 
 #[test]
-fn the_digest_depends_on_what_is_stored_and_on_every_part_of_it() {
+fn the_digest_depends_on_every_part_of_the_stored_records() {
     let digest = |store: &Store| store.view().digest();
     let one = store([put("a", "1"), put("b", "2")]);
     assert_ne!(digest(&one), digest(&store([put("a", "1"), put("b", "3")])));
@@ -89,7 +89,7 @@ fn a_key_knows_when_it_was_created_when_it_changed_and_how_often() {
 }
 
 #[test]
-fn what_is_stored_shares_no_memory_with_what_was_given() {
+fn a_stored_record_shares_no_memory_with_its_command() {
     let frame = Bytes::from(vec![b'x'; 4096]);
     let mut store = Store::new();
     for _ in 0..2 {
@@ -101,7 +101,7 @@ fn what_is_stored_shares_no_memory_with_what_was_given() {
 }
 
 #[test]
-fn many_commands_at_once_do_what_they_do_one_by_one() {
+fn many_commands_at_once_have_the_same_effect_as_one_by_one() {
     let mut random = Random::new(3);
     let (mut one_by_one, mut at_once) = (Store::new(), Store::new());
     for _ in 0..50 {
@@ -248,7 +248,7 @@ fn random_operation(random: &mut Random) -> Operation {
 }
 
 #[test]
-fn the_store_does_what_a_naive_model_does() {
+fn the_store_behaves_like_a_naive_model() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let (mut store, mut model) = (Store::new(), Model::default());
@@ -277,10 +277,10 @@ fn rebuilt(store: &Store) -> Store {
     rebuilt
 }
 
-fn compare(store: &Store, model: &Model, random: &mut Random, place: &str) {
+fn compare(store: &Store, model: &Model, random: &mut Random, context: &str) {
     let view = store.view();
-    assert_eq!(view.len(), model.rows.len(), "{place}");
-    assert_eq!(view.is_empty(), model.rows.is_empty(), "{place}");
+    assert_eq!(view.len(), model.rows.len(), "{context}");
+    assert_eq!(view.is_empty(), model.rows.is_empty(), "{context}");
     let key = random_key(random, 1);
     let expected = model.rows.iter().find(|row| row.0 == key).map(|row| row.1.clone());
     let found = view.get(&key).map(|record| Row {
@@ -289,13 +289,13 @@ fn compare(store: &Store, model: &Model, random: &mut Random, place: &str) {
         mod_revision: record.mod_revision(),
         version: record.version(),
     });
-    assert_eq!(found, expected, "{place}, key {key:?}");
+    assert_eq!(found, expected, "{context}, key {key:?}");
     let prefix = random_key(random, 0);
     let after = (random.below(2) == 0).then(|| random_key(random, 0));
     let limit = random.below(5) as usize;
     let page = view.list(&prefix, after.as_deref(), limit, usize::MAX);
     let expected = model.list(&prefix, after.as_deref(), limit);
-    assert_eq!(page, expected, "{place}, prefix {prefix:?}, after {after:?}, limit {limit}");
+    assert_eq!(page, expected, "{context}, prefix {prefix:?}, after {after:?}, limit {limit}");
 }
 
 /// The first writes of a batch move the keys that the later ones have searched for.

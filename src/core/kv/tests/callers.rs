@@ -89,7 +89,7 @@ fn open_as(store: &mut Store, caller: Caller) -> u64 {
 }
 
 #[test]
-fn each_command_of_an_entry_is_judged_for_its_own_caller_and_keeps_the_place_of_its_result() {
+fn each_command_of_an_entry_is_judged_for_its_own_caller_and_keeps_the_position_of_its_result() {
     let store = &mut newest_store();
     let [_, ann, bob] = protect(store);
     let named = |caller| Command::from(CommandKind::Caller(caller));
@@ -148,7 +148,7 @@ fn a_lease_never_deletes_or_shows_a_key_without_the_right_on_it() {
     }
 }
 
-/// Such a key would keep the owner from ending its lease, and so from releasing a lock.
+/// Such a key would keep the owner from revoking its lease, and so from releasing a lock.
 #[test]
 fn a_copy_puts_no_key_into_the_lease_of_another_user() {
     let store = &mut newest_store();
@@ -230,7 +230,7 @@ fn a_store_that_never_had_a_user_keeps_the_digest_and_the_items_of_the_level_bef
 }
 
 #[test]
-fn a_user_leaves_leases_for_the_others_and_its_removal_ends_those_without_keys() {
+fn a_user_leaves_leases_for_other_users_and_its_removal_revokes_its_leases_without_keys() {
     let mut store = newest_store();
     let [_, ann, bob] = protect(&mut store);
     let with_key = grant(&mut store, ann);
@@ -248,7 +248,7 @@ fn a_user_leaves_leases_for_the_others_and_its_removal_ends_those_without_keys()
 }
 
 #[test]
-fn a_flood_of_sessions_ends_no_session_of_another_user() {
+fn a_flood_of_sessions_evicts_no_session_of_another_user() {
     let mut store = newest_store();
     let [_, ann, bob] = protect(&mut store);
     let mut open = |caller| match store.apply_as(caller, &CommandKind::OpenSession { after: SessionId(0) }.into()) {

@@ -125,7 +125,7 @@ fn a_plain_version_on_disk_is_compressed_against_a_compressed_successor() {
 }
 
 #[test]
-fn a_short_history_waits_for_the_age_and_a_long_one_keeps_only_its_tail_plain() {
+fn a_short_history_waits_for_the_age_and_a_long_history_keeps_only_its_tail_plain() {
     let short = CompressionPolicy { plain_tail_bytes: 13_000, ..CompressionPolicy::default() };
     let long = CompressionPolicy { short_history_bytes: 50_000, ..short };
     let mut store = store();
@@ -204,7 +204,7 @@ fn values_that_do_not_shrink_are_skipped_and_other_prefixes_are_not() {
 }
 
 #[test]
-fn the_chain_of_a_read_is_bounded_in_versions_and_in_bytes() {
+fn the_delta_chain_of_a_read_is_bounded_in_versions_and_in_bytes() {
     for (value_kib, versions, links_max) in [(10, 70, 32), (300, 10, 4)] {
         let mut store = lean_store();
         store.apply(&put("k", vec![0; 1024]));

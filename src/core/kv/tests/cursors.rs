@@ -7,8 +7,8 @@ use raftkv_base::limits::REDIS_LEVEL;
 
 use super::*;
 
-fn name(place: usize) -> String {
-    format!("k/{place:05}")
+fn name(position: usize) -> String {
+    format!("k/{position:05}")
 }
 
 fn with_keys(count: usize) -> Store {
@@ -66,8 +66,8 @@ fn a_scan_lists_each_key_once_although_its_client_deletes_nearly_all_of_each_pag
 fn a_cursor_holds_after_a_thousand_new_keys_before_it() {
     let mut store = with_keys(1100);
     let (_, cursor) = page_from(&store, Cursor::ZERO);
-    for place in 0..1000 {
-        store.apply(&put(name(place) + "+", "v"));
+    for position in 0..1000 {
+        store.apply(&put(name(position) + "+", "v"));
     }
     assert_eq!(page_from(&store, cursor).0[0], name(1000));
 }
@@ -86,8 +86,8 @@ fn a_scan_begins_again_if_the_key_of_its_cursor_is_gone() {
 fn a_cursor_tells_nothing_about_the_keys_outside_its_range() {
     let mut store = with_keys(1100);
     let (_, cursor) = page_from(&store, Cursor::ZERO);
-    for place in 0..3000 {
-        store.apply(&put(format!("a/{place}"), "v"));
+    for position in 0..3000 {
+        store.apply(&put(format!("a/{position}"), "v"));
     }
     assert_eq!(page_from(&store, Cursor::ZERO).1, cursor);
     assert_eq!(page_from(&store, cursor).0[0], name(1000));

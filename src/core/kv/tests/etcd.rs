@@ -160,7 +160,7 @@ fn an_outage_extends_each_lease_once_and_no_key() {
 }
 
 #[test]
-fn a_keep_alive_allows_a_further_extension_and_an_ended_lease_gets_none() {
+fn a_keep_alive_allows_a_further_extension_and_an_expired_lease_is_not_extended() {
     let store = &mut store_at(ETCD_LEVEL);
     lease_with_keys(store, 500, "ended", 1);
     let id = lease_with_keys(store, 2000, "kept", 1);

@@ -68,7 +68,7 @@ fn expiry_takes_bounded_pieces_and_splits_no_small_lease() {
 }
 
 #[test]
-fn a_lease_that_has_lost_some_keys_stays_ended() {
+fn a_lease_that_has_lost_some_keys_stays_expired() {
     let store = &mut store();
     let id = lease_with_keys(store, 1000, "k", EXPIRED_KEYS_MAX + 1);
     assert_eq!(expire_at(store, 1001), 1);
@@ -91,7 +91,7 @@ fn the_number_of_leases_is_bounded_until_the_level_of_many_leases() {
 }
 
 #[test]
-fn a_small_lease_after_large_values_ends_in_one_revision() {
+fn a_small_lease_after_large_values_expires_in_one_revision() {
     let store = &mut Store::new();
     store.on_level(raftkv_base::limits::EXPIRY_LEVEL);
     let (lease, ttl) = (Lifetime::Lease(lease_with_keys(store, 2000, "", 0)), Lifetime::Ttl(Duration::from_secs(1)));

@@ -160,17 +160,17 @@ impl Dice {
     }
 }
 
-fn compare_the_past(store: &Store, states: &[State], oldest: Revision, dice: &mut Dice, place: &str) {
+fn compare_the_past(store: &Store, states: &[State], oldest: Revision, dice: &mut Dice, context: &str) {
     let (asked, scan, key) = (Revision(dice.random.below(states.len() as u64)), dice.scan(), dice.key());
     let (view, state) = (store.view(), &states[asked.0 as usize]);
     if asked < oldest {
-        return assert_eq!(view.scan(&scan, asked), Err(RevisionError::Compacted { asked, oldest }), "{place}");
+        return assert_eq!(view.scan(&scan, asked), Err(RevisionError::Compacted { asked, oldest }), "{context}");
     }
-    assert_eq!(view.scan(&scan, asked), Ok(scanned(state, &scan)), "{place}: {scan:?} at {asked}");
+    assert_eq!(view.scan(&scan, asked), Ok(scanned(state, &scan)), "{context}: {scan:?} at {asked}");
     assert_eq!(
         view.get_at(&key, Some(asked)).unwrap().map(|record| record.found()),
         state.get(&key).cloned(),
-        "{place}"
+        "{context}"
     );
 }
 
@@ -182,14 +182,15 @@ fn random_transactions_and_reads_of_the_past_agree_with_the_model() {
         let (mut store, mut states, mut oldest) = (store(), vec![State::new()], Revision::ZERO);
         let session = open(&mut store);
         for sequence in 1..400 {
-            let (place, transaction) = (format!("seed {seed}, step {sequence}"), dice.transaction(states.len() as u64));
+            let (context, transaction) =
+                (format!("seed {seed}, step {sequence}"), dice.transaction(states.len() as u64));
             let expected = transact(&mut states, &transaction);
             let command = CommandKind::Transaction(transaction.into()).into();
             let command = Command { session, sequence, confirmed: sequence.saturating_sub(5), ..command };
             let result = store.apply(&command);
             match expected {
-                Some(expected) => assert_eq!(result, CommandResult::Transaction(expected.into()), "{place}"),
-                None => assert!(matches!(result, CommandResult::Refused(_)), "{place}: {result:?}"),
+                Some(expected) => assert_eq!(result, CommandResult::Transaction(expected.into()), "{context}"),
+                None => assert!(matches!(result, CommandResult::Refused(_)), "{context}: {result:?}"),
             }
             match dice.random.below(100) {
                 0 => {
@@ -200,11 +201,11 @@ fn random_transactions_and_reads_of_the_past_agree_with_the_model() {
                 4 => store.on_level(LEAN_STORAGE_LEVEL),
                 _ => compress_some(&mut store, &mut dice.random),
             }
-            assert_eq!(store.apply(&command), result, "{place}: sent again");
+            assert_eq!(store.apply(&command), result, "{context}: sent again");
             let (now, all) = (Revision(states.len() as u64 - 1), Scan::default());
-            assert_eq!(store.view().revision(), now, "{place}");
-            assert_eq!(pages(&store, &all, now), [scanned(states.last().unwrap(), &all)], "{place}");
-            compare_the_past(&store, &states, oldest, &mut dice, &place);
+            assert_eq!(store.view().revision(), now, "{context}");
+            assert_eq!(pages(&store, &all, now), [scanned(states.last().unwrap(), &all)], "{context}");
+            compare_the_past(&store, &states, oldest, &mut dice, &context);
         }
     }
 }

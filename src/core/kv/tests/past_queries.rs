@@ -1,4 +1,4 @@
-//! Questions about the past, against a model that keeps every state.
+//! Queries about the past, against a model that keeps every state.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use raftkv_api::KeyRange;
 use raftkv_api::access::{AccessChange, Caller, NewUser};
 use raftkv_api::past::{Author, DatedRevision, KeyVersion, PastAnswer, PastExpiry, PastQuery};
 use raftkv_base::Random;
-use raftkv_base::limits::{LABELS_LEVEL, REDIS_LEVEL};
+use raftkv_base::limits::{CHANGE_METADATA_LEVEL, REDIS_LEVEL};
 
 use super::callers::{apply_entry, change};
 use super::expiry::put_for;
@@ -15,7 +15,7 @@ use super::*;
 
 fn dated_store() -> Store {
     let mut store = Store::new();
-    store.on_level(LABELS_LEVEL);
+    store.on_level(CHANGE_METADATA_LEVEL);
     store
 }
 
@@ -152,7 +152,7 @@ fn each_change_names_its_user_or_its_expiry() {
 
 #[test]
 fn a_past_version_keeps_its_deadline_only_from_the_level_on() {
-    for (level, end) in [(REDIS_LEVEL, PastExpiry::Never), (LABELS_LEVEL, PastExpiry::DeadlineMs(501))] {
+    for (level, end) in [(REDIS_LEVEL, PastExpiry::Never), (CHANGE_METADATA_LEVEL, PastExpiry::DeadlineMs(501))] {
         let mut store = Store::new();
         store.on_level(level);
         apply_at(&mut store, 7, vec![doing([put_for("k", 500)]), delete("k")]);
@@ -171,7 +171,7 @@ fn an_older_level_ignores_dates_and_its_changes_have_none() {
         store
     });
     assert_eq!(store.view().digest(), other.view().digest());
-    store.on_level(LABELS_LEVEL);
+    store.on_level(CHANGE_METADATA_LEVEL);
     apply_at(&mut store, 20, vec![put("k", "2")]);
     let oldest = &versions(&store, "k")[1];
     assert_eq!((oldest.date_ms, &oldest.author), (None, &Author::Unknown));
@@ -179,7 +179,7 @@ fn an_older_level_ignores_dates_and_its_changes_have_none() {
 }
 
 #[test]
-fn a_date_before_the_history_or_one_that_has_passed_twice_names_no_revision() {
+fn a_date_that_precedes_the_history_or_has_passed_twice_names_no_revision() {
     let mut store = dated_store();
     for date_ms in [10, 20, 30, 22, 40] {
         apply_at(&mut store, date_ms, vec![put("k", "v")]);

@@ -88,21 +88,21 @@ fn the_use_of_a_quota_equals_a_recount_and_never_grows_past_its_bound() {
                 1..4 => routine(SetQuota { prefix, quota: Quota { bytes: random.below(40), keys: random.below(5) } }),
                 _ => command(random),
             };
-            let (before, place) = (quotas(&store), format!("seed {seed}, step {step}: {command:?}"));
+            let (before, context) = (quotas(&store), format!("seed {seed}, step {step}: {command:?}"));
             [&mut store, &mut twin].into_iter().for_each(|store| store.on_time(step * 20));
             let result = store.apply(&command);
             refused += u32::from(format!("{result:?}").contains("QuotaExceeded"));
-            assert_eq!(apply_entry(&mut twin, vec![command]), [result], "{place}");
+            assert_eq!(apply_entry(&mut twin, vec![command]), [result], "{context}");
             twin.settle();
             if step % 16 == 0 {
                 twin = reloaded(&twin);
             }
-            assert_eq!((twin.view().digest(), quotas(&twin)), (store.view().digest(), quotas(&store)), "{place}");
+            assert_eq!((twin.view().digest(), quotas(&twin)), (store.view().digest(), quotas(&store)), "{context}");
             for QuotaInfo { prefix, quota, used } in quotas(&store) {
-                assert_eq!(used, recount(&store, &prefix), "{place}");
+                assert_eq!(used, recount(&store, &prefix), "{context}");
                 let old = before.iter().find(|old| old.prefix == prefix).map_or(used, |old| old.used);
                 let fits = |most: u64, old: u64, new: u64| most == 0 || new <= most.max(old);
-                assert!(fits(quota.bytes, old.bytes, used.bytes) && fits(quota.keys, old.keys, used.keys), "{place}");
+                assert!(fits(quota.bytes, old.bytes, used.bytes) && fits(quota.keys, old.keys, used.keys), "{context}");
             }
         }
     }

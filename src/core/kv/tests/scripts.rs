@@ -31,8 +31,8 @@ fn perform(store: &mut Store, instruction: Instruction) -> InstructionResult {
     result
 }
 
-fn set(key: &'static str, value: &'static str, end: Expiry) -> Instruction {
-    Instruction::Put { key: key.into(), value: value.into(), end }
+fn set(key: &'static str, value: &'static str, expiry: Expiry) -> Instruction {
+    Instruction::Put { key: key.into(), value: value.into(), end: expiry }
 }
 
 /// Returns whether the conditions have held.
@@ -62,11 +62,11 @@ fn condition(random: &mut Random) -> RoutineCondition {
 fn instruction(random: &mut Random) -> Instruction {
     use Instruction::*;
     let (other, key, value) = (key(random), key(random), Bytes::from(one_of(["1", "2", "x"], random)));
-    let end = one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(100), Expiry::AfterMs(200)], random);
+    let expiry = one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(100), Expiry::AfterMs(200)], random);
     let scan = Box::new(raftkv_api::Scan::keys(range(random)).limit(random.below(3)));
     match random.below(16) {
-        0..=2 => Put { key, value, end },
-        3 => Retime { key, end },
+        0..=2 => Put { key, value, end: expiry },
+        3 => Retime { key, end: expiry },
         4 => one_of([Copy { from: key.clone(), to: other.clone() }, Move { from: key, to: other }], random),
         5 => Splice { key, offset: None, bytes: value },
         6 | 7 => Add { key, amount: 1 },
@@ -109,11 +109,11 @@ fn visible(result: &InstructionResult) -> String {
 
 fn contents(store: &Store) -> Vec<(Bytes, Vec<u8>, Option<KeyExpiry>)> {
     let page = store.view().scan(&Scan::pairs(KeyRange::default()), store.view().revision()).unwrap();
-    let with_end = |(key, found): (Bytes, raftkv_api::Found)| {
-        let end = store.expiries.end_of(&key);
-        (key, found.value.to_vec(), end)
+    let with_expiry = |(key, found): (Bytes, raftkv_api::Found)| {
+        let expiry = store.expiries.expiry_of(&key);
+        (key, found.value.to_vec(), expiry)
     };
-    page.pairs.into_iter().map(with_end).collect()
+    page.pairs.into_iter().map(with_expiry).collect()
 }
 
 /// A script that has run.
@@ -216,7 +216,7 @@ fn a_script_whose_conditions_hold_does_the_same_as_its_instructions() {
 }
 
 #[test]
-fn without_plain_writes_a_chain_of_scripts_never_fails() {
+fn without_plain_writes_a_series_of_scripts_never_fails() {
     for seed in 0..100 {
         let (random, mut pair) = (&mut Random::new(seed), Pair::new(seed));
         for number in 0..40 {

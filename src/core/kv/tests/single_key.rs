@@ -37,7 +37,7 @@ fn compare(step: impl Fn(&mut Random, &[u8], &[u8], [&mut Store; 2])) {
 }
 
 #[test]
-fn a_simple_write_does_what_its_command_does() {
+fn a_simple_write_has_the_effect_of_its_command() {
     compare(|random, key, value, [quick, drafted]| {
         let conditions =
             [SimpleExpected::Exists, SimpleExpected::Absent, SimpleExpected::Version(Comparison::Equal, 2)];
@@ -57,7 +57,7 @@ fn a_simple_write_does_what_its_command_does() {
 }
 
 #[test]
-fn a_transaction_of_one_action_does_what_the_action_does_on_a_draft() {
+fn a_transaction_of_one_action_has_the_same_effect_as_on_a_draft() {
     compare(|random, key, value, [quick, drafted]| {
         let (key, value) = (key.to_vec(), value.to_vec());
         let action = match random.below(5) {
@@ -75,7 +75,7 @@ fn a_transaction_of_one_action_does_what_the_action_does_on_a_draft() {
 }
 
 #[test]
-fn a_transaction_of_puts_and_deletes_does_what_its_actions_do_on_a_draft() {
+fn a_transaction_of_puts_and_deletes_has_the_same_effect_as_on_a_draft() {
     compare(|random, key, value, [quick, drafted]| {
         let mut transaction = Transaction::new().when(Condition::exists(key.to_vec()));
         for _ in 0..random.below(5) {
@@ -103,7 +103,7 @@ fn a_transaction_of_puts_and_deletes_does_what_its_actions_do_on_a_draft() {
 }
 
 #[test]
-fn a_numbered_operation_does_what_its_command_does() {
+fn a_numbered_operation_has_the_effect_of_its_command() {
     compare(|random, key, value, [quick, general]| {
         if random.below(100) == 0 {
             assert_eq!(open(quick), open(general));

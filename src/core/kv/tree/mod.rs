@@ -42,7 +42,7 @@ mod path;
 pub const PREFETCHED_MAX: usize = 16;
 /// Fewest keys of a node other than the root.
 const KEYS_MIN: usize = KEYS_MAX / 4;
-/// Two neighbours are merged into one node if they have at most this many keys together. The free places keep the next
+/// Two neighbours are merged into one node if they have at most this many keys together. The free slots keep the next
 /// write from splitting the node again.
 const MERGED_KEYS_MAX: usize = KEYS_MAX * 3 / 4;
 
@@ -105,20 +105,20 @@ impl<R: Keyed> Tree<R> {
         }
     }
 
-    /// The item that has `place` items before it. Its cost depends only on the height of the tree.
-    pub fn at(&self, mut place: usize) -> Option<&R> {
+    /// The item that has `position` items before it. Its cost depends only on the height of the tree.
+    pub fn at(&self, mut position: usize) -> Option<&R> {
         let mut node = &*self.root;
         loop {
             match node {
                 TreeNode::Inner(inner) => {
                     let mut children = inner.children.iter();
                     node = children.next()?;
-                    while place >= node.len() {
-                        place -= node.len();
+                    while position >= node.len() {
+                        position -= node.len();
                         node = children.next()?;
                     }
                 }
-                TreeNode::Leaf(leaf) => return leaf.get(place),
+                TreeNode::Leaf(leaf) => return leaf.get(position),
             }
         }
     }
@@ -165,7 +165,7 @@ impl<R: Keyed> Tree<R> {
                     TreeNode::Leaf(leaf) => {
                         let sought = leaf.seek(key);
                         sought.prefetch();
-                        *path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
+                        *path = sought.only_position().map_or_else(Path::default, |at| path.with(level, at));
                     }
                     TreeNode::Inner(inner) => {
                         let at = inner.child_of(key);
@@ -273,7 +273,7 @@ impl<R: Keyed + Clone> Tree<R> {
                 }
                 TreeNode::Leaf(leaf) => {
                     let sought = leaf.seek(key);
-                    let path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
+                    let path = sought.only_position().map_or_else(Path::default, |at| path.with(level, at));
                     return (sought.found(), path);
                 }
             }

@@ -9,7 +9,7 @@ const _: () = assert!(KEYS_MAX + 1 < u8::MAX as usize);
 pub struct Path(u64);
 
 impl Path {
-    /// A path has room for eight levels. In a higher tree, it leads nowhere.
+    /// A path holds eight levels. In a higher tree, it leads nowhere.
     #[inline]
     pub(super) fn with(self, level: u32, at: usize) -> Path {
         Path(self.0 | (at as u64 + 1).checked_shl(u8::BITS * level).unwrap_or(0))

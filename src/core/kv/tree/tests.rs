@@ -94,14 +94,14 @@ fn entries(tree: &Tree<Row>, start: Bound<&[u8]>) -> Vec<(Vec<u8>, u64)> {
     tree.iter_from(start).map(|row| (row.key.clone(), row.value)).collect()
 }
 
-/// Panics unless `tree` and `model` give the same answers to every kind of question, most of them about `key`.
-fn compare(tree: &Tree<Row>, model: &Model, key: &[u8], place: &str) {
-    assert_eq!(tree.len(), model.len(), "{place}");
-    assert_eq!(tree.get(key).map(|row| &row.value), model.get(key), "{place}, key {key:?}");
+/// Panics unless `tree` and `model` give the same answers to every kind of query, most of them about `key`.
+fn compare(tree: &Tree<Row>, model: &Model, key: &[u8], context: &str) {
+    assert_eq!(tree.len(), model.len(), "{context}");
+    assert_eq!(tree.get(key).map(|row| &row.value), model.get(key), "{context}, key {key:?}");
     for start in [Bound::Included(key), Bound::Excluded(key)] {
         let found: Vec<_> = tree.iter_from(start).take(3).map(|row| (&row.key[..], row.value)).collect();
         let expected = model.range::<[u8], _>((start, Bound::Unbounded)).take(3);
-        assert_eq!(found, expected.map(|(key, value)| (&key[..], *value)).collect::<Vec<_>>(), "{place}, {start:?}");
+        assert_eq!(found, expected.map(|(key, value)| (&key[..], *value)).collect::<Vec<_>>(), "{context}, {start:?}");
     }
 }
 
@@ -125,7 +125,7 @@ const SHAPES: [fn(&mut Random) -> Vec<u8>; 4] = [
 ];
 
 #[test]
-fn it_does_what_a_map_of_the_standard_library_does() {
+fn a_tree_behaves_like_a_map_of_the_standard_library() {
     for seed in 0..40 {
         let mut random = Random::new(seed);
         let key_of = SHAPES[seed as usize % SHAPES.len()];
@@ -134,20 +134,20 @@ fn it_does_what_a_map_of_the_standard_library_does() {
             if step % 250 == 200 {
                 tree = rebuilt(&tree);
             }
-            let place = format!("seed {seed}, step {step}");
+            let context = format!("seed {seed}, step {step}");
             let mut key = key_of(&mut random);
             // Grows for a while, then shrinks, again and again.
             let removals = if step % 600 < 400 { 1 } else { 6 };
             if random.below(8) < removals {
                 // Mostly an existing key.
                 key = model.range(key.clone()..).next().map_or_else(|| key.clone(), |(key, _)| key.clone());
-                assert_eq!(remove(&mut tree, &key), model.remove(&key), "{place}, key {key:?}");
+                assert_eq!(remove(&mut tree, &key), model.remove(&key), "{context}, key {key:?}");
             } else {
-                assert_eq!(put(&mut tree, &key, step), model.insert(key.clone(), step), "{place}, key {key:?}");
+                assert_eq!(put(&mut tree, &key, step), model.insert(key.clone(), step), "{context}, key {key:?}");
             }
             check(&tree);
-            compare(&tree, &model, &key, &place);
-            compare(&tree, &model, &key_of(&mut random), &place);
+            compare(&tree, &model, &key, &context);
+            compare(&tree, &model, &key_of(&mut random), &context);
         }
         assert_eq!(entries(&tree, Bound::Unbounded), all_of(&model), "seed {seed}");
     }
@@ -359,7 +359,7 @@ fn separators_are_no_longer_than_they_have_to_be() {
 }
 
 #[test]
-fn what_is_prefetched_for_a_key_is_what_a_search_finds() {
+fn a_prefetch_reaches_the_item_that_a_search_finds() {
     let key = |number: u64| format!("key{number:06}").into_bytes();
     let mut tree = Tree::default();
     for rows in [0, 1, 20, 500, 20_000] {

@@ -1,5 +1,5 @@
 //! The fast path for nearly all traffic: PUT, DELETE, GET and simple transactions, their answers, and their log entries.
-//! It reads and writes fields without prost's structs. `mod.rs` explains its place beside prost.
+//! It reads and writes fields without prost's structs. `mod.rs` explains its role beside prost.
 //!
 //! The encoders write the same bytes as prost. The decoders read only messages that are written as prost writes them:
 //! the fields are in the order of their numbers, none is repeated, and none is unknown. For all other messages a

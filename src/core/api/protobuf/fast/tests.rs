@@ -106,7 +106,7 @@ fn a_shared_page_is_written_with_the_same_bytes_as_any_other() {
 }
 
 #[test]
-fn the_fast_decoders_read_what_the_fast_encoders_write() {
+fn the_fast_decoders_read_the_output_of_the_fast_encoders() {
     let mut read = [0; 3];
     for seed in 0..ROUNDS {
         let random = &mut Random::new(seed);

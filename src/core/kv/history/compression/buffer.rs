@@ -14,7 +14,7 @@ use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::record::allocation_bytes;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 
-/// An entry without its key and value, and its place in `savings`.
+/// An entry without its key and value, and its position in `savings`.
 const OVERHEAD_BYTES: usize = 64;
 
 /// Describes a compressed value. History blocks store it too.

@@ -13,7 +13,7 @@ use raftkv_api::packing::{Pack, Unpacker};
 
 const PIECE_BYTES: usize = 16 * 1024;
 const DICTIONARY_BYTES: usize = 24 * 1024;
-/// The encoder finds a piece in the base by a sample of this size, at most [`SEARCH_BYTES`] from its expected place.
+/// The encoder finds a piece in the base by a sample of this size, at most [`SEARCH_BYTES`] from its expected offset.
 const SAMPLE_BYTES: usize = 64;
 const SEARCH_BYTES: usize = 64 * 1024;
 /// The encoder gives up on a long value if this many bytes have not shrunk.
@@ -32,16 +32,16 @@ impl Encoder {
         self.piece.resize(get_maximum_output_size(PIECE_BYTES), 0);
         self.output.clear();
         let mut done_bytes = 0;
-        let mut place = 0;
+        let mut offset = 0;
         for piece in value.chunks(PIECE_BYTES) {
             if base.len() > DICTIONARY_BYTES {
-                place = find_piece(piece, base, place).unwrap_or(place);
+                offset = find_piece(piece, base, offset).unwrap_or(offset);
             }
             let margin = (DICTIONARY_BYTES - PIECE_BYTES) / 2;
-            let start = place.saturating_sub(margin).min(base.len().saturating_sub(DICTIONARY_BYTES));
+            let start = offset.saturating_sub(margin).min(base.len().saturating_sub(DICTIONARY_BYTES));
             let length = compress_into_with_dict(piece, &mut self.piece, dictionary(base, start)?).ok()?;
             self.output.raw(&(start as u32).to_be_bytes()).sized(&self.piece[..length]);
-            place += piece.len();
+            offset += piece.len();
             done_bytes += piece.len();
             if done_bytes >= TRIAL_BYTES.min(value.len()) && self.output.len() > done_bytes / 4 * 3 {
                 return None;
@@ -56,7 +56,7 @@ fn dictionary(base: &[u8], start: usize) -> Option<&[u8]> {
     Some(&rest[..rest.len().min(DICTIONARY_BYTES)])
 }
 
-/// The place of `piece` in `base` that is nearest to the `expected` one. An insertion or a removal shifts all later pieces.
+/// The offset of `piece` in `base` that is nearest to the `expected` one. An insertion or a removal shifts all later pieces.
 fn find_piece(piece: &[u8], base: &[u8], expected: usize) -> Option<usize> {
     let sample = piece.get(..SAMPLE_BYTES)?;
     if base.get(expected..).is_some_and(|rest| rest.starts_with(sample)) {

@@ -1,4 +1,4 @@
-//! The expiring keys in the order of their ends, and then of their bytes. Pure.
+//! The expiring keys in the order of their expiries, and then of their bytes. Pure.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::tables::{ExpiringKey, KeyExpiry};
 
 #[derive(Debug, Default)]
-pub struct KeysByEnd {
+pub struct KeysByExpiry {
     with_deadline: BTreeSet<ListedKey>,
     with_lease: BTreeSet<ListedKey>,
 }
@@ -20,7 +20,7 @@ struct ListedKey {
     expiring: Arc<ExpiringKey>,
 }
 
-impl KeysByEnd {
+impl KeysByExpiry {
     pub fn is_empty(&self) -> bool {
         self.with_deadline.is_empty() && self.with_lease.is_empty()
     }
@@ -29,23 +29,23 @@ impl KeysByEnd {
         self.with_deadline.first().map(|first| first.head[0])
     }
 
-    /// The keys with this `end`, from `start` on.
-    pub fn with(&self, end: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
-        let start = ListedKey::of(Arc::new(ExpiringKey { end, key: start.into() }));
-        let keys = if end.lease().is_some() { &self.with_lease } else { &self.with_deadline };
-        keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.end == end)
+    /// The keys with this `expiry`, from `start` on.
+    pub fn with(&self, expiry: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+        let start = ListedKey::of(Arc::new(ExpiringKey { expiry, key: start.into() }));
+        let keys = if expiry.lease().is_some() { &self.with_lease } else { &self.with_deadline };
+        keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.expiry == expiry)
     }
 
     pub fn insert(&mut self, expiring: Arc<ExpiringKey>) {
-        self.set_for(expiring.end).insert(ListedKey::of(expiring));
+        self.set_for(expiring.expiry).insert(ListedKey::of(expiring));
     }
 
     pub fn remove(&mut self, expiring: Arc<ExpiringKey>) {
-        self.set_for(expiring.end).remove(&ListedKey::of(expiring));
+        self.set_for(expiring.expiry).remove(&ListedKey::of(expiring));
     }
 
-    fn set_for(&mut self, end: KeyExpiry) -> &mut BTreeSet<ListedKey> {
-        if end.lease().is_some() { &mut self.with_lease } else { &mut self.with_deadline }
+    fn set_for(&mut self, expiry: KeyExpiry) -> &mut BTreeSet<ListedKey> {
+        if expiry.lease().is_some() { &mut self.with_lease } else { &mut self.with_deadline }
     }
 }
 
@@ -55,11 +55,11 @@ impl ListedKey {
         let length = expiring.key.len().min(start.len());
         start[..length].copy_from_slice(&expiring.key[..length]);
         let start = u128::from_be_bytes(start);
-        let end = match expiring.end {
+        let expiry = match expiring.expiry {
             KeyExpiry::DeadlineMs(deadline_ms) => deadline_ms,
             KeyExpiry::Lease(id) => id.0,
         };
-        ListedKey { head: [end, (start >> u64::BITS) as u64, start as u64], expiring }
+        ListedKey { head: [expiry, (start >> u64::BITS) as u64, start as u64], expiring }
     }
 }
 
@@ -91,17 +91,21 @@ mod tests {
 
     use super::*;
 
-    /// All nodes must expire the keys of one end in the same order as earlier versions.
+    /// All nodes must expire the keys of one deadline or lease in the same order as earlier versions.
     #[test]
-    fn the_keys_of_one_end_come_in_the_order_of_their_bytes() {
+    fn the_keys_with_the_same_expiry_come_in_the_order_of_their_bytes() {
         let sorted: [&[u8]; 7] =
             [b"\0", b"a", b"a\0", b"a\0\0b", b"aaaaaaaab", b"aaaaaaaabaaaaaaa\0", b"aaaaaaaabaaaaaaa\xff"];
-        let (mut keys, ends) =
-            (KeysByEnd::default(), [KeyExpiry::DeadlineMs(7), KeyExpiry::Lease(LeaseId(7)), KeyExpiry::DeadlineMs(8)]);
-        for (end, key) in ends.into_iter().flat_map(|end| sorted.into_iter().rev().map(move |key| (end, key))) {
-            keys.insert(Arc::new(ExpiringKey { end, key: key.into() }));
+        let (mut keys, expiries) = (
+            KeysByExpiry::default(),
+            [KeyExpiry::DeadlineMs(7), KeyExpiry::Lease(LeaseId(7)), KeyExpiry::DeadlineMs(8)],
+        );
+        for (expiry, key) in
+            expiries.into_iter().flat_map(|expiry| sorted.into_iter().rev().map(move |key| (expiry, key)))
+        {
+            keys.insert(Arc::new(ExpiringKey { expiry, key: key.into() }));
         }
-        assert!(ends.into_iter().all(|end| keys.with(end, &[]).map(|expiring| &*expiring.key).eq(sorted)));
+        assert!(expiries.into_iter().all(|expiry| keys.with(expiry, &[]).map(|expiring| &*expiring.key).eq(sorted)));
         assert_eq!(keys.first_deadline_ms(), Some(7));
     }
 }
