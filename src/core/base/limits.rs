@@ -343,8 +343,8 @@ pub const LEASE_PROMISE_PERCENT: u32 = 80;
 /// Most bytes of entries in flight to one follower. Reached: the leader sends no more entries until the follower
 /// acknowledges some.
 pub const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Most append messages in flight to one follower. One message gives 0.92 times the rate, two give 0.97 times, and
-/// three the full rate.
+/// Most append messages in flight to one follower. With fewer than three, the leader waits for acknowledgements, and
+/// the rate of writes drops.
 pub const WINDOW_MESSAGES_MAX: usize = 256;
 /// Most bytes of entries kept in memory for followers and for applying. Older entries are read from the segments. With
 /// 1, 4 and 16 MiB, the rates are the same.

@@ -31,12 +31,12 @@ use triomphe::ThinArc;
 use super::lists;
 
 /// Most keys of a node. In a larger node, each write moves and copies more. With smaller nodes, the tree is higher and
-/// the nodes themselves take more of the memory. Nodes of 32 and of 96 keys were measured, too: the rates are the same.
+/// the nodes themselves take more of the memory. Between 32 and 96 keys, the size has no effect on the rates.
 pub const KEYS_MAX: usize = 64;
 
 const HEAD_BYTES: usize = size_of::<u64>();
 /// The longest prefix that is copied beside the heads. A longer prefix is read from the first key, which costs one more
-/// memory access. With the copy, reads among 10,000 keys are 1.2 times as fast.
+/// memory access on each level of the tree.
 const PREFIX_NEAR_BYTES: usize = 24;
 /// Number of slots in a group of [`Keys::lesser`]: as many as fit into a cache line.
 const GROUP: usize = CACHE_LINE_BYTES / size_of::<KeySlot<Record>>();
@@ -168,8 +168,7 @@ impl<K: Keyed> Keys<K> {
         prefetch(self.slots.as_ptr(), size_of_val(&self.slots[..]));
     }
 
-    /// Compares the start of `key` with the prefix. Two shortcuts were measured without gain: comparing the prefix as
-    /// numbers, and skipping a part that the inner nodes have shown already.
+    /// Compares the start of `key` with the prefix.
     #[inline(always)]
     fn compare_prefix(&self, key: &[u8]) -> Ordering {
         let start = &key[..self.prefix_bytes.min(key.len())];

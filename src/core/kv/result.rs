@@ -34,7 +34,7 @@ use super::routine::RoutineError;
 use super::view::RevisionError;
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
-/// the changed records: without them, writes are 1.05 to 1.06 times as fast.
+/// the changed records, because each write would then pay for sharing them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandResult {
     /// One result for each operation, in the same order.

@@ -2,7 +2,7 @@
 
 use raftkv_api::record::allocation_bytes;
 
-/// The memory of the tree for each key. It was measured after puts in random order (see `tree`).
+/// The memory of the tree for each key, after puts in random order (see `tree`).
 const TREE_BYTES: u64 = 22;
 
 /// The memory of a key with its value, in bytes.

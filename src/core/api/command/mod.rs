@@ -81,9 +81,8 @@ pub struct Command {
     pub kind: CommandKind,
     pub principal: Bytes,
     pub auth_revision: u64,
-    /// Nearly always one operation, which needs no separate allocation. Together with the results of a command, which
-    /// are stored in the same way, this gives 1.07 times the rate of writes with 16 clients that keep 32 requests in
-    /// flight.
+    /// Nearly always one operation, which needs no separate allocation. An allocation for each command would lower the
+    /// rate of pipelined writes. The results of a command are stored in the same way.
     pub operations: SmallVec<[Operation; 1]>,
 }
 

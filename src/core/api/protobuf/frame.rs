@@ -16,8 +16,8 @@ use super::generated::PeerFrame;
 /// Bytes of a frame's length.
 pub const FRAME_HEADER_BYTES: usize = 4;
 
-/// Frames up to this size are copied out of the connection's buffer. Larger frames share its memory. The copies are
-/// part of a change that gave reads 1.04 to 1.05 times the rate.
+/// Frames up to this size are copied out of the connection's buffer. Larger frames share its memory. A shared frame
+/// keeps the connection from reusing its buffer, which costs more than a small copy.
 pub const SMALL_FRAME_BYTES: usize = 4 * 1024;
 
 /// Why bytes from outside are not a message. The caller closes the connection.

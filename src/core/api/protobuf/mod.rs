@@ -26,8 +26,8 @@
 //! frequent messages   bytes <------------- fast/mod.rs, with the fields in fields.rs -------------> the program's types
 //! ```
 //!
-//! The fast path avoids prost's structs. With it, reads have 1.2 times the rate with 16 clients that each keep 32
-//! requests in flight, and 1.05 times with 64 clients. A connection tries [`simple_request`] first.
+//! The fast path avoids prost's structs, because filling and converting them is a large part of the work for a pipelined
+//! read. A connection tries [`simple_request`] first.
 //! Each other function in the table chooses the path by itself.
 //!
 //! prost defines the format. The fast path writes the same bytes, and leaves every message in another form to prost.

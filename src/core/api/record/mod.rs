@@ -59,8 +59,8 @@ impl RecordMaker {
     }
 
     /// Puts `value` into `record` at `revision`. The record changes in place, without any allocation, if it is not
-    /// shared and the old value has the same length. Compared with a new record for each put, this gives 1.08 to 1.12
-    /// times the rate of writes, if all values have the same length.
+    /// shared and the old value has the same length. Many keys keep the length of their value, and an allocation is a
+    /// large part of the work for a put.
     pub fn change(&mut self, record: &mut Record, value: &[u8], revision: Revision) {
         let about = RecordMetadata::new(record.create_revision(), revision, record.version() + 1, record.key());
         if !record.overwrite(about, value) {

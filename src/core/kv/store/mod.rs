@@ -213,9 +213,8 @@ impl Store {
         }
     }
 
-    /// The memory for several commands is prefetched together. In a store of 1,000,000 keys, 64 puts take half the time that
-    /// way. A busy node gains with few keys too, because the history and the other threads empty the processor's cache. Doing
-    /// the same for the reads that a client has pipelined gained nothing.
+    /// The store prefetches the records of several commands together, so that their cache misses overlap. A busy node has
+    /// such misses with few keys too, because the history and the other threads empty the processor's cache.
     pub(super) fn apply_unchecked(
         &mut self,
         commands: &[LoggedCommand<'_>],
