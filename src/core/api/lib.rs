@@ -7,7 +7,7 @@
 // |---|---|
 // | `request`, `error`, `views` | requests, replies and error codes; exhaustive views of the released enums |
 // | `description`, `check`, `limits` | the properties of each request, and its limits |
-// | `command`, `transaction`, `routine` | the writes in the log |
+// | `command`, `transaction`, `routine`, `routine_bounds` | the writes in the log, and the cost of a routine |
 // | `simple`, `run` | small requests for one key; joined writes |
 // | `record`, `range`, `paged_scan`, `expiry` | stored keys, ranges, scans and lifetimes |
 // | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
@@ -73,6 +73,7 @@ mod request;
 pub mod restored_revision;
 #[doc(hidden)]
 pub mod routine;
+mod routine_bounds;
 #[doc(hidden)]
 pub mod run;
 #[doc(hidden)]
