@@ -28,6 +28,7 @@
 
 pub(super) mod block;
 mod blocks;
+mod budget;
 pub(super) mod compression;
 pub(super) mod loader;
 mod lookup;
@@ -40,9 +41,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use raftkv_api::{KeyRange, Record, RecordMaker, RecordParts};
-use raftkv_base::limits::TRANSACTION_KEYS_MAX;
 use raftkv_base::{ChunkedQueue, Revision};
 
+pub use self::budget::HistoryLimits;
 use self::compression::buffer::CompressedRecord;
 use self::loader::IndexEntry;
 use self::metadata::{ChangeMetadata, MetadataQueue};
@@ -51,7 +52,6 @@ pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
 use super::expiry::tables::KeyExpiry;
 use super::stored::{StoredRecord, Version};
-use crate::limits::TRIM_VERSIONS_MAX;
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;
@@ -72,24 +72,6 @@ pub struct History {
     creations: ChunkedQueue<Creation>,
     index: Index,
     metadata: MetadataQueue,
-}
-
-/// Limits on [`History::bytes`] and on [`History::stored_bytes`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryLimits {
-    pub plain_bytes: u64,
-    pub stored_bytes: u64,
-}
-
-impl HistoryLimits {
-    pub fn plain(plain_bytes: u64) -> HistoryLimits {
-        HistoryLimits { plain_bytes, stored_bytes: u64::MAX }
-    }
-
-    fn with_margin(self) -> HistoryLimits {
-        let lower = |bytes: u64| bytes - bytes / 128;
-        HistoryLimits { plain_bytes: lower(self.plain_bytes), stored_bytes: lower(self.stored_bytes) }
-    }
 }
 
 /// For each key, the revisions that replaced its indexed versions, ascending.
@@ -185,33 +167,6 @@ impl History {
 
     pub(super) fn fix_digest_origin(&mut self) {
         self.versions.fix_digest_origin();
-    }
-
-    /// An estimate of the memory that the history takes on this node.
-    pub fn stored_bytes(&self) -> u64 {
-        self.stored_bytes_after(self.oldest)
-    }
-
-    /// The same after a trim up to `revision`.
-    pub fn stored_bytes_after(&self, revision: Revision) -> u64 {
-        let counts = self.count_until(revision);
-        self.bytes_after(revision, counts) - self.versions.saved_bytes_from(counts.0)
-    }
-
-    /// An estimate of the memory that the history would take without compression, in bytes.
-    pub fn bytes(&self) -> u64 {
-        self.plain_bytes_after(self.oldest)
-    }
-
-    /// The same after a trim up to `revision`.
-    pub fn plain_bytes_after(&self, revision: Revision) -> u64 {
-        self.bytes_after(revision, self.count_until(revision))
-    }
-
-    /// The memory after a trim up to `revision`, which drops this many versions and creations.
-    fn bytes_after(&self, revision: Revision, (versions, creations): (usize, usize)) -> u64 {
-        let creations_bytes = ((self.creations.len() - creations) * size_of::<Creation>()) as u64;
-        self.versions.bytes_from(versions) + creations_bytes + self.metadata.bytes_after(revision)
     }
 
     pub(super) fn digest(&self) -> Digest {
@@ -439,46 +394,6 @@ impl History {
     fn count_until(&self, revision: Revision) -> (usize, usize) {
         let versions = self.versions.partition_point(|version| version.replacement().revision <= revision);
         (versions, self.creations.partition_point(|creation| creation.revision <= revision))
-    }
-
-    /// The next trim towards a history within `limits`, without versions that were replaced before the cluster time
-    /// `expired_ms`. Earlier proposals trim up to `proposed`. `None`: these suffice.
-    pub fn trim_for(&self, limits: HistoryLimits, expired_ms: u64, proposed: Revision) -> Option<Revision> {
-        let exceeds = |revision: Revision, counts @ (versions, creations), limits: HistoryLimits| {
-            let replaced_s = self.versions.get(versions).map(|version| version.replacement().time_s);
-            let created_s = self.creations.get(creations).map(|creation| creation.time_s);
-            self.bytes_after(revision, counts) > limits.plain_bytes
-                || (limits.stored_bytes < u64::MAX && self.stored_bytes_after(revision) > limits.stored_bytes)
-                || replaced_s.into_iter().chain(created_s).any(|time_s| time_s < whole_seconds(expired_ms))
-        };
-        let first = Some(self.count_until(proposed)).filter(|first| exceeds(proposed, *first, limits))?;
-        let is_too_early = |revision: Revision| {
-            let counts = self.count_until(revision);
-            // Without the margin, each tick would propose a trim.
-            exceeds(revision, counts, limits.with_margin())
-                && counts.0 + counts.1 < first.0 + first.1 + TRIM_VERSIONS_MAX
-        };
-        let version =
-            self.versions.get(self.versions.partition_point(|version| is_too_early(version.replacement().revision)));
-        let creation = self.creations.get(self.creations.partition_point(|creation| is_too_early(creation.revision)));
-        version
-            .map(|version| version.replacement().revision)
-            .into_iter()
-            .chain(creation.map(|creation| creation.revision))
-            .min()
-    }
-
-    /// Whether `revision` deletes more keys than a transaction can, and the later revisions take less than `bytes_max`.
-    pub fn fits_after_large_delete(&self, revision: Revision, bytes_max: u64) -> bool {
-        let counts = self.count_until(revision);
-        let keys = counts.0 - self.count_until(revision.prev()).0;
-        keys > TRANSACTION_KEYS_MAX && self.bytes_after(revision, counts) < bytes_max
-    }
-
-    /// The revision up to which a trim drops `count` versions and creations at most, apart from those of that revision.
-    pub(super) fn trim_bound(&self, count: usize) -> Option<Revision> {
-        let version = self.versions.get(count).map(|version| version.replacement().revision);
-        version.into_iter().chain(self.creations.get(count).map(|creation| creation.revision)).min()
     }
 
     /// Whether `key`, which is absent now, was certainly absent from `revision` on.

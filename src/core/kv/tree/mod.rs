@@ -20,9 +20,6 @@
 //! of resident memory: 192 for the record, and 22 for the tree (`cargo bench --bench micro`). Redis 7.0.15 takes 257
 //! bytes for the same data.
 
-use std::ops::Bound;
-use std::slice;
-
 use raftkv_api::prefetch::prefetch;
 // Without weak references, the test for a single owner is a plain load. The standard library needs an atomic exchange.
 use triomphe::Arc;
@@ -30,11 +27,12 @@ use triomphe::Arc;
 pub use self::build::TreeBuilder;
 pub use self::drain::TreeDrain;
 pub use self::path::Path;
-use super::keys::{self, KEYS_MAX, KeySearch, Keyed, Keys, Separator, shared_bytes};
+use super::keys::{KEYS_MAX, KeySearch, Keyed, Keys, Separator, shared_bytes};
 use super::lists;
 
 mod build;
 mod drain;
+mod iter;
 mod path;
 
 /// Most keys that are prefetched together. With more, the data for the last key could evict the data for the first from
@@ -181,53 +179,6 @@ impl<R: Keyed> Tree<R> {
             ways.iter().for_each(|(_, node)| node.prefetch_keys());
         }
         paths
-    }
-
-    /// The items with keys less than `end`, in descending order. `None`: all items.
-    pub fn iter_below<'a>(&'a self, mut end: Option<&'a [u8]>) -> impl Iterator<Item = &'a R> {
-        let mut levels = vec![slice::from_ref(&self.root).iter()];
-        let leaves = std::iter::from_fn(move || {
-            loop {
-                match levels.last_mut()?.next_back().map(|node| &**node) {
-                    // Only the way to the first leaf needs `end`.
-                    Some(TreeNode::Leaf(leaf)) => {
-                        let (Ok(at) | Err(at)) = end.take().map_or(Err(leaf.len()), |end| leaf.search(end));
-                        return Some(leaf.iter_below(at));
-                    }
-                    Some(TreeNode::Inner(inner)) => {
-                        let last = end.map_or(inner.separators.len(), |end| inner.child_of(end));
-                        levels.push(inner.children[..=last].iter());
-                    }
-                    None => drop(levels.pop()),
-                }
-            }
-        });
-        leaves.flatten()
-    }
-
-    /// The items from `start` on, in ascending order.
-    pub fn iter_from(&self, start: Bound<&[u8]>) -> Iter<'_, R> {
-        let (Bound::Included(key) | Bound::Excluded(key)) = start else {
-            return Iter { behind: vec![slice::from_ref(&self.root).iter()], leaf: None };
-        };
-        let mut behind = Vec::new();
-        let mut node = &*self.root;
-        loop {
-            match node {
-                TreeNode::Inner(inner) => {
-                    let at = inner.child_of(key);
-                    behind.push(inner.children[at + 1..].iter());
-                    node = &inner.children[at];
-                }
-                TreeNode::Leaf(leaf) => {
-                    let from = match leaf.search(key) {
-                        Ok(at) => at + usize::from(start == Bound::Excluded(key)),
-                        Err(at) => at,
-                    };
-                    return Iter { behind, leaf: Some(leaf.iter_from(from)) };
-                }
-            }
-        }
     }
 }
 
@@ -495,32 +446,6 @@ fn cut(at: usize) -> usize {
         0 => KEYS_MIN,
         KEYS_MAX => KEYS_MAX - KEYS_MIN,
         _ => KEYS_MAX / 2,
-    }
-}
-
-/// See [`Tree::iter_from`].
-#[derive(Debug)]
-pub struct Iter<'a, R> {
-    /// For each level, the nodes after the path to the current leaf. The root's children come first.
-    behind: Vec<slice::Iter<'a, Arc<TreeNode<R>>>>,
-    /// The rest of the current leaf.
-    leaf: Option<keys::KeysIter<'a, R>>,
-}
-
-impl<'a, R: Keyed> Iterator for Iter<'a, R> {
-    type Item = &'a R;
-
-    fn next(&mut self) -> Option<&'a R> {
-        loop {
-            if let Some(found) = self.leaf.as_mut().and_then(Iterator::next) {
-                return Some(found);
-            }
-            match self.behind.last_mut()?.next().map(|node| &**node) {
-                Some(TreeNode::Leaf(leaf)) => self.leaf = Some(leaf.iter_from(0)),
-                Some(TreeNode::Inner(inner)) => self.behind.push(inner.children.iter()),
-                None => drop(self.behind.pop()),
-            }
-        }
     }
 }
 
