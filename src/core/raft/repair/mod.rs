@@ -13,7 +13,7 @@
 //!
 //! **Refill.** Index and term identify the content of an entry (Log Matching, paper, section 5.3). So any peer can
 //! supply a missing entry, whatever its role and term. The node asks its peers in turn, and writes the entry back to
-//! its old position. Appends from the leader also supply missing entries.
+//! its old position. Appends from the leader also supply missing entries. `supply.rs` has the side of the peer.
 //!
 //! **Entries that were never committed.** A peer *denies* an entry if its log is intact and has no such entry at that
 //! index. Then the peer never acknowledged the entry, or has replaced it since. Committed entries are never replaced.
@@ -47,6 +47,8 @@
 //! after the catch-up target. Those for earlier leaders are in this leader's log if they were committed. Step 3 alone is
 //! not enough: the node may have acknowledged later entries to this leader, which still counts them.
 
+mod supply;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -55,9 +57,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REFILL_ENTRIES_MAX;
 use raftkv_base::{Entry, EntryId, EntryKind, InstanceId, LogIndex, Member, Members, Moment, NodeId, Space, Term};
 
-use super::log::cut;
 use super::{Body, LogDamage, MissingEntry, Outputs, Raft, RoleState, quorum};
-use crate::limits::REFILL_WAITING_MAX;
 
 /// The time in which other nodes can send a missing entry before a snapshot replaces it.
 const REPLACE_DELAY: Duration = Duration::from_secs(5);
@@ -362,62 +362,6 @@ impl Raft {
     fn leader_to_ask(&self) -> Option<NodeId> {
         let known = self.repair.catch_up_target.is_some_and(|(term, _)| term == self.hard_state.term);
         self.other_leader().filter(|_| self.repair.end_uncertain && !known)
-    }
-
-    /// A peer asks for entries that it has lost. The answer promises nothing, so the peer's term does not matter.
-    pub(super) fn on_refill(&mut self, from: NodeId, wanted: Vec<EntryId>, nonce: u64, out: &mut Outputs) {
-        let (mut entries, mut absent) = (Vec::new(), Vec::new());
-        for id in wanted.into_iter().take(REFILL_ENTRIES_MAX) {
-            match self.absence(id) {
-                Some(absence) => absent.push((id, absence)),
-                None => match self.log.get(id.index) {
-                    Some(entry) => entries.push(entry.clone()),
-                    None if self.repair.waiting.len() >= REFILL_WAITING_MAX => {}
-                    None if self.delivery.fetch(id.index, id.index, out) => {
-                        self.repair.waiting.entry(id).or_default().insert(from);
-                    }
-                    None => {} // the read failed for now; the peer asks again
-                },
-            }
-        }
-        let entries: Vec<Entry> = cut(entries.iter(), self.config.append_bytes_max).cloned().collect();
-        let leads = matches!(self.state, RoleState::Leader(_));
-        let barrier = leads.then(|| Barrier { nonce, index: self.log.last_index() });
-        if !entries.is_empty() || !absent.is_empty() || leads {
-            out.send.push(self.header().message(from, Body::Refilled { entries, absent, barrier }));
-        }
-    }
-
-    /// `None` if this node has the entry. A node whose end is uncertain may have held any entry, even at a lower index.
-    fn absence(&self, id: EntryId) -> Option<Absence> {
-        // The log still knows the term of the entry at which it begins, but no longer the entry.
-        if id.index <= self.log.start().index && holds(Guard::DroppedNotReplaced) {
-            return Some(Absence::Dropped);
-        }
-        match (self.log.matches(id.index, id.term), self.repair.missing.get(&id.index)) {
-            (true, None) => None,
-            (true, Some(missing)) if missing.offered.is_some() && self.log.get(id.index).is_some() => None,
-            (true, Some(_)) => Some(Absence::Lost),
-            (false, _) if id.index <= self.commit => Some(Absence::Replaced),
-            (false, _) if self.repair.end_uncertain => Some(Absence::Lost),
-            (false, _) => Some(Absence::Never),
-        }
-    }
-
-    /// The node has read entries from its segments, and sends the first one to the peers that wait for it.
-    pub(super) fn send_refilled(&mut self, lo: LogIndex, entries: &[Entry], out: &mut Outputs) {
-        let here = |id: &EntryId| id.index == lo;
-        let waiting: Vec<(EntryId, BTreeSet<NodeId>)> = self.repair.waiting.extract_if(.., |id, _| here(id)).collect();
-        let header = self.header();
-        for (id, peers) in waiting {
-            let Some(entry) = entries.first().filter(|entry| entry.id() == id) else {
-                continue; // the read failed for now; the peers ask again
-            };
-            for peer in peers {
-                let body = Body::Refilled { entries: vec![entry.clone()], absent: Vec::new(), barrier: None };
-                out.send.push(header.message(peer, body));
-            }
-        }
     }
 
     pub(super) fn on_refilled(
