@@ -49,7 +49,6 @@ use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_auth::Access;
 use raftkv_base::{LeaseId, NodeId, Revision};
 
-use super::builder::BadRecord;
 use super::digest::{self, Digest};
 use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead};
 use super::history::block::{FrozenHistory, HistoryBlock};
@@ -57,6 +56,7 @@ use super::history::loader::{HistoryExtent, IndexEntry};
 use super::history::metadata::{AuthorId, ChangeMetadata, MetadataQueue};
 use super::history::{PastVersions, Replacement};
 use super::key_lists::PackedPart;
+use super::records::builder::BadRecord;
 use super::result::CommandResult;
 use super::sessions::{SessionHead, StoredSession};
 use super::tree::Tree;

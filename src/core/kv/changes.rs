@@ -7,8 +7,8 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 
 use super::history::KeyChange;
+use super::store::view::{RevisionError, View};
 use super::stored::Version;
-use super::view::{RevisionError, View};
 
 impl<'a> View<'a> {
     /// The changes after `revision`. `None`: the history does not reach back that far.

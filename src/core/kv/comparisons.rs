@@ -14,12 +14,10 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, SCAN_VISITS_MAX};
 
 use super::access::CurrentCaller;
-use super::backlog::Backlog;
 use super::result::CommandResult;
 use super::routine::RoutineError;
-use super::store::Store;
+use super::store::view::{RangeWalk, RevisionError, View};
 use super::stored::Version;
-use super::view::{RangeWalk, RevisionError, View};
 
 /// The conditions of the kind [`RoutineCondition::Each`] in all branches of a routine.
 #[derive(Debug)]
@@ -176,31 +174,31 @@ pub(super) struct PendingRoutine {
     comparisons: SlicedComparisons,
     caller: CurrentCaller,
     /// Set by the last step.
-    pub result: Option<CommandResult>,
+    result: Option<CommandResult>,
 }
 
-impl Store {
-    /// The result is only a placeholder, which [`Store::settle_some_of`] replaces. So no session may keep it, and the routine must
-    /// be the last command of its entry.
-    pub(super) fn begin_comparisons(&mut self, routine: &Arc<Routine>) -> CommandResult {
-        let comparisons = SlicedComparisons::of(Arc::clone(routine));
-        let pending = PendingRoutine { comparisons, caller: self.current_caller, result: None };
-        self.backlog = Some(Box::new(Backlog::Comparisons(pending)));
-        CommandResult::Routine(Err(Box::new(RoutineError::ComparesTooMuch)))
+impl PendingRoutine {
+    pub fn new(routine: Arc<Routine>, caller: CurrentCaller) -> PendingRoutine {
+        PendingRoutine { comparisons: SlicedComparisons::of(routine), caller, result: None }
     }
 
-    /// Returns whether keys are left. The last step runs the routine, which may leave another backlog.
-    pub(super) fn compare_next_keys(&mut self, pending: &mut PendingRoutine) -> bool {
-        let mut visits = 0;
-        let decided = pending.comparisons.advance(self.view(), self.revision, &mut visits);
-        self.hidden_work += visits as u64;
-        let Some(decided) = decided.transpose() else { return true };
-        let began = self.revision;
-        self.current_caller = pending.caller;
-        let result = decided.and_then(|routine| self.run_routine(&routine));
-        self.current_caller = CurrentCaller::default();
-        self.note_metadata(began, self.author_of(pending.caller.caller));
-        pending.result = Some(CommandResult::Routine(result.map(Box::new).map_err(Box::new)));
-        false
+    pub fn caller(&self) -> CurrentCaller {
+        self.caller
+    }
+
+    /// Like [`SlicedComparisons::advance`], at the current revision.
+    pub fn compare_next_keys(&mut self, view: View<'_>, visits: &mut usize) -> Result<Option<Routine>, RoutineError> {
+        self.comparisons.advance(view, view.revision(), visits)
+    }
+
+    pub fn set_result(&mut self, result: CommandResult) {
+        self.result = Some(result);
+    }
+
+    /// Replaces the `placeholder` by the result of the routine.
+    pub fn complete(self, placeholder: &mut CommandResult) {
+        if let Some(result) = self.result {
+            *placeholder = result;
+        }
     }
 }

@@ -7,7 +7,7 @@ use raftkv_api::{InstructionResult, KeyRange, Order, Record, Scan};
 
 use super::draft::Draft;
 use super::result::TransactionError;
-use super::view::View;
+use super::store::view::View;
 
 /// The search for the key of a cursor covers this many keys on each side of its position. A client that deletes each page moves the key
 /// by 1,000 positions at most. A format constant.
@@ -16,7 +16,7 @@ const SEARCHED_KEYS: usize = 1200;
 impl<'a> View<'a> {
     /// If another key has the same hash, the lesser key wins. So the scan skips nothing.
     fn key_of(self, cursor: Cursor, range: &KeyRange) -> Option<&'a [u8]> {
-        let records = &self.store.records;
+        let records = self.records();
         let first = records.at(records.count_below(&range.start) + cursor.position().saturating_sub(SEARCHED_KEYS))?;
         let keys = records.iter_from(Bound::Included(first.key())).map(Record::key);
         keys.take(2 * SEARCHED_KEYS).take_while(|key| range.contains(key)).find(|key| cursor.may_stand_for(key))

@@ -5,12 +5,12 @@
 //!
 //! A pass first copies the current records with the nodes of their tree, and then the records that the history shares.
 
-use std::ops::Bound;
-
-use raftkv_api::OperationProgress;
+use raftkv_api::{OperationProgress, Record};
 use raftkv_base::Revision;
 
-use super::store::Store;
+use super::records::Records;
+use super::revisions::Revisions;
+use super::tree::Tree;
 use crate::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
 /// The position at which a pass goes on. Writes between two steps don't disturb it.
@@ -50,18 +50,29 @@ impl MoveBudget {
     }
 }
 
-impl Store {
-    /// Does the next step of `pass`. Call it only while no frozen copy exists, because the copy keeps the old records.
-    pub fn defragment(&mut self, pass: &mut Defragmentation) {
+impl Defragmentation {
+    /// Moves the next records, and notes where the pass goes on.
+    pub(crate) fn step(&mut self, records: &mut Records, revisions: &mut Revisions) {
         let budget = &mut MoveBudget { records: DEFRAGMENTATION_STEP_RECORDS, bytes: DEFRAGMENTATION_STEP_BYTES };
-        *pass = match pass {
-            Defragmentation::Records { from } => match self.move_records(from, budget) {
-                Some(from) => Defragmentation::Records { from },
-                None => Defragmentation::History { revision: Revision::ZERO, key: Vec::new(), until: self.revision },
-            },
+        *self = match self {
+            Defragmentation::Records { from } => {
+                let share = |moved: &Record| {
+                    if let Some(history) = revisions.history_mut() {
+                        history.share_creation(moved);
+                    }
+                };
+                match records.move_some(from, budget, share) {
+                    Some(from) => Defragmentation::Records { from },
+                    None => Defragmentation::History {
+                        revision: Revision::ZERO,
+                        key: Vec::new(),
+                        until: revisions.current(),
+                    },
+                }
+            }
             Defragmentation::History { revision, key, until } => {
-                let history = self.history.as_mut();
-                match history.and_then(|history| history.move_versions(*revision, key, budget, &mut self.maker)) {
+                let history = revisions.history_mut();
+                match history.and_then(|history| history.move_versions(*revision, key, budget, records.maker_mut())) {
                     Some((revision, key)) if revision <= *until => {
                         Defragmentation::History { revision, key, until: *until }
                     }
@@ -72,40 +83,24 @@ impl Store {
         };
     }
 
-    /// The share of the current records that `pass` has moved, in percent.
-    pub fn defragmented_percent(&self, pass: &Defragmentation) -> u32 {
-        let Defragmentation::Records { from } = pass else { return 100 };
-        OperationProgress::percent(self.records.count_below(from) as u64, self.records.len() as u64)
-    }
-
-    /// Returns the first key that is left.
-    fn move_records(&mut self, from: &[u8], budget: &mut MoveBudget) -> Option<Vec<u8>> {
-        // While this clone lives, each write copies the nodes on its way. So the nodes move, too.
-        let old = self.records.clone();
-        for record in old.iter_from(Bound::Included(from)) {
-            if !budget.take(record.value().len()) {
-                return Some(record.key().to_vec());
-            }
-            let moved = self.maker.restore(record.parts());
-            if let Some(history) = &mut self.history {
-                history.share_creation(&moved);
-            }
-            self.records.insert(&moved);
-        }
-        None
+    pub(crate) fn moved_percent(&self, records: &Tree<Record>) -> u32 {
+        let Defragmentation::Records { from } = self else { return 100 };
+        OperationProgress::percent(records.count_below(from) as u64, records.len() as u64)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::ops::Bound;
 
-    use raftkv_api::{Command, Operation, Record};
+    use raftkv_api::{Command, Operation};
     use raftkv_base::Random;
     use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
     use smallvec::smallvec;
 
     use super::*;
+    use crate::Store;
 
     fn write(store: &mut Store, random: &mut Random) {
         let key = format!("key{}", random.below(3_000)).into();
@@ -125,8 +120,8 @@ mod tests {
 
     /// Each record that the tree or the history holds, as often as they hold it.
     fn held(store: &Store) -> Vec<Record> {
-        let history = store.history.as_ref().unwrap();
-        store.records.iter_from(Bound::Unbounded).chain(history.shared_records()).cloned().collect()
+        let history = store.view().history().unwrap();
+        store.view().records().iter_from(Bound::Unbounded).chain(history.shared_records()).cloned().collect()
     }
 
     fn addresses(records: &[Record]) -> BTreeSet<*const u8> {

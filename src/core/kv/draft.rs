@@ -12,16 +12,19 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
 use smallvec::SmallVec;
 
-use super::backlog::{Backlog, PendingChanges};
+use super::backlog::PendingChanges;
 use super::expiry::tables::KeyExpiry;
+use super::key_writer::KeyWriter;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
-use super::store::Store;
+use super::store::view::View;
 use super::stored::PlainRecord;
 use super::tree::Path;
-use super::view::View;
 
 const PATHS_MAX: usize = 16;
+
+/// The paths to some changed keys, by the address of the key. A wrong path costs only a search.
+type PathHints = SmallVec<[(usize, Path); PATHS_MAX]>;
 
 pub struct Draft<'a> {
     pub stored: View<'a>,
@@ -30,8 +33,7 @@ pub struct Draft<'a> {
     pub changes: BTreeMap<Bytes, Option<Record>>,
     /// The stored keys in these ranges are deleted, unless `changes` has them. The ranges are disjoint, and none is empty.
     cleared: Vec<KeyRange>,
-    /// Hints for some `changes`, by the address of their key. A wrong path costs only a search.
-    paths: SmallVec<[(usize, Path); PATHS_MAX]>,
+    paths: PathHints,
     /// The changed keys that will expire.
     pub expiries: BTreeMap<Bytes, KeyExpiry>,
     /// The number of all keys, with the changes.
@@ -45,28 +47,34 @@ pub struct Draft<'a> {
     pub read_bytes: usize,
 }
 
-impl Store {
-    /// Takes the changes of `step` at one new revision, unless it fails or changes nothing.
-    pub(super) fn drafted<T, E>(&mut self, step: impl FnOnce(&mut Draft<'_>) -> Result<T, E>) -> Result<T, E> {
-        let maker = std::mem::take(&mut self.maker);
-        let mut draft = Draft { maker, ..Draft::over(self.view()) };
-        let result = step(&mut draft);
-        let Draft { maker, changes, cleared, paths, expiries, visited_keys, worked_bytes, .. } = draft;
-        self.maker = maker;
-        self.hidden_work += (visited_keys.get() + worked_bytes / KEY_WORK_BYTES) as u64;
-        if result.is_ok() && !cleared.is_empty() {
-            self.revision = self.revision.next();
-            self.begin_backlog(Backlog::Changes(PendingChanges::new(changes, expiries, cleared)));
-        } else if result.is_ok() && !changes.is_empty() {
-            self.revision = self.revision.next();
-            for (key, record) in &changes {
-                let hint = paths.iter().find(|(address, _)| *address == key.as_ptr().addr());
-                self.next_path = hint.map_or_else(Path::default, |(_, path)| *path);
-                self.set(key, record.as_ref());
-            }
-            expiries.iter().for_each(|(key, expiry)| self.expiries.set_expiry(key, *expiry));
+/// The changes of a finished draft. They don't borrow the store, so the store can write them.
+pub struct DraftChanges {
+    changes: BTreeMap<Bytes, Option<Record>>,
+    cleared: Vec<KeyRange>,
+    paths: PathHints,
+    expiries: BTreeMap<Bytes, KeyExpiry>,
+}
+
+impl DraftChanges {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.cleared.is_empty() && self.changes.is_empty()
+    }
+
+    /// Writes the changes at the current revision. A cleared range may have any number of keys, so with such a range, all changes
+    /// are left for the backlog.
+    #[inline]
+    pub fn write(self, writer: &mut KeyWriter<'_>) -> Option<PendingChanges> {
+        let DraftChanges { changes, cleared, paths, expiries } = self;
+        if !cleared.is_empty() {
+            return Some(PendingChanges::new(changes, expiries, cleared));
         }
-        result
+        for (key, record) in &changes {
+            let hint = paths.iter().find(|(address, _)| *address == key.as_ptr().addr());
+            writer.set_at(hint.map_or_else(Path::default, |(_, path)| *path), key, record.as_ref());
+        }
+        expiries.iter().for_each(|(key, expiry)| writer.set_expiry(key, *expiry));
+        None
     }
 }
 
@@ -89,6 +97,24 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// A draft that makes its records with the store's `maker`. [`Draft::finish`] gives the maker back.
+    #[inline]
+    pub fn with_maker(stored: View<'a>, maker: RecordMaker) -> Draft<'a> {
+        Draft { maker, ..Draft::over(stored) }
+    }
+
+    /// The work that the size of the command does not show, in keys.
+    #[inline]
+    pub fn hidden_work(&self) -> usize {
+        self.visited_keys.get() + self.worked_bytes / KEY_WORK_BYTES
+    }
+
+    #[inline]
+    pub fn finish(self) -> (DraftChanges, RecordMaker) {
+        let Draft { maker, changes, cleared, paths, expiries, .. } = self;
+        (DraftChanges { changes, cleared, paths, expiries }, maker)
+    }
+
     /// Counts keys that the command does not name.
     pub fn visit(&self, keys: usize) -> Result<(), TransactionError> {
         self.visited_keys.update(|visited| visited + keys);
@@ -102,12 +128,12 @@ impl<'a> Draft<'a> {
         if self.changes.contains_key(key) || self.is_cleared(key) {
             self.expiries.get(key).copied()
         } else {
-            self.stored.store.expiries.expiry_of(key)
+            self.stored.expiries().expiry_of(key)
         }
     }
 
     pub fn expiry_for(&self, lifetime: Lifetime) -> Result<KeyExpiry, TransactionError> {
-        self.stored.store.expiries.expiry_for(lifetime, self.stored.store.time_ms)
+        self.stored.expiries().expiry_for(lifetime, self.stored.time_ms())
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
@@ -163,7 +189,7 @@ impl<'a> Draft<'a> {
         if self.changes.contains_key(key) || !self.cleared.is_empty() || self.paths.len() == PATHS_MAX {
             return self.get(key).cloned();
         }
-        let (stored, path) = self.stored.store.records.locate(key);
+        let (stored, path) = self.stored.records().locate(key);
         self.paths.push((key.as_ptr().addr(), path));
         stored.cloned()
     }
@@ -211,7 +237,7 @@ impl<'a> Draft<'a> {
         let changed = in_order(self.changes.range::<[u8], _>(scan.range.bounds()), scan.order);
         let changed = changed.map(|(key, record)| (&key[..], record.as_ref()));
         let mut page = PageFiller::new(scan, usize::MAX);
-        for (key, stored, changed) in merged(&self.stored.store.records, &scan.range, scan.order, changed) {
+        for (key, stored, changed) in merged(self.stored.records(), &scan.range, scan.order, changed) {
             let stored = stored.filter(|_| !self.is_cleared(key));
             if changed.unwrap_or(stored).is_some_and(|record| !page.add(&PlainRecord::Shared(record))) {
                 return Ok(page.end_before(key));

@@ -18,10 +18,10 @@ use super::auxiliary::{AuxiliaryCursor, AuxiliaryState};
 use super::expiry::tables::KeyExpiry;
 use super::history::block::FrozenHistory;
 use super::keys::KEYS_MAX;
-use super::store::Store;
+use super::store::view::View;
 use super::tree::{Tree, TreeDrain};
 
-/// The state at one revision. [`Store::freeze`] makes it.
+/// The state at one revision. [`Store::freeze`](crate::Store::freeze) makes it.
 ///
 /// Dropping the copy frees all nodes that only the copy holds, in one step. With many keys, use [`Frozen::free_some`].
 #[derive(Debug)]
@@ -35,21 +35,21 @@ pub struct Frozen {
     untaken: TreeDrain<Record>,
     /// The records before the start of [`Frozen::begin_taking`].
     skipped: TreeDrain<Record>,
-    /// See [`Store::has_copies`].
+    /// See [`Store::has_copies`](crate::Store::has_copies).
     _counted: Arc<()>,
 }
 
 impl Frozen {
-    pub(super) fn new(store: &Store, auxiliary: AuxiliaryState, counted: Arc<()>) -> Frozen {
+    pub(super) fn new(view: View<'_>, auxiliary: AuxiliaryState) -> Frozen {
         Frozen {
-            records: store.records.clone(),
-            revision: store.revision,
-            readable_from: store.readable_from,
-            digest: store.digest.plus(auxiliary.digest).at(store.revision),
+            records: view.records().clone(),
+            revision: view.revision(),
+            readable_from: view.readable_from(),
+            digest: view.digest_with(auxiliary.digest),
             auxiliary: Box::new(auxiliary),
             untaken: TreeDrain::default(),
             skipped: TreeDrain::default(),
-            _counted: counted,
+            _counted: view.count_copy(),
         }
     }
 
@@ -57,12 +57,12 @@ impl Frozen {
         self.revision
     }
 
-    /// See [`View::readable_from`](super::View::readable_from).
+    /// See [`View::readable_from`].
     pub fn readable_from(&self) -> Revision {
         self.readable_from
     }
 
-    /// Equals [`View::digest`](super::View::digest) at the time of the freeze, if the copy has the auxiliary state.
+    /// Equals [`View::digest`] at the time of the freeze, if the copy has the auxiliary state.
     pub fn digest(&self) -> u64 {
         self.digest
     }

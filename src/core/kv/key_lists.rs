@@ -22,10 +22,8 @@ use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::routine::ListPart;
 
 use super::auxiliary::{STAGED_PART, item_digest};
-use super::backlog::Backlog;
 use super::digest::Digest;
-use super::retention::DELETE_HOLD_S;
-use super::store::Store;
+use super::key_writer::KeyWriter;
 
 const STAGED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const STAGED_PARTS_MAX: usize = 1024;
@@ -76,6 +74,15 @@ pub(super) struct StagedLists {
     digest: Digest,
 }
 
+/// The effect of a part on its list.
+pub(super) enum Staging {
+    /// The part has another number than the next one. The list is dropped.
+    OutOfOrder,
+    Staged,
+    /// The part was the last one.
+    Complete(ListDeletion),
+}
+
 impl StagedLists {
     #[inline]
     pub fn digest(&self) -> Digest {
@@ -91,6 +98,21 @@ impl StagedLists {
         let mut parts = self.take(part.list);
         parts.push(part);
         self.push(parts);
+    }
+
+    /// Adds `part` to the list of `caller`, at the cluster time `now_ms`.
+    pub fn add(&mut self, caller: Caller, part: &ListPart, now_ms: u64) -> Staging {
+        self.drop_idle(now_ms);
+        let mut parts = self.take((caller, part.list));
+        if parts.len() as u64 != part.number {
+            return Staging::OutOfOrder;
+        }
+        parts.push(PackedPart::new(caller, now_ms, part));
+        if part.is_last {
+            return Staging::Complete(ListDeletion::of(parts));
+        }
+        self.push(parts);
+        Staging::Staged
     }
 
     pub fn drop_idle(&mut self, now_ms: u64) {
@@ -144,47 +166,17 @@ impl ListDeletion {
         }
     }
 
+    /// Deletes the next key. Returns whether keys are left.
+    pub fn step(&mut self, writer: &mut KeyWriter<'_>) -> bool {
+        let Some(Reverse((key, position))) = self.heads.pop() else { return false };
+        self.advance(position);
+        self.deleted += i64::from(writer.set(&key, None));
+        writer.count_visits(1);
+        !self.heads.is_empty()
+    }
+
     /// The result after the last step.
     pub fn result(&self) -> InstructionResult {
         InstructionResult::Number(self.deleted)
-    }
-}
-
-impl Store {
-    /// See [`Instruction::DeleteList`](raftkv_api::Instruction::DeleteList). The result counts only the first slice, and
-    /// [`Store::settle_some_of`] completes it.
-    pub(super) fn delete_list(&mut self, part: &ListPart) -> InstructionResult {
-        self.hidden_work += part.keys.len() as u64;
-        self.staged.drop_idle(self.time_ms);
-        let mut parts = self.staged.take((self.current_caller.caller, part.list));
-        if parts.len() as u64 != part.number {
-            return InstructionResult::Nothing;
-        }
-        parts.push(PackedPart::new(self.current_caller.caller, self.time_ms, part));
-        if !part.is_last {
-            self.staged.push(parts);
-            return InstructionResult::Done;
-        }
-        // The search through several parts would take too long for one turn, so such a list always makes a revision.
-        if part.number == 0 && part.keys.iter().all(|key| self.view().get(key).is_none()) {
-            return InstructionResult::Number(0);
-        }
-        let began = self.revision;
-        let keys_before = self.records.len();
-        self.revision = began.next();
-        self.begin_backlog(Backlog::Deletion(ListDeletion::of(parts)));
-        if !self.is_settled() {
-            self.retention.hold(began, self.time_ms, DELETE_HOLD_S);
-        }
-        InstructionResult::Number((keys_before - self.records.len()) as i64)
-    }
-
-    /// Returns whether keys are left.
-    pub(super) fn delete_next_key(&mut self, deletion: &mut ListDeletion) -> bool {
-        let Some(Reverse((key, position))) = deletion.heads.pop() else { return false };
-        deletion.advance(position);
-        deletion.deleted += i64::from(self.set(&key, None));
-        self.hidden_work += 1;
-        !deletion.heads.is_empty()
     }
 }

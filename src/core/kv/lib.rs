@@ -10,30 +10,40 @@
 //! their write was given. A transaction makes one revision if it changes a key. Each change also updates a digest, by
 //! which the nodes compare their states.
 //!
+//! The [`Store`] joins these components. Each component keeps its fields private.
+//!
+//! | file | component |
+//! |---|---|
+//! | `records` | the current record of each key, with their digest and their size |
+//! | `revisions`, `history` | the current revision; the past versions of keys, and their compression |
+//! | `expiry` | leases and TTLs: their rules, and their tables |
+//! | `sessions`, `fingerprint` | recognize a repeated write |
+//! | `access`, `quotas` | the users, and the caller of the running command; the use of quotas |
+//! | `key_lists` | the staged parts of a list of keys to delete |
+//! | `retention` | compactions and holds |
+//! | `urls` | the URLs of the members |
+//! | `entry_context`, `hidden_work` | the level, the time and the date of the applied entry; the count of the work |
+//! | `backlog` | the rest of a long command, which the store finishes in slices |
+//!
 //! | file | content |
 //! |---|---|
 //! | `apply` | decodes a committed entry, and applies it |
-//! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
+//! | `store` | passes each command to its components; reads, freezes and loads them |
+//! | `key_writer` | changes a key in all components that know it |
+//! | `transaction`, `routine`, `draft`, `result` | run commands on a draft; their results |
 //! | `script` | turns the commands of a script into conditions and effects |
-//! | `access`, `quotas` | the callers of commands; the use of quotas |
-//! | `partial_apply` | stops in the middle of an entry, for a restore |
-//! | `backlog` | finishes a long command in slices |
 //! | `comparisons` | compares the keys of large ranges in slices |
-//! | `key_lists` | deletes a list of keys that comes in several entries |
-//! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
-//! | `history`, `changes`, `retention` | the past versions of keys, and their compression; the pages of watches; compactions and holds |
+//! | `ranges`, `stored`, `cursors` | read ranges and versions |
+//! | `changes` | the pages of watches |
 //! | `past_queries` | the versions of a key, the revision of a date, and the differences between two revisions |
 //! | `survey` | the largest and the busiest prefixes |
-//! | `expiry` | leases and lifetimes: their rules, and their tables |
-//! | `sessions`, `fingerprint` | recognize a repeated write |
-//! | `frozen`, `builder`, `auxiliary` | the copy for a snapshot; its loader; the format of the state besides the records |
+//! | `frozen`, `auxiliary` | the copy for a snapshot; the format of the state besides the records |
 //! | `backup_item` | decodes the auxiliary items of a backup for other crates |
 //! | `snapshot` | the position of a state in the log |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
 //! | `limits` | the limits of this crate |
-//! | `single_key` | writes of a single key |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -42,32 +52,34 @@ pub mod apply;
 mod auxiliary;
 mod backlog;
 mod backup_item;
-mod builder;
 mod changes;
 mod comparisons;
 mod cursors;
 mod defragmentation;
 mod digest;
 mod draft;
+mod entry_context;
 mod expiry;
 mod fingerprint;
 mod frozen;
+mod hidden_work;
 mod history;
 mod key_lists;
+mod key_writer;
 mod keys;
 #[doc(hidden)]
 pub mod limits;
 mod lists;
-mod partial_apply;
 mod past_queries;
 mod quotas;
 mod ranges;
+mod records;
 mod result;
 mod retention;
+mod revisions;
 mod routine;
 mod script;
 mod sessions;
-mod single_key;
 mod size;
 mod snapshot;
 mod store;
@@ -77,11 +89,10 @@ mod survey;
 mod tests;
 mod transaction;
 mod tree;
-mod view;
+mod urls;
 
 pub use auxiliary::{AuxiliaryCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use backup_item::BackupItem;
-pub use builder::{BadRecord, RecordBatch, StoreBuilder};
 pub use comparisons::SlicedComparisons;
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;
@@ -93,11 +104,14 @@ pub use history::compression::chain::DeltaChain;
 pub use history::compression::compressor::{CompressedBatch, CompressionPolicy, HistoryCompressor};
 pub use history::refill::{BlockRefusal, HistoryRefill, RefillProgress};
 pub use history::{History, HistoryLimits, KeyChange};
+pub use records::ChangeCounts;
+pub use records::builder::{BadRecord, RecordBatch};
 pub use result::{CommandResult, SessionRefusal, TransactionError};
 pub use routine::RoutineError;
 pub use script::{PendingEffects, ScriptDraft, ScriptEffects};
 pub use size::record_bytes;
 pub use snapshot::{LoadedState, SnapshotAbout};
-pub use store::{ChangeCounts, Store};
+pub use store::Store;
+pub use store::builder::StoreBuilder;
+pub use store::view::{KeyPage, RangeWalk, RevisionError, View};
 pub use stored::{PlainRecord, StoredRecord, Version};
-pub use view::{KeyPage, RangeWalk, RevisionError, View};

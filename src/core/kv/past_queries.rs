@@ -19,8 +19,8 @@ use super::expiry::tables::KeyExpiry;
 use super::history::History;
 use super::history::metadata::{AuthorId, ChangeMetadata, DatePosition};
 use super::ranges::merged;
+use super::store::view::{RevisionError, View};
 use super::stored::Version;
-use super::view::{RevisionError, View};
 
 /// The search for a user's name looks at this many users in the time of one visit.
 const USERS_PER_VISIT: usize = 16;
@@ -124,7 +124,7 @@ impl<'a> View<'a> {
         from.into_iter().chain([to]).try_for_each(|revision| self.check_revision(revision))?;
         let indexed = self.history().into_iter().flat_map(|history| history.indexed_keys(range)).map(|key| (key, ()));
         let (mut page, mut visits, mut bytes) = (DifferencePage::default(), 0, 0);
-        for (key, current, _) in merged(&self.store.records, range, Order::Ascending, indexed) {
+        for (key, current, _) in merged(self.records(), range, Order::Ascending, indexed) {
             if visits >= SCAN_VISITS_MAX || bytes >= SCAN_PAGE_BYTES_MAX {
                 page.next = Some(Bytes::copy_from_slice(key));
                 break;

@@ -5,13 +5,13 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::views::OperationView;
 use raftkv_api::{Operation, Record};
-use raftkv_auth::QuotaDelta;
+use raftkv_auth::{QuotaDelta, Quotas};
 
-use super::backlog::Backlog;
 use super::draft::Draft;
+use super::hidden_work::HiddenWork;
 use super::result::TransactionError;
-use super::store::Store;
-use super::view::View;
+use super::store::view::View;
+use super::tree::Tree;
 
 /// The keys that one step of a [`Measurement`] counts.
 const STEP_KEYS: usize = 256;
@@ -23,41 +23,39 @@ pub(super) struct Measurement {
     next: Bytes,
 }
 
-impl Store {
-    pub(super) fn measure(&mut self, prefix: Bytes) {
-        self.begin_backlog(Backlog::Measurement(Measurement { next: prefix.clone(), prefix }));
+impl Measurement {
+    pub fn of(prefix: Bytes) -> Measurement {
+        Measurement { next: prefix.clone(), prefix }
     }
 
-    /// Returns whether keys are left.
-    pub(super) fn measure_next_keys(&mut self, Measurement { prefix, next }: &mut Measurement) -> bool {
-        let records = self.records.iter_from(Bound::Included(next));
-        let mut records = records.take_while(|record| record.key().starts_with(prefix));
+    /// Counts the next keys. Returns whether keys are left.
+    pub fn step(&mut self, records: &Tree<Record>, quotas: &mut Quotas, work: &mut HiddenWork) -> bool {
+        let records = records.iter_from(Bound::Included(&self.next));
+        let mut records = records.take_while(|record| record.key().starts_with(&self.prefix));
         for record in records.by_ref().take(STEP_KEYS) {
-            self.access
-                .quotas_mut()
-                .count(record.key(), QuotaDelta::of(record.key(), None, Some(record.value().len())));
-            self.hidden_work += 1;
+            quotas.count(record.key(), QuotaDelta::of(record.key(), None, Some(record.value().len())));
+            work.add_keys(1);
         }
         let Some(record) = records.next() else { return false };
-        *next = Bytes::copy_from_slice(record.key());
+        self.next = Bytes::copy_from_slice(record.key());
         true
     }
+}
 
+impl View<'_> {
     /// Refuses `operations` as a whole if they would pass a quota at their end.
     #[inline]
-    pub(super) fn check_quotas(&self, operations: &[Operation]) -> Result<(), TransactionError> {
-        if self.access.quotas().is_empty() {
+    pub(super) fn check_quotas(self, operations: &[Operation]) -> Result<(), TransactionError> {
+        if self.access().quotas().is_empty() {
             return Ok(());
         }
         let last_values = operations.iter().map(|operation| match operation.view() {
             OperationView::Put { key, value } => (&key[..], Some(value.len())),
             OperationView::Delete { key } => (&key[..], None),
         });
-        self.view().check_growth(last_values.collect::<std::collections::BTreeMap<_, _>>().into_iter())
+        self.check_growth(last_values.collect::<std::collections::BTreeMap<_, _>>().into_iter())
     }
-}
 
-impl View<'_> {
     /// `changes`: different keys, each with the length of its new value.
     fn check_growth<'k>(
         self,

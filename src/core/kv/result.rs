@@ -31,7 +31,7 @@ use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 use smallvec::SmallVec;
 
 use super::routine::RoutineError;
-use super::view::RevisionError;
+use super::store::view::RevisionError;
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
 /// the changed records, because each write would then pay for sharing them.

@@ -7,7 +7,9 @@ use std::collections::VecDeque;
 
 use raftkv_base::Revision;
 
-use super::view::{RevisionError, View};
+use super::auxiliary;
+use super::digest::Digest;
+use super::store::view::{RevisionError, View};
 
 /// The time for the reads of a transaction, in seconds.
 pub(super) const READS_HOLD_S: u64 = 10;
@@ -17,12 +19,33 @@ pub(super) const DELETE_HOLD_S: u64 = 60;
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     /// The revision of the last compaction by a client.
-    pub compacted: Option<Revision>,
+    compacted: Option<Revision>,
     /// Revisions, each with the cluster time in seconds until which it is held. They are no part of the state.
     holds: VecDeque<(Revision, u64)>,
 }
 
 impl Retention {
+    #[inline]
+    pub fn compacted(&self) -> Option<Revision> {
+        self.compacted
+    }
+
+    /// A compaction never goes back.
+    pub fn compact(&mut self, revision: Revision) {
+        self.compacted = self.compacted.max(Some(revision));
+    }
+
+    /// The last compaction as an item of the auxiliary state.
+    #[inline]
+    pub fn item(&self) -> Option<Vec<u8>> {
+        self.compacted.map(auxiliary::compaction_item)
+    }
+
+    #[inline]
+    pub fn digest(&self) -> Digest {
+        self.item().map(|item| auxiliary::item_digest(&item)).unwrap_or_default()
+    }
+
     pub fn hold(&mut self, revision: Revision, time_ms: u64, for_s: u64) {
         let now_s = time_ms / 1000;
         let until_s = now_s + for_s;
@@ -36,8 +59,9 @@ impl Retention {
 
 impl View<'_> {
     /// The revision of the last compaction by a client.
+    #[inline]
     pub fn compacted(self) -> Option<Revision> {
-        self.store.retention.compacted
+        self.retention().compacted()
     }
 
     /// The first revision that etcd's clients may read.
@@ -58,7 +82,7 @@ impl View<'_> {
 
     /// The oldest revision with a hold at the cluster time `now_ms`.
     pub fn held_from(self, now_ms: u64) -> Option<Revision> {
-        let holds = self.store.retention.holds.iter();
+        let holds = self.retention().holds.iter();
         holds.filter(|(_, until_s)| *until_s >= now_ms / 1000).map(|(revision, _)| *revision).next()
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::UserId;
-use raftkv_api::decimal::Decimal;
+use raftkv_api::decimal::{Decimal, parse_integer};
 use raftkv_api::routine::LISTED_LEASES_MAX;
 use raftkv_api::{
     Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, Record,
@@ -24,12 +24,9 @@ use super::comparisons::{empty_range_meets, meets};
 use super::draft::Draft;
 use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
-use super::retention::{DELETE_HOLD_S, READS_HOLD_S};
 use super::script::{hash_of_key, hash_of_names};
-use super::single_key::redis_sum;
-use super::store::Store;
+use super::store::view::{RevisionError, View};
 use super::stored::Version;
-use super::view::{RevisionError, View};
 
 // A page decides whether a logged routine fails, so its limits are format constants here.
 const _: () = assert!(SCAN_VISITS_MAX == TRANSACTION_KEYS_MAX && SCAN_PAGE_BYTES_MAX == 192 * 1024);
@@ -64,6 +61,11 @@ fn refusal_of_past() -> RoutineError {
     RoutineError::Refused("a write can't read past versions; read them with a request of their own".into())
 }
 
+/// Adds to a value by the rules of routines.
+pub(super) fn redis_sum(value: &[u8], amount: i64) -> Result<i64, InstructionFault> {
+    parse_integer(value).ok_or(InstructionFault::NoInteger)?.checked_add(amount).ok_or(InstructionFault::Overflow)
+}
+
 impl View<'_> {
     /// Runs a routine that only reads, at the cluster time `now_ms`. A list of leases has only those of `listed_owner`, if there
     /// is one.
@@ -81,6 +83,21 @@ impl View<'_> {
         RoutineResult { began, revision: self.revision(), oldest: self.oldest_revision(), returned }
     }
 
+    /// The result of a logged routine must be equal on all nodes, so it names the cluster's trim and not this node's oldest revision.
+    #[inline]
+    pub(super) fn logged_result(self, began: Revision, returned: InstructionResult) -> RoutineResult {
+        RoutineResult { began, revision: self.revision(), oldest: self.trimmed_revision(), returned }
+    }
+
+    /// The latest revision up to which a routine may trim, if it began at the revision `began`. A node that has lost versions can't
+    /// count them, so the newer bound counts revisions.
+    pub(super) fn trim_bound(self, began: Revision) -> Revision {
+        if self.level() >= LEAN_STORAGE_LEVEL {
+            return began.min(Revision(self.trimmed_revision().0.saturating_add(ROUTINE_TRIMMED_MAX as u64)));
+        }
+        self.history().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX)).unwrap_or(began)
+    }
+
     fn is_unchanged(self, key: &[u8], since: Revision) -> bool {
         match self.get(key) {
             Some(record) => record.mod_revision() <= since,
@@ -92,66 +109,36 @@ impl View<'_> {
     }
 }
 
-impl Store {
-    pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
-        let (began, now_ms) = (self.revision, self.time_ms);
-        if let Instruction::ChangeAccess(change) = routine.root() {
-            let returned = self.change_access(change);
-            return Ok(self.logged_result(began, returned));
-        }
-        if let Instruction::DeleteList(part) = routine.root() {
-            let returned = self.delete_list(part);
-            return Ok(self.logged_result(began, returned));
-        }
-        let listed_owner = self.current_caller.listed_owner;
-        let (returned, grants, trim, deferred) = self.drafted(|draft| {
-            let may_read_past = draft.stored.store.level < LEAN_STORAGE_LEVEL;
-            let mut runner = RoutineRunner { may_read_past, ..RoutineRunner::new(draft, now_ms, listed_owner) };
-            let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.deferred);
-            draft.check_quotas()?;
-            let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
-            if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
-        })?;
-        grants.into_iter().for_each(|(id, ttl_ms)| self.begin_lease(id, ttl_ms));
-        if !self.is_settled() {
-            self.retention.hold(began, now_ms, DELETE_HOLD_S);
-        }
-        deferred.into_iter().for_each(|effect| self.apply_deferred(effect, began));
-        if let Some(oldest) = trim {
-            self.settle();
-            self.trim(oldest.min(self.trim_bound(began)));
-        }
-        Ok(self.logged_result(began, returned))
-    }
-
-    fn logged_result(&self, began: Revision, returned: InstructionResult) -> RoutineResult {
-        RoutineResult { began, revision: self.revision, oldest: self.view().trimmed_revision(), returned }
-    }
-
-    /// A node that has lost versions can't count them, so the newer bound counts revisions.
-    fn trim_bound(&self, began: Revision) -> Revision {
-        if self.level >= LEAN_STORAGE_LEVEL {
-            return began.min(Revision(self.view().trimmed_revision().0.saturating_add(ROUTINE_TRIMMED_MAX as u64)));
-        }
-        self.history.as_ref().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX)).unwrap_or(began)
-    }
-
-    fn apply_deferred(&mut self, effect: DeferredEffect, began: Revision) {
-        match effect {
-            DeferredEffect::HoldHistory => self.retention.hold(began, self.time_ms, READS_HOLD_S),
-            DeferredEffect::Compact(revision) => {
-                self.retention.compacted = self.retention.compacted.max(Some(revision))
-            }
-            DeferredEffect::BeginRevisions => self.revision = self.revision.max(Revision(1)),
-            DeferredEffect::ExtendLeases { now_ms } => self.extend_leases(now_ms),
-            DeferredEffect::Publish(channel, message) => self.messages.push((channel, message)),
-            DeferredEffect::NoteUrl(node, url) => self.note_url(node, url),
-        }
+impl Draft<'_> {
+    /// Runs the routine of a log entry. The changes of keys stay in the draft.
+    #[inline]
+    pub fn run_logged(
+        &mut self,
+        routine: &Routine,
+        listed_owner: Option<UserId>,
+    ) -> Result<(InstructionResult, RoutineEffects), RoutineError> {
+        let now_ms = self.stored.time_ms();
+        let may_read_past = self.stored.level() < LEAN_STORAGE_LEVEL;
+        let mut runner = RoutineRunner { may_read_past, ..RoutineRunner::new(self, now_ms, listed_owner) };
+        let returned = runner.run(routine.root())?;
+        let effects = runner.effects;
+        self.check_quotas()?;
+        let stored_bytes: usize = self.changes.values().flatten().map(|record| record.value().len()).sum();
+        if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok((returned, effects)) }
     }
 }
 
-/// The effect of an instruction that changes no key. It follows after the whole routine has succeeded.
-enum DeferredEffect {
+/// The effects of a routine besides its changes of keys. The store applies them after the whole routine has succeeded.
+#[derive(Default)]
+pub(super) struct RoutineEffects {
+    /// The new leases, each with its time to live.
+    pub grants: BTreeMap<LeaseId, u64>,
+    pub deferred: Vec<DeferredEffect>,
+    pub trim: Option<Revision>,
+}
+
+/// The effect of an instruction that changes no key.
+pub(super) enum DeferredEffect {
     HoldHistory,
     Compact(Revision),
     BeginRevisions,
@@ -164,25 +151,14 @@ pub(super) struct RoutineRunner<'d, 'a> {
     draft: &'d mut Draft<'a>,
     now_ms: u64,
     listed_owner: Option<UserId>,
-    /// The new leases, each with its time to live.
-    grants: BTreeMap<LeaseId, u64>,
-    trim: Option<Revision>,
-    deferred: Vec<DeferredEffect>,
+    effects: RoutineEffects,
     /// False for a logged routine if the nodes may hold different parts of the history.
     may_read_past: bool,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
     pub fn new(draft: &'d mut Draft<'a>, now_ms: u64, listed_owner: Option<UserId>) -> Self {
-        RoutineRunner {
-            draft,
-            now_ms,
-            listed_owner,
-            grants: BTreeMap::new(),
-            trim: None,
-            deferred: Vec::new(),
-            may_read_past: true,
-        }
+        RoutineRunner { draft, now_ms, listed_owner, effects: RoutineEffects::default(), may_read_past: true }
     }
 
     pub fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -248,7 +224,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             }
             Leases => self.leases(),
             Trim(oldest) => {
-                self.trim = Some(*oldest);
+                self.effects.trim = Some(*oldest);
                 InstructionResult::Done
             }
             Clear(range) => number(self.clear(range)?),
@@ -282,7 +258,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     }
 
     fn defer(&mut self, effect: DeferredEffect) -> InstructionResult {
-        self.deferred.push(effect);
+        self.effects.deferred.push(effect);
         InstructionResult::Done
     }
 
@@ -322,7 +298,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 let record = self.draft.stored.get(key);
                 self.draft.worked_bytes += record.map_or(0, |record| record.value().len());
                 self.check_limits()?;
-                record.map(|record| hash_of_key(record, self.draft.stored.store.expiries.expiry_of(key))) == Some(*hash)
+                record.map(|record| hash_of_key(record, self.draft.stored.expiries().expiry_of(key))) == Some(*hash)
             }
             RoutineCondition::Lists { range, hash } => {
                 let listed = Draft::over(self.draft.stored).scan(&Scan::keys(range.clone()))?;
@@ -336,7 +312,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     fn each_meets(&mut self, range: &KeyRange, how: Comparison, attribute: &Attribute) -> Result<bool, RoutineError> {
         let stored = self.draft.stored;
-        let records = stored.store.records.iter_from(Bound::Included(&range.start));
+        let records = stored.records().iter_from(Bound::Included(&range.start));
         let mut verdict = empty_range_meets(how, attribute);
         for record in records.take_while(|record| range.contains(record.key())) {
             let (is_met, bytes) =
@@ -355,7 +331,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     // ---- reads ---------------------------------------------------------------------------------------------
 
     fn ttl_ms(&self, key: &[u8]) -> Option<i64> {
-        let left = self.draft.stored.time_left(self.draft.expiry_of(key)?, self.now_ms)?;
+        let left = self.draft.stored.expiries().time_left(self.draft.expiry_of(key)?, self.now_ms)?;
         Some(whole_ms(left.time).try_into().unwrap_or(i64::MAX))
     }
 
@@ -392,13 +368,13 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     /// Stops after the lease that passes the limit of the answer, so that the routine fails.
     fn leases(&self) -> InstructionResult {
-        let expiries = &self.draft.stored.store.expiries;
+        let expiries = self.draft.stored.expiries();
         InstructionResult::Leases(expiries.leases_after(self.now_ms, self.listed_owner, LISTED_LEASES_MAX + 1))
     }
 
     /// Stops after the key that passes the limit of the answer, so that the routine fails.
     fn lease(&self, id: LeaseId, keys_max: usize) -> Option<InstructionResult> {
-        let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, &self.draft.stored.store.expiries);
+        let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, self.draft.stored.expiries());
         let keys = expiries.keys_with(KeyExpiry::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
             let before = std::mem::replace(bytes, *bytes + expiring.key.len() + FOUND_OVERHEAD_BYTES);
             (before <= ROUTINE_ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&expiring.key))
@@ -425,7 +401,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     /// A copy gets only the present deadline of another user's lease. A foreign key would keep the owner from revoking its lease.
     fn expiry_for_copy(&self, from: &[u8]) -> Option<KeyExpiry> {
         let expiry = self.draft.expiry_of(from)?;
-        let lease = expiry.lease().and_then(|id| self.draft.stored.store.expiries.lease(id));
+        let lease = expiry.lease().and_then(|id| self.draft.stored.expiries().lease(id));
         let foreign = lease.filter(|lease| self.listed_owner.is_some_and(|user| user != lease.head.owner));
         Some(foreign.map_or(expiry, |lease| KeyExpiry::DeadlineMs(lease.head.deadline_ms)))
     }
@@ -446,7 +422,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, InstructionFault> {
         let old = self.draft.get(key).map_or(&[][..], Record::value);
         let end = offset.unwrap_or(old.len() as u64).saturating_add(bytes.len() as u64);
-        let end_max = if self.draft.stored.store.level < ETCD_LEVEL { OLD_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
+        let end_max = if self.draft.stored.level() < ETCD_LEVEL { OLD_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
         let end = usize::try_from(end).ok().filter(|end| *end <= end_max).ok_or(InstructionFault::ValueTooLarge)?;
         let mut value = vec![0; end.max(old.len())];
         value[..old.len()].copy_from_slice(old);
@@ -473,14 +449,14 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     }
 
     fn grant(&mut self, id: LeaseId, ttl_ms: u64) -> Result<InstructionResult, TransactionError> {
-        let store = self.draft.stored.store;
-        if id.0 == 0 || store.expiries.lease(id).is_some() || self.grants.contains_key(&id) {
+        let expiries = self.draft.stored.expiries();
+        if id.0 == 0 || expiries.lease(id).is_some() || self.effects.grants.contains_key(&id) {
             return Ok(InstructionResult::Number(0));
         }
-        if !store.has_capacity_for_lease(self.grants.len(), self.listed_owner) {
+        if !expiries.may_grant(self.effects.grants.len(), self.listed_owner, self.draft.stored.level()) {
             return Err(TransactionError::TooManyLeases);
         }
-        self.grants.insert(id, ttl_ms);
+        self.effects.grants.insert(id, ttl_ms);
         Ok(InstructionResult::Number(1))
     }
 }

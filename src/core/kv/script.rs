@@ -24,7 +24,7 @@ use super::expiry::deadline_ms;
 use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
 use super::routine::{RoutineError, RoutineRunner};
-use super::view::View;
+use super::store::view::View;
 
 /// Most keys and ranges that a script reads. Each becomes a condition.
 const READS_MAX: usize = 2 * TRANSACTION_KEYS_MAX;
@@ -292,7 +292,7 @@ impl<'v> Layers<'_, 'v> {
                 *has_seen_pending = true;
                 state.clone()
             }
-            None => ScriptKey { record: self.view.get(key).cloned(), expiry: self.view.store.expiries.expiry_of(key) },
+            None => ScriptKey { record: self.view.get(key).cloned(), expiry: self.view.expiries().expiry_of(key) },
         };
         written.get(key).unwrap_or_else(|| seen.entry(key.clone()).or_insert_with(below)).apply_to(key, draft);
     }

@@ -44,7 +44,7 @@ pub struct Sessions {
     /// The same for the sessions of each user. Sessions without an owner are left out.
     owned_by_use: BTreeMap<UserId, BTreeMap<u64, u64>>,
     /// The greatest id so far.
-    pub last_id: u64,
+    last_id: u64,
     /// The memory of all results.
     bytes: usize,
     digest: Digest,
@@ -146,6 +146,11 @@ impl Sessions {
         self.table.clone()
     }
 
+    /// The greatest id of a session or a lease so far.
+    pub fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
     /// Opens a session whose id is greater than `after` and than all earlier ids.
     pub fn open(&mut self, after: SessionId, owner: UserId) -> SessionId {
         let id = self.next_id(after);
@@ -201,6 +206,15 @@ impl Sessions {
             self.item = item;
         }
         self.evict_excess();
+    }
+
+    /// Takes the greatest id of a snapshot. Returns false if no state can have it.
+    pub fn restore_last_id(&mut self, last_id: u64) -> bool {
+        let is_possible = (self.last_id..=u64::MAX / 2).contains(&last_id);
+        if is_possible {
+            self.last_id = last_id;
+        }
+        is_possible
     }
 
     /// Takes a session of a snapshot. Returns false if no state can have it.

@@ -17,7 +17,7 @@ use raftkv_api::KeyRange;
 use raftkv_api::survey::{KeyGroup, Survey, group_of};
 use raftkv_base::Revision;
 
-use super::view::View;
+use super::store::view::View;
 
 const STEPS: usize = 100;
 const SAMPLES_OF_GROUP: usize = 8;
@@ -57,7 +57,7 @@ impl<'a> View<'a> {
     }
 
     fn sizes(self, prefix: &'a [u8]) -> PrefixGroups<'a> {
-        let records = &self.store.records;
+        let records = self.records();
         let mut position = records.count_below(prefix);
         let end = position + self.count(&KeyRange::prefix(prefix));
         let (mut groups, mut stride) = (PrefixGroups::new(), 1);
@@ -80,9 +80,9 @@ impl<'a> View<'a> {
     }
 
     fn measure_group(self, name: &[u8]) -> KeyGroup {
-        let (first, keys) = (self.store.records.count_below(name), self.count(&KeyRange::prefix(name)));
+        let (first, keys) = (self.records().count_below(name), self.count(&KeyRange::prefix(name)));
         let samples = keys.min(SAMPLES_OF_GROUP);
-        let records = (0..samples).filter_map(|at| self.store.records.at(first + (2 * at + 1) * keys / (2 * samples)));
+        let records = (0..samples).filter_map(|at| self.records().at(first + (2 * at + 1) * keys / (2 * samples)));
         let sampled_bytes: usize = records.map(|record| record.key().len() + record.value().len()).sum();
         let bytes = (sampled_bytes * keys).checked_div(samples).unwrap_or(0) as u64;
         KeyGroup { prefix: Bytes::copy_from_slice(name), keys: keys as u64, bytes, ..KeyGroup::default() }

@@ -20,17 +20,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::access::UserId;
-use raftkv_api::views::{LeaseCommandView, LifetimeView};
-use raftkv_api::{KeyRange, LeaseCommand, LeaseResult, Lifetime, TimeLeft};
+use raftkv_api::views::LifetimeView;
+use raftkv_api::{KeyRange, Lifetime, Record, TimeLeft};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, SCAN_VISITS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
-use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
+use raftkv_base::{LeaseId, Revision, whole_ms};
 
 use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, StoredLease};
-use super::backlog::Backlog;
+use super::access::CurrentCaller;
+use super::entry_context::EntryContext;
+use super::hidden_work::HiddenWork;
 use super::result::TransactionError;
-use super::store::{Store, noted_expiry};
-use super::view::View;
+use super::store::view::View;
+use super::tree::Tree;
 
 /// After an outage, a lease has at least this time, or its TTL if that is less. A format constant.
 const EXTENSION_MS: u64 = 5000;
@@ -46,20 +48,32 @@ pub(super) struct Extension {
 /// Removes the leases without keys of a removed user, in the order of their ids. Its other leases keep their keys until they expire.
 #[derive(Debug)]
 pub(super) struct OrphanCleanup {
-    pub owner: UserId,
-    pub after: LeaseId,
+    owner: UserId,
+    after: LeaseId,
 }
 
+/// One piece. The tables have dropped its keys and leases, and the records must lose the keys next.
 #[derive(Default)]
-struct ExpiryBatch {
+pub(super) struct ExpiryBatch {
     keys: Vec<Arc<ExpiringKey>>,
     leases: usize,
     values_bytes: usize,
 }
 
 impl ExpiryBatch {
+    /// The number of keys and leases.
+    pub fn len(&self) -> usize {
+        self.keys.len() + self.leases
+    }
+
+    /// The history needs the keys of a revision in ascending order.
+    pub fn into_sorted_keys(mut self) -> Vec<Arc<ExpiringKey>> {
+        self.keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        self.keys
+    }
+
     fn has_capacity_for(&self, keys: usize) -> bool {
-        let fits = self.keys.len() + self.leases + keys <= EXPIRED_KEYS_MAX;
+        let fits = self.len() + keys <= EXPIRED_KEYS_MAX;
         (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || !holds(Guard::ExpiredKeysBounded)
     }
 }
@@ -77,6 +91,98 @@ impl Expiries {
             LifetimeView::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyExpiry::Lease(id)),
         }
     }
+
+    /// From [`MANY_LEASES_LEVEL`] on, the leader refuses grants before the log. The limit follows from the memory, which differs
+    /// between the nodes.
+    pub(super) fn may_grant(&self, pending: usize, confined: Option<UserId>, level: u32) -> bool {
+        level >= MANY_LEASES_LEVEL || self.has_capacity_for_lease(pending, confined)
+    }
+
+    /// Begins a lease with the first free id that `next_id` gives.
+    pub(super) fn grant(
+        &mut self,
+        ttl_ms: u64,
+        next_id: impl FnMut() -> LeaseId,
+        caller: CurrentCaller,
+        context: &EntryContext,
+    ) -> Result<LeaseId, TransactionError> {
+        if !self.may_grant(0, caller.listed_owner, context.level()) {
+            return Err(TransactionError::TooManyLeases);
+        }
+        // The leases of a restored backup have ids of another series.
+        let id = std::iter::repeat_with(next_id).find(|id| self.lease(*id).is_none()).expect("the series has no end");
+        self.begin_lease(id, ttl_ms, caller.owner, context.time_ms());
+        Ok(id)
+    }
+
+    pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64, owner: UserId, time_ms: u64) {
+        self.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(time_ms, ttl_ms), is_extended: false, owner });
+    }
+
+    /// Returns the TTL of the lease.
+    pub(super) fn keep_alive(&mut self, id: LeaseId, time_ms: u64) -> Result<Duration, TransactionError> {
+        let head = self.live_lease(id, time_ms)?.head;
+        self.set_lease(LeaseHead { deadline_ms: deadline_ms(time_ms, head.ttl_ms), is_extended: false, ..head });
+        Ok(Duration::from_millis(head.ttl_ms))
+    }
+
+    /// Returns the number of all keys of the lease, and their first piece.
+    pub(super) fn revoke(
+        &mut self,
+        id: LeaseId,
+        time_ms: u64,
+        records: &Tree<Record>,
+    ) -> Result<(u64, ExpiryBatch), TransactionError> {
+        let StoredLease { head, keys, .. } = *self.live_lease(id, time_ms)?;
+        self.set_lease(LeaseHead { deadline_ms: 0, ..head });
+        let mut batch = ExpiryBatch::default();
+        self.fill(&mut batch, KeyExpiry::Lease(id), records);
+        Ok((keys, batch))
+    }
+
+    /// Takes one piece of the keys and leases whose time is over, the earliest first.
+    pub(super) fn take_expired(&mut self, time_ms: u64, records: &Tree<Record>) -> ExpiryBatch {
+        let mut batch = ExpiryBatch::default();
+        while let Some((_, expiry)) = self.next_expiry().filter(|(deadline_ms, _)| *deadline_ms <= time_ms) {
+            let keys = self.time_left(expiry, 0).map_or(0, |left| left.keys as usize);
+            let is_first = batch.len() == 0;
+            if !(is_first || batch.has_capacity_for(keys.max(1)) && self.values_fit(&batch, expiry, records)) {
+                break;
+            }
+            self.fill(&mut batch, expiry, records);
+        }
+        batch
+    }
+
+    fn values_fit(&self, batch: &ExpiryBatch, expiry: KeyExpiry, records: &Tree<Record>) -> bool {
+        let values = self.keys_with(expiry).map(|expiring| value_bytes(records, &expiring.key));
+        matches!(expiry, KeyExpiry::DeadlineMs(_))
+            || batch.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
+    }
+
+    /// Moves the keys with this `expiry` into `batch`, while it has capacity. Forgets a lease after its last key.
+    fn fill(&mut self, batch: &mut ExpiryBatch, expiry: KeyExpiry, records: &Tree<Record>) {
+        while let Some(expiring) = self.first_key(expiry) {
+            if !batch.has_capacity_for(1) {
+                return;
+            }
+            self.detach(&expiring.key);
+            batch.values_bytes += value_bytes(records, &expiring.key);
+            batch.keys.push(expiring);
+        }
+        if let KeyExpiry::Lease(id) = expiry {
+            self.remove_lease(id);
+            batch.leases += 1;
+        }
+    }
+
+    pub(super) fn time_left(&self, expiry: KeyExpiry, now_ms: u64) -> Option<TimeLeft> {
+        let (expires_at_ms, lease, keys) = match expiry {
+            KeyExpiry::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
+            KeyExpiry::Lease(id) => self.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?,
+        };
+        Some(TimeLeft::new(Duration::from_millis(expires_at_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
+    }
 }
 
 /// Timestamps are rounded down. Without the further millisecond, a key or a lease could expire that much too early.
@@ -84,161 +190,64 @@ pub(super) fn deadline_ms(time_ms: u64, ttl_ms: u64) -> u64 {
     time_ms.saturating_add(ttl_ms).saturating_add(1)
 }
 
-impl Store {
-    pub(super) fn run_lease(
-        &mut self,
-        command: LeaseCommand,
-        after: SessionId,
-    ) -> Result<LeaseResult, TransactionError> {
-        match command.view() {
-            LeaseCommandView::Grant { ttl } => self.grant(whole_ms(ttl), after).map(LeaseResult::Granted),
-            LeaseCommandView::Keep(id) => {
-                let head = self.expiries.live_lease(id, self.time_ms)?.head;
-                self.expiries.set_lease(LeaseHead {
-                    deadline_ms: deadline_ms(self.time_ms, head.ttl_ms),
-                    is_extended: false,
-                    ..head
-                });
-                Ok(LeaseResult::Kept { ttl: Duration::from_millis(head.ttl_ms) })
-            }
-            LeaseCommandView::End(id) => {
-                let StoredLease { head, keys, .. } = *self.expiries.live_lease(id, self.time_ms)?;
-                self.expiries.set_lease(LeaseHead { deadline_ms: 0, ..head });
-                let mut batch = ExpiryBatch::default();
-                self.fill(&mut batch, KeyExpiry::Lease(id));
-                self.delete_batch(batch);
-                Ok(LeaseResult::Ended { keys })
-            }
-        }
+fn value_bytes(records: &Tree<Record>, key: &[u8]) -> usize {
+    records.get(key).map_or(0, |record| record.value().len())
+}
+
+impl Extension {
+    /// The entry must have no timestamp, and `now_ms` is the time at which the outage has ended. A timestamp would expire the
+    /// leases first.
+    pub fn new(now_ms: u64, context: &EntryContext) -> Extension {
+        Extension { now_ms, after: (context.time_ms(), LeaseId(u64::MAX)) }
     }
 
-    fn grant(&mut self, ttl_ms: u64, after: SessionId) -> Result<LeaseId, TransactionError> {
-        if !self.has_capacity_for_lease(0, self.current_caller.listed_owner) {
-            return Err(TransactionError::TooManyLeases);
-        }
-        // The leases of a restored backup have ids of another series.
-        let mut ids = std::iter::repeat_with(|| LeaseId(self.sessions.next_id(after)));
-        let id = ids.find(|id| self.expiries.lease(*id).is_none()).expect("the series has no end");
-        self.begin_lease(id, ttl_ms);
-        Ok(id)
-    }
-
-    /// From [`MANY_LEASES_LEVEL`] on, the leader refuses grants before the log. The limit follows from the memory, which differs
-    /// between the nodes.
-    pub(super) fn has_capacity_for_lease(&self, pending: usize, confined: Option<UserId>) -> bool {
-        self.level >= MANY_LEASES_LEVEL || self.expiries.has_capacity_for_lease(pending, confined)
-    }
-
-    pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64) {
-        self.expiries.set_lease(LeaseHead {
-            id,
-            ttl_ms,
-            deadline_ms: deadline_ms(self.time_ms, ttl_ms),
-            is_extended: false,
-            owner: self.current_caller.owner,
-        });
-    }
-
-    /// The entry must have no timestamp, and `now_ms` is the time at which the outage has ended. A timestamp would expire the leases first.
-    pub(super) fn extend_leases(&mut self, now_ms: u64) {
-        let after = (self.time_ms, LeaseId(u64::MAX));
-        self.begin_backlog(Backlog::Extension(Extension { now_ms, after }));
-    }
-
-    /// Returns whether further leases may need it.
-    pub(super) fn extend_next_lease(&mut self, extension: &mut Extension) -> bool {
-        let Some(head) = self.expiries.lease_after(extension.after) else { return false };
-        extension.after = (head.deadline_ms, head.id);
-        self.hidden_work += 1;
-        let extended_ms = deadline_ms(extension.now_ms, head.ttl_ms.min(EXTENSION_MS));
+    /// Extends the next lease. Returns whether further leases may need an extension.
+    pub fn step(&mut self, expiries: &mut Expiries, work: &mut HiddenWork) -> bool {
+        let Some(head) = expiries.lease_after(self.after) else { return false };
+        self.after = (head.deadline_ms, head.id);
+        work.add_keys(1);
+        let extended_ms = deadline_ms(self.now_ms, head.ttl_ms.min(EXTENSION_MS));
         if !head.is_extended && head.deadline_ms < extended_ms {
-            self.expiries.set_lease(LeaseHead { deadline_ms: extended_ms, is_extended: true, ..head });
+            expiries.set_lease(LeaseHead { deadline_ms: extended_ms, is_extended: true, ..head });
         }
-        head.deadline_ms < deadline_ms(extension.now_ms, EXTENSION_MS)
+        head.deadline_ms < deadline_ms(self.now_ms, EXTENSION_MS)
+    }
+}
+
+impl OrphanCleanup {
+    pub fn of(owner: UserId) -> OrphanCleanup {
+        OrphanCleanup { owner, after: LeaseId(0) }
     }
 
-    /// Returns whether further leases may be left.
-    pub(super) fn remove_next_orphan(&mut self, OrphanCleanup { owner, after }: &mut OrphanCleanup) -> bool {
-        let Some(&StoredLease { head, keys, .. }) = self.expiries.next_by_id(Some(*owner), *after) else {
+    /// Visits the next lease. Returns whether further leases may be left.
+    pub fn step(&mut self, expiries: &mut Expiries, work: &mut HiddenWork) -> bool {
+        let Some(&StoredLease { head, keys, .. }) = expiries.next_by_id(Some(self.owner), self.after) else {
             return false;
         };
-        *after = head.id;
-        self.hidden_work += 1;
+        self.after = head.id;
+        work.add_keys(1);
         if keys == 0 {
-            self.expiries.remove_lease(head.id);
+            expiries.remove_lease(head.id);
         }
         true
-    }
-
-    /// Deletes one piece of the keys and leases whose time is over, the earliest first.
-    pub(super) fn expire(&mut self) {
-        let mut batch = ExpiryBatch::default();
-        while let Some((_, expiry)) =
-            self.expiries.next_expiry().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms)
-        {
-            let keys = self.view().time_left(expiry, 0).map_or(0, |left| left.keys as usize);
-            let is_first = batch.keys.is_empty() && batch.leases == 0;
-            if !(is_first || batch.has_capacity_for(keys.max(1)) && self.values_fit(&batch, expiry)) {
-                break;
-            }
-            self.fill(&mut batch, expiry);
-        }
-        self.delete_batch(batch);
-    }
-
-    fn values_fit(&self, batch: &ExpiryBatch, expiry: KeyExpiry) -> bool {
-        let values = self.expiries.keys_with(expiry).map(|expiring| self.value_bytes(&expiring.key));
-        matches!(expiry, KeyExpiry::DeadlineMs(_))
-            || batch.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
-    }
-
-    fn value_bytes(&self, key: &[u8]) -> usize {
-        self.records.get(key).map_or(0, |record| record.value().len())
-    }
-
-    /// Moves the keys with this `expiry` into `batch`, while it has capacity. Forgets a lease after its last key.
-    fn fill(&mut self, batch: &mut ExpiryBatch, expiry: KeyExpiry) {
-        while let Some(expiring) = self.expiries.first_key(expiry) {
-            if !batch.has_capacity_for(1) {
-                return;
-            }
-            self.expiries.detach(&expiring.key);
-            batch.values_bytes += self.value_bytes(&expiring.key);
-            batch.keys.push(expiring);
-        }
-        if let KeyExpiry::Lease(id) = expiry {
-            self.expiries.remove_lease(id);
-            batch.leases += 1;
-        }
-    }
-
-    fn delete_batch(&mut self, ExpiryBatch { mut keys, leases, .. }: ExpiryBatch) {
-        self.hidden_work += (keys.len() + leases) as u64;
-        if !keys.is_empty() {
-            self.revision = self.revision.next();
-        }
-        keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        for expiring in keys {
-            self.set_detached(&expiring.key, None, noted_expiry(Some(expiring.expiry), self.level));
-        }
     }
 }
 
 impl View<'_> {
     /// The cluster time from which a key or a lease is due to expire.
     pub fn next_deadline_ms(self) -> Option<u64> {
-        self.store.expiries.next_expiry().map(|(deadline_ms, _)| deadline_ms)
+        self.expiries().next_expiry().map(|(deadline_ms, _)| deadline_ms)
     }
 
     /// The number of keys in `range` that will expire.
     pub fn count_expiring(self, range: &KeyRange) -> usize {
-        self.store.expiries.count(range)
+        self.expiries().count(range)
     }
 
     /// Whether the lease is over, and later pieces still have to delete some of its keys.
     pub fn is_lease_ending(self, id: LeaseId) -> bool {
-        let Store { expiries, time_ms, .. } = self.store;
-        expiries.live_lease(id, *time_ms).is_err() && expiries.lease(id).is_some_and(|lease| lease.keys > 0)
+        let expiries = self.expiries();
+        expiries.live_lease(id, self.time_ms()).is_err() && expiries.lease(id).is_some_and(|lease| lease.keys > 0)
     }
 
     pub fn has_leases(self) -> bool {
@@ -247,11 +256,11 @@ impl View<'_> {
 
     /// With the leases that are over, and wait for their expiry.
     pub fn lease_count(self) -> usize {
-        self.store.expiries.lease_count()
+        self.expiries().lease_count()
     }
 
     pub fn owned_lease_count(self, owner: UserId) -> usize {
-        self.store.expiries.owned_count(owner)
+        self.expiries().owned_count(owner)
     }
 
     /// Appends the next live leases to `listed`, in the order of their ids, until `visits` reaches [`SCAN_VISITS_MAX`]. With an
@@ -265,8 +274,8 @@ impl View<'_> {
     ) -> Option<LeaseId> {
         while *visits < SCAN_VISITS_MAX {
             *visits += 1;
-            let head = self.store.expiries.next_by_id(owner, after)?.head;
-            if self.store.time_ms < head.deadline_ms {
+            let head = self.expiries().next_by_id(owner, after)?.head;
+            if self.time_ms() < head.deadline_ms {
                 listed.push(head.id);
             }
             after = head.id;
@@ -276,31 +285,20 @@ impl View<'_> {
 
     /// The remaining TTL of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.
     pub fn key_time_left(self, key: &[u8], now_ms: u64) -> Option<TimeLeft> {
-        self.time_left(self.store.expiries.expiry_of(key)?, now_ms)
+        self.expiries().time_left(self.expiries().expiry_of(key)?, now_ms)
     }
 
     /// The remaining time of a lease. `None`: no keep-alive can succeed any more.
     pub fn lease_time_left(self, id: LeaseId, now_ms: u64) -> Option<TimeLeft> {
-        self.store.expiries.live_lease(id, self.store.time_ms).ok()?;
-        self.time_left(KeyExpiry::Lease(id), now_ms)
+        self.expiries().live_lease(id, self.time_ms()).ok()?;
+        self.expiries().time_left(KeyExpiry::Lease(id), now_ms)
     }
 
     /// The lease of `key`, if `revision` has written its current value.
     pub(super) fn lease_of(self, key: &[u8], revision: Revision) -> Option<LeaseId> {
-        self.store
-            .expiries
+        self.expiries()
             .expiry_of(key)?
             .lease()
             .filter(|_| self.get(key).is_some_and(|record| record.mod_revision() == revision))
-    }
-
-    pub(super) fn time_left(self, expiry: KeyExpiry, now_ms: u64) -> Option<TimeLeft> {
-        let (expires_at_ms, lease, keys) = match expiry {
-            KeyExpiry::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
-            KeyExpiry::Lease(id) => {
-                self.store.expiries.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?
-            }
-        };
-        Some(TimeLeft::new(Duration::from_millis(expires_at_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
     }
 }

@@ -23,8 +23,8 @@ use super::compression::buffer::{BufferBuilder, CompressedRecord, Encoding};
 use super::compression::tail::PlainTail;
 use super::{PastVersions, Replacement};
 use crate::auxiliary::{self, COMPRESSED_VERSION, HISTORY_BLOCK};
-use crate::builder::BadRecord;
 use crate::digest::{self, Digest};
+use crate::records::builder::BadRecord;
 use crate::stored::StoredRecord;
 use crate::tree::Tree;
 

@@ -16,9 +16,8 @@ use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 
 use super::block::{BlockVersion, HistoryBlock, pack_block};
 use super::{Creation, History, PastVersions, whole_seconds};
-use crate::store::Store;
+use crate::store::view::View;
 use crate::stored::StoredRecord;
-use crate::view::View;
 
 /// An estimate of the memory of a version or a creation, without its key and value.
 const ITEM_BYTES: usize = 96;
@@ -36,7 +35,7 @@ pub struct HistoryRefill {
     copied_creations: usize,
     added_bytes: u64,
     maker: RecordMaker,
-    /// Set once the refill shares records with the store. See [`Store::has_copies`].
+    /// Set once the refill shares records with the store. See [`Store::has_copies`](crate::Store::has_copies).
     counted: Option<Arc<()>>,
 }
 
@@ -56,7 +55,7 @@ enum Phase {
 pub enum RefillProgress {
     NeedsBlock(HistoryCursor),
     Working,
-    /// Call [`Store::take_refilled`] before any other change. Later steps free the old history.
+    /// Call [`Store::take_refilled`](crate::Store::take_refilled) before any other change. Later steps free the old history.
     Ready,
     /// All memory is freed.
     Ended,
@@ -130,7 +129,7 @@ impl HistoryRefill {
             self.note_creation_of_last();
         }
         if self.rebuilt.versions.digest() == own.versions.total_before(0) {
-            self.counted = Some(Arc::clone(&view.store.copies));
+            self.counted = Some(view.count_copy());
             self.phase = Phase::Scanning(Vec::new());
         } else if lost < block.versions.len() {
             self.cancel();
@@ -160,7 +159,7 @@ impl HistoryRefill {
             Phase::Fetching => return RefillProgress::NeedsBlock(self.cursor()),
             Phase::Scanning(from) => {
                 let from = mem::take(from);
-                let mut records = view.store.records.iter_from(Bound::Included(&from[..]));
+                let mut records = view.records().iter_from(Bound::Included(&from[..]));
                 records.by_ref().take(count).for_each(|record| self.note_if_lost_creation(record));
                 self.phase = records.next().map_or(Phase::CopyingVersions, |next| Phase::Scanning(next.key().to_vec()));
             }
@@ -170,7 +169,7 @@ impl HistoryRefill {
                 }
             }
             Phase::CopyingCreations | Phase::CaughtUp => {
-                if self.copy_creations(own, view.store.time_ms, count) && self.copy_versions(own, count) {
+                if self.copy_creations(own, view.time_ms(), count) && self.copy_versions(own, count) {
                     self.phase = Phase::CaughtUp;
                     return RefillProgress::Ready;
                 }
@@ -251,7 +250,7 @@ impl HistoryRefill {
 impl View<'_> {
     /// The block at `cursor`, for another node's refill. It may have no version. `None`: this node lacks those revisions.
     pub fn history_block(self, cursor: HistoryCursor) -> Option<Vec<u8>> {
-        let history = self.history().filter(|_| self.store.level >= LEAN_STORAGE_LEVEL)?;
+        let history = self.history().filter(|_| self.level() >= LEAN_STORAGE_LEVEL)?;
         let position = history.count_until(cursor.after).0.checked_add(cursor.skipped.try_into().ok()?)?;
         let is_held = (history.oldest..self.revision()).contains(&cursor.after)
             && position <= history.count_until(self.revision()).0;
@@ -259,18 +258,17 @@ impl View<'_> {
     }
 }
 
-impl Store {
-    /// Follows [`RefillProgress::Ready`]. The state does not change.
-    pub fn take_refilled(&mut self, refill: &mut HistoryRefill) {
-        let history = self.history.as_mut().expect("the refill comes from the history");
+impl History {
+    /// Exchanges the queues for those of a `refill` that has caught up.
+    pub(crate) fn take_refilled(&mut self, refill: &mut HistoryRefill) {
         let rebuilt = &mut refill.rebuilt;
-        assert!(refill.phase == Phase::CaughtUp && rebuilt.versions.digest() == history.versions.digest());
-        mem::swap(&mut history.versions, &mut rebuilt.versions);
-        mem::swap(&mut history.creations, &mut rebuilt.creations);
-        mem::swap(&mut history.index, &mut rebuilt.index);
-        history.oldest = history.trimmed;
-        history.oldest_keys = None;
-        history.lost_index = Arc::default();
+        assert!(refill.phase == Phase::CaughtUp && rebuilt.versions.digest() == self.versions.digest());
+        mem::swap(&mut self.versions, &mut rebuilt.versions);
+        mem::swap(&mut self.creations, &mut rebuilt.creations);
+        mem::swap(&mut self.index, &mut rebuilt.index);
+        self.oldest = self.trimmed;
+        self.oldest_keys = None;
+        self.lost_index = Arc::default();
         refill.cancel();
     }
 }

@@ -17,58 +17,60 @@ use crate::history::loader::HistoryExtent;
 
 impl Store {
     fn counters(&self) -> Counters {
-        let oldest = self.history.as_ref().map_or(self.readable_from, History::trimmed);
-        Counters { trimmed: oldest.0 - self.readable_from.0, last_session: self.sessions.last_id }
+        let oldest = self.revisions.history().map_or(self.revisions.readable_from(), History::trimmed);
+        Counters { trimmed: oldest.0 - self.revisions.readable_from().0, last_session: self.sessions.last_id() }
     }
 
     /// The part of the digest that covers everything except the current records.
-    pub(crate) fn auxiliary_digest(&self) -> Digest {
-        let history = self.history.as_ref().map(History::digest).unwrap_or_default();
-        let compaction =
-            self.retention.compacted.map(|compacted| auxiliary::item_digest(&auxiliary::compaction_item(compacted)));
-        let for_etcd = compaction.unwrap_or_default().plus(self.urls_digest).plus(self.expiries.extensions_digest());
+    pub(super) fn auxiliary_digest(&self) -> Digest {
+        let history = self.revisions.history().map(History::digest).unwrap_or_default();
+        let for_etcd = self.retention.digest().plus(self.urls.digest()).plus(self.expiries.extensions_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
-        history.plus(others).plus(for_etcd).plus(Digest::of_access(&self.access)).plus(self.staged.digest())
+        history.plus(others).plus(for_etcd).plus(Digest::of_access(self.access.rules())).plus(self.staged.digest())
     }
 
     /// The last items of the auxiliary state, which need [`ETCD_LEVEL`] or more.
     fn other_items(&self) -> Vec<Bytes> {
-        let oldest_keys = self.history.as_ref().and_then(History::oldest_keys).filter(|_| self.level >= ETCD_LEVEL);
-        let urls = self.urls.iter().map(|(node, url)| auxiliary::url_item(*node, url));
-        let compaction = self.retention.compacted.map(auxiliary::compaction_item);
-        let for_etcd = compaction.into_iter().chain(urls).chain(oldest_keys.map(auxiliary::oldest_keys_item));
-        for_etcd.map(Bytes::from).chain(self.access.items().chain(self.staged.items()).cloned()).collect()
+        let oldest_keys =
+            self.revisions.history().and_then(History::oldest_keys).filter(|_| self.context.level() >= ETCD_LEVEL);
+        let for_etcd = self
+            .retention
+            .item()
+            .into_iter()
+            .chain(self.urls.items())
+            .chain(oldest_keys.map(auxiliary::oldest_keys_item));
+        for_etcd.map(Bytes::from).chain(self.access.rules().items().chain(self.staged.items()).cloned()).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
     /// nodes that it changes.
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(self, self.freeze_auxiliary(), Arc::clone(&self.copies))
+        Frozen::new(self.view(), self.freeze_auxiliary())
     }
 
     /// Like [`Store::freeze`], with a blank signing key. Whoever has the real key can act as any user.
     pub fn freeze_for_log(&self) -> Frozen {
         let mut auxiliary = AuxiliaryState { digest: self.auxiliary_digest_for_log(), ..self.freeze_auxiliary() };
-        if let Some((real, blank)) = self.access.signing_items() {
+        if let Some((real, blank)) = self.access.rules().signing_items() {
             auxiliary.others.iter_mut().filter(|item| *item == real).for_each(|item| *item = blank.clone());
         }
-        Frozen::new(self, auxiliary, Arc::clone(&self.copies))
+        Frozen::new(self.view(), auxiliary)
     }
 
-    pub(crate) fn auxiliary_digest_for_log(&self) -> Digest {
+    pub(super) fn auxiliary_digest_for_log(&self) -> Digest {
         let digest = self.auxiliary_digest();
-        let Some((real, blank)) = self.access.signing_items() else { return digest };
+        let Some((real, blank)) = self.access.rules().signing_items() else { return digest };
         digest.minus(auxiliary::item_digest(real)).plus(auxiliary::item_digest(&blank))
     }
 
     fn freeze_auxiliary(&self) -> AuxiliaryState {
         assert!(self.is_settled(), "a part of a revision must not be frozen");
-        let metadata = self.history.as_ref().map(|history| history.metadata().clone()).unwrap_or_default();
-        let versions = self.history.as_ref().map(History::freeze).unwrap_or_default();
+        let metadata = self.revisions.history().map(|history| history.metadata().clone()).unwrap_or_default();
+        let versions = self.revisions.history().map(History::freeze).unwrap_or_default();
         let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.auxiliary_digest());
         let expiries = self.expiries.freeze();
         let others = self.other_items();
-        let in_blocks = self.history.as_ref().filter(|_| self.level >= LEAN_STORAGE_LEVEL);
+        let in_blocks = self.revisions.history().filter(|_| self.context.level() >= LEAN_STORAGE_LEVEL);
         let extent = in_blocks.map(|history| HistoryExtent {
             oldest: history.oldest(),
             last_replacement: versions
@@ -78,7 +80,7 @@ impl Store {
             total: versions.digest(),
         });
         let blocks = in_blocks.map(|history| {
-            FrozenHistory::new(history.freeze(), history.oldest(), self.revision, Arc::clone(&self.copies))
+            FrozenHistory::new(history.freeze(), history.oldest(), self.revisions.current(), Arc::clone(&self.copies))
         });
         let lost_index = in_blocks.map(History::lost_index).unwrap_or_default();
         AuxiliaryState {
@@ -102,9 +104,10 @@ impl Store {
         if holds(Guard::ExpiryInBackup) {
             (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
-        auxiliary.others = self.access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
+        auxiliary.others =
+            self.access.rules().items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
         auxiliary.digest =
             auxiliary.others.iter().map(|item| auxiliary::item_digest(item)).fold(auxiliary.digest, Digest::plus);
-        Frozen::new(self, auxiliary, Arc::clone(&self.copies))
+        Frozen::new(self.view(), auxiliary)
     }
 }

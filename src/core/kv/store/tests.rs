@@ -3,13 +3,15 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_api::Scan;
+use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::views::OperationView;
-use raftkv_base::Random;
+use raftkv_api::{Command, Operation, Scan, Written};
+use raftkv_base::{Random, Revision};
 
 use super::*;
-use crate::view::KEY_OVERHEAD_BYTES;
-use crate::{KeyPage, RevisionError, StoreBuilder};
+use crate::store::view::KEY_OVERHEAD_BYTES;
+use crate::tree::PREFETCHED_MAX;
+use crate::{CommandResult, Digest, KeyPage, RevisionError, StoreBuilder, record_bytes};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -69,9 +71,9 @@ fn the_digest_and_the_size_that_are_kept_are_those_of_the_state_made_anew() {
             if random.below(3) == 0 { delete(&key) } else { put(&key, &"v".repeat(random.below(300) as usize)) };
         store.apply(&command(vec![operation]));
         let mut anew = Digest::default();
-        store.records.iter_from(Bound::Unbounded).for_each(|record| anew.add(record.parts()));
-        assert_eq!(store.digest, anew, "step {step}");
-        let records = store.records.iter_from(Bound::Unbounded);
+        store.records.tree().iter_from(Bound::Unbounded).for_each(|record| anew.add(record.parts()));
+        assert_eq!(store.records.digest(), anew, "step {step}");
+        let records = store.records.tree().iter_from(Bound::Unbounded);
         let bytes: u64 = records.map(|record| record_bytes(record.key().len(), record.value().len())).sum();
         assert_eq!(store.view().bytes(), bytes, "step {step}");
     }

@@ -48,7 +48,7 @@ fn add_rule(role: &str, permission: Permission, prefix: &str) -> AccessChange {
 
 fn add_user(store: &mut Store, name: &str) -> Caller {
     change(store, AddUser(NewUser { name: name.into(), roles: vec![name.into()], ..NewUser::default() }));
-    store.access.identify_certificate(name).unwrap().caller
+    store.view().access().identify_certificate(name).unwrap().caller
 }
 
 /// Turns authentication on. Returns root, ann and bob. Each has the keys below its name, and those below `shared`.
@@ -226,7 +226,7 @@ fn a_store_that_never_had_a_user_keeps_the_digest_and_the_items_of_the_level_bef
     let mut new = new;
     new.apply(&routine(RemoveUser { user: "unknown".into() }));
     assert_eq!((new.view().digest(), items(&new)), (old.view().digest(), items(&old)));
-    assert!(!new.access.is_in_use());
+    assert!(!new.view().access().is_in_use());
 }
 
 #[test]
@@ -237,14 +237,14 @@ fn a_user_leaves_leases_for_other_users_and_its_removal_revokes_its_leases_witho
     store.apply_as(ann, &doing([Action::put_expiring("ann", "v", Lifetime::Lease(with_key))]));
     let asked = on_lease(LeaseCommand::Grant { ttl: Duration::from_secs(9) });
     while matches!(store.apply_as(ann, &asked), CommandResult::Lease { .. }) {}
-    assert_eq!(store.expiries.lease_count(), 80_000);
+    assert_eq!(store.view().expiries().lease_count(), 80_000);
     let by_id = routine(Instruction::Grant { id: LeaseId(u64::MAX), ttl_ms: 9000 });
     assert!(matches!(store.apply_as(ann, &by_id), CommandResult::Routine(Err(_))));
     let mut store = reloaded(&store);
     let of_bob = grant(&mut store, bob);
     change(&mut store, RemoveUser { user: "ann".into() });
     store.settle();
-    assert_eq!(store.expiries.leases_after(0, None, usize::MAX), [with_key, of_bob]);
+    assert_eq!(store.view().expiries().leases_after(0, None, usize::MAX), [with_key, of_bob]);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn a_put_replaces_a_lifetime_and_an_add_keeps_it() {
     store.apply(&put("plain", "2"));
     assert_eq!([1000, 1001, 2000, 2001].map(|time_ms| expire_at(store, time_ms)), [4, 3, 3, 2]);
     assert!(store.view().get(b"again").is_some() && store.view().get(b"plain").is_some());
-    assert_eq!((store.view().revision(), store.expiries.bytes()), (Revision(6), 0));
+    assert_eq!((store.view().revision(), store.view().expiries().bytes()), (Revision(6), 0));
 }
 
 #[test]

@@ -47,7 +47,8 @@ pub(super) fn blocks(store: &Store) -> Vec<Vec<u8>> {
 }
 
 pub(super) fn load<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
-    let mut builder = StoreBuilder::new(store.view().revision()).level_and_time(store.level, store.time_ms);
+    let mut builder =
+        StoreBuilder::new(store.view().revision()).level_and_time(store.view().level(), store.view().time_ms());
     let mut frozen = store.freeze();
     frozen.take_history();
     frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());

@@ -91,7 +91,7 @@ fn items(store: &Store) -> Vec<Vec<u8>> {
 /// The store after its way through a snapshot.
 fn reloaded(store: &Store) -> Store {
     let (view, mut digest) = (store.view(), Digest::default());
-    let mut builder = StoreBuilder::new(view.revision()).level_and_time(store.level, store.time_ms);
+    let mut builder = StoreBuilder::new(view.revision()).level_and_time(store.view().level(), store.view().time_ms());
     for record in store.freeze().records_after(None) {
         digest.add(record.parts());
         builder.push(record.parts()).unwrap();

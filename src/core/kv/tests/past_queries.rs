@@ -132,7 +132,7 @@ fn each_change_names_its_user_or_its_expiry() {
     let mut store = dated_store();
     let mut add_user = |name: &str| {
         change(&mut store, AccessChange::AddUser(NewUser { name: name.into(), ..NewUser::default() }));
-        store.access.identify_certificate(name).unwrap().caller
+        store.view().access().identify_certificate(name).unwrap().caller
     };
     let callers = [add_user("ada"), Caller::ANONYMOUS, add_user("bob"), Caller::RESCUE];
     let writes = callers.into_iter().flat_map(|caller| [CommandKind::Caller(caller).into(), put("k", "v")]);

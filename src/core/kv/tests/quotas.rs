@@ -14,7 +14,7 @@ use super::callers::{apply_entry, change, newest_store, returned, routine};
 use super::*;
 
 fn quotas(store: &Store) -> Vec<QuotaInfo> {
-    let AccessReport::Quotas(quotas) = store.access.describe(&AccessQuery::Quotas) else { unreachable!() };
+    let AccessReport::Quotas(quotas) = store.view().access().describe(&AccessQuery::Quotas) else { unreachable!() };
     quotas
 }
 

@@ -110,7 +110,7 @@ fn visible(result: &InstructionResult) -> String {
 fn contents(store: &Store) -> Vec<(Bytes, Vec<u8>, Option<KeyExpiry>)> {
     let page = store.view().scan(&Scan::pairs(KeyRange::default()), store.view().revision()).unwrap();
     let with_expiry = |(key, found): (Bytes, raftkv_api::Found)| {
-        let expiry = store.expiries.expiry_of(&key);
+        let expiry = store.view().expiries().expiry_of(&key);
         (key, found.value.to_vec(), expiry)
     };
     page.pairs.into_iter().map(with_expiry).collect()

@@ -109,7 +109,7 @@ fn a_numbered_operation_has_the_effect_of_its_command() {
             assert_eq!(open(quick), open(general));
         }
         // Some sessions are unknown, and some numbers are taken or forgotten.
-        let confirmed = quick.time_ms / 10 + random.below(2);
+        let confirmed = quick.view().time_ms() / 10 + random.below(2);
         let id = WriteId { session: SessionId(100 + random.below(4)), number: confirmed + random.below(6), confirmed };
         let operation = NumberedOperation { id, key, value: (random.below(3) > 0).then_some(value) };
         let mut commands = vec![LoggedCommand::Numbered(operation)];

@@ -10,8 +10,8 @@ use super::buffer::CompressedRecord;
 use super::codec;
 use crate::digest;
 use crate::history::INDEX_STRIDE;
+use crate::store::view::{RevisionError, View};
 use crate::stored::{PlainRecord, StoredRecord, Version};
-use crate::view::{RevisionError, View};
 
 /// Decompressing this many bytes takes as long as one visit of a key.
 const VISIT_BYTES: usize = 1024;

@@ -3,9 +3,9 @@
 //! A flood of writes replaces a *short* history within a second, so a version must first reach an age. A *long* history would fill
 //! the memory meanwhile, so only its newest bytes wait. Watches read those for their previous values.
 //!
-//! [`HistoryCompressor::step`] does the work, and only reads the state. [`Store::take_compressed`] then swaps the records.
+//! [`HistoryCompressor::step`] does the work, and only reads the state. `Store::take_compressed` then swaps the records.
 
-use raftkv_api::{Record, RecordParts};
+use raftkv_api::{Record, RecordMaker, RecordParts};
 use raftkv_base::limits::{HISTORY_BYTES, LEAN_STORAGE_LEVEL};
 
 use super::COMPRESSED_VALUE_BYTES_MIN;
@@ -14,10 +14,9 @@ use super::buffer::{BufferBuilder, CompressedRecord, Encoding};
 use super::chain::may_be_delta;
 use super::codec::Encoder;
 use crate::digest;
-use crate::history::{PastVersions, Replacement};
-use crate::store::Store;
+use crate::history::{History, PastVersions, Replacement};
+use crate::store::view::View;
 use crate::stored::{PlainRecord, StoredRecord};
-use crate::view::View;
 
 /// One visit of a version takes as long as compressing this many bytes.
 const VISIT_BYTES: usize = 128;
@@ -88,7 +87,7 @@ pub struct CompressedBatch {
 /// The versions of a store that may have work for the compressor.
 fn untried_versions(view: View<'_>) -> Option<&PastVersions> {
     let versions = &view.history()?.versions;
-    (!versions.untried().is_empty() && view.store.level >= LEAN_STORAGE_LEVEL).then_some(versions)
+    (!versions.untried().is_empty() && view.level() >= LEAN_STORAGE_LEVEL).then_some(versions)
 }
 
 impl HistoryCompressor {
@@ -110,7 +109,7 @@ impl HistoryCompressor {
 
     /// Compresses the next versions that are due at the cluster time `now_s`. `None`: no version is due.
     pub fn step(&mut self, view: View<'_>, now_s: u64) -> Option<CompressedBatch> {
-        let versions = untried_versions(view).filter(|_| view.store.is_settled())?;
+        let versions = untried_versions(view).filter(|_| view.is_settled())?;
         let untried = versions.untried();
         let overdue_end = untried.start + self.overdue_bytes(view).unwrap_or(0);
         let mut at = versions.partition_point(|version| version.offset() < untried.start);
@@ -198,22 +197,21 @@ fn find_base<'a>(
     if may_be_delta(record, successor.record) { view.plain(successor, visits).ok() } else { None }
 }
 
-impl Store {
-    /// Frees the plain records of `batch`. The state does not change.
-    pub fn take_compressed(&mut self, batch: CompressedBatch) {
-        let history = self.history.as_mut().expect("the batch comes from the history");
+impl History {
+    /// Replaces the plain records of `batch` by the compressed ones.
+    pub(crate) fn take_compressed(&mut self, batch: CompressedBatch, maker: &mut RecordMaker) {
         for (at, record) in batch.records {
             let parts = StoredRecord::Compressed(&record).without_value();
             if parts.create_revision == parts.mod_revision {
-                history.share_creation(&self.maker.restore(parts));
+                self.share_creation(&maker.restore(parts));
             }
-            history.versions.set_compressed(at, record);
+            self.versions.set_compressed(at, record);
         }
-        history.versions.mark_tried_before(batch.end);
+        self.versions.mark_tried_before(batch.end);
     }
 
-    /// Grows by the plain size of each new value. Only its changes have a meaning.
-    pub fn written_bytes(&self) -> u64 {
-        self.bytes + self.history.as_ref().map_or(0, |history| history.versions.end_offset())
+    /// Grows by the plain size of each version that the history gets.
+    pub(crate) fn added_bytes(&self) -> u64 {
+        self.versions.end_offset()
     }
 }

@@ -1,21 +1,27 @@
 //! Reads of the store: now, or at a revision of the history. Changes nothing.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::access::Caller;
 use raftkv_api::{Found, KeyRange, Order, Record, Scan, ScanPage};
+use raftkv_auth::{Access, Authorizer};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{LeaseId, NodeId, Revision};
 
-use super::expiry::tables::KeyExpiry;
-use super::history::History;
-use super::keys::KeySearch;
-use super::ranges::{PageFiller, in_order, merged};
-use super::store::Store;
-use super::stored::{PlainRecord, StoredRecord, Version};
+use super::Store;
+use crate::digest::Digest;
+use crate::expiry::tables::{Expiries, KeyExpiry};
+use crate::history::History;
+use crate::keys::KeySearch;
+use crate::ranges::{PageFiller, in_order, merged};
+use crate::retention::Retention;
+use crate::stored::{PlainRecord, StoredRecord, Version};
+use crate::tree::Tree;
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
-pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
+pub(crate) const KEY_OVERHEAD_BYTES: usize = 4;
 
 /// A page of a listing. All its keys are as of `revision`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,73 +59,141 @@ pub struct RangeWalk<'a> {
 /// The state at one revision.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    pub(super) store: &'a Store,
+    store: &'a Store,
+}
+
+/// Other modules of this crate read the components through these methods.
+impl<'a> View<'a> {
+    #[inline]
+    pub(super) fn of(store: &'a Store) -> View<'a> {
+        View { store }
+    }
+
+    #[inline]
+    pub(crate) fn records(self) -> &'a Tree<Record> {
+        self.store.records.tree()
+    }
+
+    #[inline]
+    pub(crate) fn expiries(self) -> &'a Expiries {
+        &self.store.expiries
+    }
+
+    #[inline]
+    pub(crate) fn retention(self) -> &'a Retention {
+        &self.store.retention
+    }
+
+    #[inline]
+    pub(crate) fn level(self) -> u32 {
+        self.store.context.level()
+    }
+
+    #[inline]
+    pub(crate) fn time_ms(self) -> u64 {
+        self.store.context.time_ms()
+    }
+
+    #[inline]
+    pub(crate) fn is_settled(self) -> bool {
+        self.store.is_settled()
+    }
+
+    /// [`Store::has_copies`] is true while the result lives.
+    pub(crate) fn count_copy(self) -> Arc<()> {
+        Arc::clone(&self.store.copies)
+    }
 }
 
 impl<'a> View<'a> {
+    #[inline]
     pub fn revision(self) -> Revision {
-        self.store.revision
+        self.store.revisions.current()
     }
 
     /// The first revision whose state can be read. A restored cluster begins with it. The old cluster may have used earlier
     /// revisions for other writes, and clients may remember them. So a read as of an earlier revision is refused, even if
     /// the value has not changed since.
+    #[inline]
     pub fn readable_from(self) -> Revision {
-        self.store.readable_from
+        self.store.revisions.readable_from()
     }
 
     /// The first revision whose whole state can be read.
+    #[inline]
     pub fn oldest_revision(self) -> Revision {
         self.history().map_or(self.revision(), History::oldest)
     }
 
     /// The revision up to which the cluster has trimmed its history. Unlike [`View::oldest_revision`], it is equal on all nodes.
+    #[inline]
     pub fn trimmed_revision(self) -> Revision {
         self.history().map_or(self.revision(), History::trimmed)
     }
 
     /// `None`: the cluster's feature level has no history yet.
+    #[inline]
     pub fn history(self) -> Option<&'a History> {
-        self.store.history.as_ref()
+        self.store.revisions.history()
     }
 
     /// Equal states have equal digests (see `digest`).
     pub fn digest(self) -> u64 {
-        self.store.digest.plus(self.store.auxiliary_digest()).at(self.store.revision)
+        self.digest_with(self.store.auxiliary_digest())
     }
 
     /// The digest of [`Store::freeze_for_log`].
     pub fn digest_for_log(self) -> u64 {
-        self.store.digest.plus(self.store.auxiliary_digest_for_log()).at(self.store.revision)
+        self.digest_with(self.store.auxiliary_digest_for_log())
+    }
+
+    /// The digest of the current records together with an `auxiliary` state.
+    #[inline]
+    pub(crate) fn digest_with(self, auxiliary: Digest) -> u64 {
+        self.store.records.digest().plus(auxiliary).at(self.revision())
+    }
+
+    #[inline]
+    pub fn access(self) -> &'a Access {
+        self.store.access.rules()
+    }
+
+    /// Decides for `caller`, by the rules of this state.
+    #[inline]
+    pub fn authorizer(self, caller: Caller) -> Authorizer<'a> {
+        self.access().authorizer(caller, self.expiries())
     }
 
     /// The URL that a member has announced for its HTTP port.
     pub fn url_of(self, node: NodeId) -> Option<&'a Bytes> {
-        self.store.urls.get(&node)
+        self.store.urls.get(node)
     }
 
     /// The number of keys.
+    #[inline]
     pub fn len(self) -> usize {
-        self.store.records.len()
+        self.records().len()
     }
 
+    #[inline]
     pub fn is_empty(self) -> bool {
-        self.store.records.is_empty()
+        self.records().is_empty()
     }
 
-    /// An estimate of the memory that all keys and values take, in bytes: the sum of [`record_bytes`](super::record_bytes),
+    /// An estimate of the memory that all keys and values take, in bytes: the sum of [`record_bytes`](crate::record_bytes),
     /// and the lifetimes and leases.
+    #[inline]
     pub fn bytes(self) -> u64 {
-        self.store.bytes + self.store.expiries.bytes()
+        self.store.records.bytes() + self.store.expiries.bytes()
     }
 
     pub fn get(self, key: &[u8]) -> Option<&'a Record> {
-        self.store.records.get(key)
+        self.records().get(key)
     }
 
     /// Searches for `key`, but stops before it compares whole keys, so that the caller can prefetch the record.
     pub fn seek<'k>(self, key: &'k [u8]) -> KeySearch<'a, 'k, Record> {
-        self.store.records.seek(key)
+        self.records().seek(key)
     }
 
     /// Refuses a revision whose whole state can't be read.
@@ -127,7 +201,7 @@ impl<'a> View<'a> {
         self.check_revision_from(self.oldest_revision(), asked)
     }
 
-    pub(super) fn check_revision_from(self, oldest: Revision, asked: Revision) -> Result<(), RevisionError> {
+    pub(crate) fn check_revision_from(self, oldest: Revision, asked: Revision) -> Result<(), RevisionError> {
         match oldest {
             _ if asked > self.revision() => Err(RevisionError::Future { asked, current: self.revision() }),
             oldest if asked < oldest => Err(RevisionError::Compacted { asked, oldest }),
@@ -152,7 +226,7 @@ impl<'a> View<'a> {
 
     /// The `version` as a client gets it. Adds the work of a decompression to `visits`.
     #[inline]
-    pub(super) fn found(
+    pub(crate) fn found(
         self,
         version: Option<Version<'a>>,
         visits: &mut usize,
@@ -166,7 +240,7 @@ impl<'a> View<'a> {
     }
 
     /// Adds its work to `visits`.
-    pub(super) fn scan_within(
+    pub(crate) fn scan_within(
         self,
         scan: &Scan,
         at: Revision,
@@ -205,7 +279,7 @@ impl<'a> View<'a> {
         let history = self.history().filter(|_| earliest < self.revision());
         let indexed = history.map(|history| in_order(history.indexed_keys(range), order));
         let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
-        for (key, current, _) in merged(&self.store.records, range, order, indexed) {
+        for (key, current, _) in merged(self.records(), range, order, indexed) {
             if *visits >= SCAN_VISITS_MAX {
                 return Ok(Some(key));
             }
@@ -231,7 +305,7 @@ impl<'a> View<'a> {
 
     /// Like [`View::version_at`], for a caller that has the `current` record.
     #[inline]
-    pub(super) fn version_from(
+    pub(crate) fn version_from(
         self,
         key: &[u8],
         current: Option<&'a Record>,
@@ -251,7 +325,7 @@ impl<'a> View<'a> {
     }
 
     #[inline]
-    pub(super) fn expiry_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
+    pub(crate) fn expiry_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
         match version.replacement {
             Some(replacement) => replacement.expiry(),
             None => self.store.expiries.expiry_of(version.record.key()),
@@ -260,12 +334,12 @@ impl<'a> View<'a> {
 
     /// The number of keys in `range`. Its cost does not depend on that number.
     pub fn count(self, range: &KeyRange) -> usize {
-        let below_end = range.end.as_ref().map_or(self.len(), |end| self.store.records.count_below(end));
-        below_end.saturating_sub(self.store.records.count_below(&range.start))
+        let below_end = range.end.as_ref().map_or(self.len(), |end| self.records().count_below(end));
+        below_end.saturating_sub(self.records().count_below(&range.start))
     }
 
     pub fn first_key_in(self, range: &KeyRange) -> Option<&'a [u8]> {
-        let first = self.store.records.iter_from(Bound::Included(&range.start)).next()?;
+        let first = self.records().iter_from(Bound::Included(&range.start)).next()?;
         Some(first.key()).filter(|key| range.contains(key))
     }
 
@@ -279,7 +353,7 @@ impl<'a> View<'a> {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let mut page = KeyPage { keys: Vec::new(), more: false, revision: self.revision() };
         let mut bytes = 0;
-        for key in self.store.records.iter_from(start).map(Record::key).take_while(|key| key.starts_with(prefix)) {
+        for key in self.records().iter_from(start).map(Record::key).take_while(|key| key.starts_with(prefix)) {
             bytes += key.len() + KEY_OVERHEAD_BYTES;
             if page.keys.len() == limit || (bytes > bytes_max && !page.keys.is_empty()) {
                 page.more = true;
