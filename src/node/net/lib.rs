@@ -15,7 +15,7 @@
 //! | `connections` | the table of connections, with their sockets, deadlines and memory |
 //! | `peers` | the links to peers, and the messages from them |
 //! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
-//! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
+//! | `pipeline` | the decoding, order and encoding of one ordered connection. Pure |
 //! | `dispatcher` | admission in fair shares, local reads, runs, and the way to consensus and back, for all protocols. Pure |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
@@ -44,7 +44,6 @@
 
 mod clients;
 mod connections;
-mod conversation;
 mod dispatcher;
 mod event_loop;
 #[doc(hidden)]
@@ -55,6 +54,7 @@ mod mailbox;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod peers;
+mod pipeline;
 mod port;
 mod roster;
 mod settings;
@@ -74,8 +74,6 @@ pub use clients::in_flight::UnreadAnswer;
 pub use clients::multiplexed::MultiplexedSettings;
 pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedProtocol};
 pub use clients::resp_host::{HostParts, resp_host};
-pub use conversation::request_queue::{PendingRequest, RequestQueue};
-pub use conversation::{Conversation, OtherSide};
 pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
 pub use dispatcher::context::{PortState, Remote, RequestContext};
@@ -84,8 +82,6 @@ pub use dispatcher::ordered_client::OrderedClient;
 pub use dispatcher::outgoing::Outgoing;
 pub use dispatcher::recipients::Recipients;
 pub use dispatcher::waiting::WaitingRequests;
-/// The name of [`Conversation`] in the released versions.
-pub type Session = Conversation;
 pub use event_loop::Net;
 pub use event_loop::group::LoopRole;
 pub use local::LocalAccess;
@@ -95,13 +91,15 @@ pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
+pub use pipeline::request_queue::{PendingRequest, RequestQueue};
+pub use pipeline::{OtherSide, RequestPipeline};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
 use raftkv_metrics::Stages;
 use raftkv_redis::SharedRedis;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
-pub use settings::{Memory, NetLimits};
+pub use settings::{MemoryPressure, NetLimits};
 pub use shared_budget::BudgetShare;
 #[doc(hidden)]
 pub use split_tls::{CLIENT_RULES_VARIABLE, PeerUrlRules, SplitTls};
@@ -132,3 +130,11 @@ pub struct NetConfig {
     /// The histograms for the stages of requests. `None`: this node does not measure.
     pub stages: Option<Arc<Stages>>,
 }
+
+// The names in the released versions.
+#[doc(hidden)]
+pub type Session = RequestPipeline;
+#[doc(hidden)]
+pub type Conversation = RequestPipeline;
+#[doc(hidden)]
+pub type Memory = MemoryPressure;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 /// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
-pub const STRANGER_DEADLINE: Duration = Duration::from_secs(5);
-pub const STRANGER_BYTES_MAX: usize = 32 * 1024;
+pub const UNAUTHENTICATED_DEADLINE: Duration = Duration::from_secs(5);
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
 /// While such connections take half of a port's slots, one address may have this fraction of the slots. Reached: the node
 /// closes further ones.
-pub const STRANGER_SHARES: usize = 8;
+pub const UNAUTHENTICATED_SHARES: usize = 8;
 /// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;
 /// Without a change of the files, a node checks open connections this often for expired certificates.
@@ -98,3 +98,11 @@ pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// nothing.
 pub const SPIN_EVENTS_MAX: usize = 4;
 pub const SPIN_PEER_BYTES_MAX: usize = 2 * 1024;
+
+// The names in the released versions.
+#[doc(hidden)]
+pub const STRANGER_DEADLINE: Duration = UNAUTHENTICATED_DEADLINE;
+#[doc(hidden)]
+pub const STRANGER_BYTES_MAX: usize = UNAUTHENTICATED_BYTES_MAX;
+#[doc(hidden)]
+pub const STRANGER_SHARES: usize = UNAUTHENTICATED_SHARES;

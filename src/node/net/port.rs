@@ -96,7 +96,7 @@ impl PortCounts {
     pub fn remove_client(&self) {
         let was_full = self.clients.fetch_sub(1, Ordering::Relaxed) >= self.clients_max;
         if was_full && let Some(acceptor) = self.acceptor.get() {
-            acceptor.send(LoopMessage::FromGroup(GroupMessage::Room));
+            acceptor.send(LoopMessage::FromGroup(GroupMessage::ConnectionFreed));
         }
     }
 

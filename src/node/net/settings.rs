@@ -46,23 +46,32 @@ pub struct NetLimits {
 
 /// How full the shared budget for the buffers of all connections is. Clients with small buffers are served longest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Memory {
-    Free,
+pub enum MemoryPressure {
+    Low,
     /// At least three quarters are full. The loop reads only from clients that hold at most
     /// [`limits::SMALL_CLIENT_BYTES`]. An answer that may exceed this size is requested only after the earlier ones
     /// were written.
-    Scarce,
+    High,
     /// At least seven eighths are full. In addition, a read gets `busy` if its answer would take the connection above
     /// [`limits::SMALL_CLIENT_BYTES`].
-    Short,
+    Critical,
+}
+
+/// The names of the variants in the released versions, where [`NetLimits::memory`] returns them.
+#[doc(hidden)]
+#[allow(non_upper_case_globals)]
+impl MemoryPressure {
+    pub const Free: MemoryPressure = MemoryPressure::Low;
+    pub const Scarce: MemoryPressure = MemoryPressure::High;
+    pub const Short: MemoryPressure = MemoryPressure::Critical;
 }
 
 impl NetLimits {
-    pub fn memory(&self, buffered_bytes: usize) -> Memory {
+    pub fn memory(&self, buffered_bytes: usize) -> MemoryPressure {
         match buffered_bytes {
-            bytes if bytes < self.scarce_from_bytes() => Memory::Free,
-            bytes if bytes < self.short_from_bytes() => Memory::Scarce,
-            _ => Memory::Short,
+            bytes if bytes < self.scarce_from_bytes() => MemoryPressure::Low,
+            bytes if bytes < self.critical_from_bytes() => MemoryPressure::High,
+            _ => MemoryPressure::Critical,
         }
     }
 
@@ -70,7 +79,7 @@ impl NetLimits {
         self.buffered_bytes_max / 4 * 3
     }
 
-    fn short_from_bytes(&self) -> usize {
+    fn critical_from_bytes(&self) -> usize {
         self.buffered_bytes_max / 8 * 7
     }
 

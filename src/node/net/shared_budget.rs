@@ -28,7 +28,7 @@ impl BudgetShare {
     }
 
     /// This loop uses `used` now. Returns the claims of the other loops.
-    pub fn settle(&mut self, used: usize) -> usize {
+    pub fn exchange_claims(&mut self, used: usize) -> usize {
         if used > self.own || used + 2 * self.margin < self.own {
             let claim = used + self.margin;
             self.all.0.fetch_add(claim.wrapping_sub(self.own), Ordering::Relaxed);
@@ -53,7 +53,7 @@ mod tests {
                 let at = random.below(4) as usize;
                 used[at] = random.below(budget as u64) as usize >> random.below(12);
                 let others = used.iter().sum::<usize>() - used[at];
-                let claimed = shares[at].settle(used[at]);
+                let claimed = shares[at].exchange_claims(used[at]);
                 assert!((others..=others + budget / 32).contains(&claimed), "{claimed} for {others} of {budget}");
             }
         }
@@ -63,11 +63,11 @@ mod tests {
     fn a_steady_load_changes_no_claim() {
         let mut one = BudgetShare::new(128_000, 2);
         let mut other = one.clone();
-        one.settle(5000);
-        let claimed = other.settle(0);
+        one.exchange_claims(5000);
+        let claimed = other.exchange_claims(0);
         for used in [4100, 5900, 5000] {
-            one.settle(used);
-            assert_eq!(other.settle(0), claimed);
+            one.exchange_claims(used);
+            assert_eq!(other.exchange_claims(0), claimed);
         }
     }
 }

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_names_a_removed_value_never_finds_its_successor() {
+    fn the_id_of_a_removed_value_never_finds_its_successor() {
         let mut slots = Slots::<ConnectionId, _>::new(0);
         let (a, b) = (slots.insert("a"), slots.insert("b"));
         assert_eq!(slots.remove(a), Some("a"));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_id_is_the_one_that_insert_gives() {
+    fn next_id_predicts_the_id_of_the_next_insert() {
         let mut slots = Slots::<ConnectionId, _>::new(0);
         for round in 0..20 {
             let next = slots.next_id();

@@ -22,7 +22,7 @@ use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
-use crate::limits::{STRANGER_SHARES, TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX};
+use crate::limits::{TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX, UNAUTHENTICATED_SHARES};
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
 use crate::{SharedRoster, SplitTls};
@@ -136,7 +136,10 @@ impl TlsPolicy {
         let count = counts.get(&source).copied().unwrap_or(0);
         // A pool or a proxy opens many connections at once, which does no harm while the port has room.
         let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
-        if count >= connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::UnauthenticatedShare) {
+        if count >= connections_max.div_ceil(UNAUTHENTICATED_SHARES)
+            && is_crowded()
+            && holds(Guard::UnauthenticatedShare)
+        {
             return Err(io::Error::new(
                 io::ErrorKind::QuotaExceeded,
                 format!("its address has {count} connections that have shown no certificate"),

@@ -64,7 +64,7 @@ pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<
         wake,
     });
     let inbox =
-        Inbox { from_all, notifier: Arc::clone(&notifier), spin, spins: false, backoff: SpinBackoff::default() };
+        Inbox { from_all, notifier: Arc::clone(&notifier), spin, should_spin: false, backoff: SpinBackoff::default() };
     (InboxSender { to_thread, notifier }, inbox)
 }
 
@@ -79,7 +79,7 @@ struct Notifier<W> {
 }
 
 impl<W: Wake> Notifier<W> {
-    fn ring_if_asleep(&self) {
+    fn wake_if_asleep(&self) {
         if self.sleeper.must_wake() {
             self.wake.wake();
         }
@@ -96,9 +96,9 @@ pub struct InboxSender<T, W: Wake = Parked> {
 impl<T, W: Wake> InboxSender<T, W> {
     /// Never blocks. Returns false if the receiver is gone.
     pub fn send(&self, event: T) -> bool {
-        let is_there = self.put(event);
+        let has_receiver = self.put(event);
         self.ring();
-        is_there
+        has_receiver
     }
 
     /// Sends an event that can wait, unless the thread sleeps with [`WokenBy::AllEvents`].
@@ -117,7 +117,7 @@ impl<T, W: Wake> InboxSender<T, W> {
 
     /// Wakes the thread if it sleeps.
     pub fn ring(&self) {
-        self.notifier.ring_if_asleep();
+        self.notifier.wake_if_asleep();
     }
 }
 
@@ -132,7 +132,7 @@ impl<T, W: Wake> Drop for InboxSender<T, W> {
     /// Wakes the receiver, so that it notices when the last sender is gone.
     fn drop(&mut self) {
         self.notifier.senders.fetch_sub(1, Ordering::Release);
-        self.notifier.ring_if_asleep();
+        self.notifier.wake_if_asleep();
     }
 }
 
@@ -142,7 +142,7 @@ pub struct Inbox<T, W: Wake = Parked> {
     notifier: Arc<Notifier<W>>,
     spin: Spin,
     /// An event ended the last wait, so the next event may be near. After a mere timeout the thread sleeps at once.
-    spins: bool,
+    should_spin: bool,
     backoff: SpinBackoff,
 }
 
@@ -181,7 +181,7 @@ impl<T, W: Wake> Inbox<T, W> {
 
 /// `Some`: a wait is over.
 #[inline]
-fn look<T>(from_all: &Receiver<T>, senders: &AtomicUsize) -> Option<Result<(), Gone>> {
+fn check_channel<T>(from_all: &Receiver<T>, senders: &AtomicUsize) -> Option<Result<(), Gone>> {
     // In the other order, the last sender could send and go between the two checks, and its event would be lost.
     let are_gone = senders.load(Ordering::Acquire) == 0;
     if from_all.is_empty() { are_gone.then_some(Err(Gone)) } else { Some(Ok(())) }
@@ -196,25 +196,25 @@ impl<T> Inbox<T> {
 
     /// Makes the next wait sleep without polling, because the caller expects no event soon.
     pub fn skip_spin(&mut self) {
-        self.spins = false;
+        self.should_spin = false;
     }
 
     /// Waits for an event, at most until `until`. The event stays in the channel for [`Inbox::drain`], which saves several copies
     /// of it.
     pub fn wait(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<(), Gone> {
-        let look = || look(&self.from_all, &self.notifier.senders);
-        let spins = std::mem::replace(&mut self.spins, true);
-        let found = if spins { self.backoff.attempt(|| self.spin.wait(look)) } else { None };
+        let check_channel = || check_channel(&self.from_all, &self.notifier.senders);
+        let should_spin = std::mem::replace(&mut self.should_spin, true);
+        let found = if should_spin { self.backoff.attempt(|| self.spin.wait(check_channel)) } else { None };
         if let Some(result) = found {
             return result;
         }
         loop {
-            if let Some(result) = look() {
+            if let Some(result) = check_channel() {
                 return result;
             }
             let left = until.map(|until| until.since(raftkv_clock::now()));
             if left.is_some_and(|left| left.is_zero()) {
-                self.spins = false;
+                self.should_spin = false;
                 return Ok(());
             }
             *self.notifier.wake.0.lock() = Some(thread::current());
@@ -224,7 +224,7 @@ impl<T> Inbox<T> {
             }
             let mut seen = None;
             let may_sleep = self.notifier.sleeper.may_sleep(|| {
-                seen = look();
+                seen = check_channel();
                 seen.is_none()
             });
             if may_sleep {
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_was_sent_is_slept_through() {
+    fn the_receiver_sleeps_through_no_event() {
         const SENT: u64 = 20_000;
         let (sender, mut inbox) = inbox(Spin::OFF);
         let senders: Vec<_> = (0..2)
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_event_wakes_no_other_thread_and_keeps_its_place() {
+    fn a_quiet_event_wakes_no_other_thread_and_keeps_its_position() {
         struct Counted(Mutex<u32>);
         impl Wake for Counted {
             fn wake(&self) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// If a yield takes longer than this, another thread has worked on the core, and not only polled. With this limit,
 /// polling gives one client 1.3 times the rate. With 10 us it gives only 1.1 times.
-const CORE_IS_WANTED: Duration = Duration::from_micros(30);
+const IDLE_YIELD_MAX: Duration = Duration::from_micros(30);
 
 /// How long a thread polls for the next event before it sleeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,20 +32,20 @@ impl Spin {
         self.0
     }
 
-    /// Calls `look` until it finds something, the time is over, or another thread needs the core.
-    pub fn wait<T>(self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    /// Calls `check` until it finds something, the time is over, or another thread needs the core.
+    pub fn wait<T>(self, mut check: impl FnMut() -> Option<T>) -> Option<T> {
         if self.is_off() {
             return None;
         }
         let begun = Instant::now();
         let mut last = begun;
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = check() {
                 return Some(found);
             }
             thread::yield_now();
             let now = Instant::now();
-            if now - last > CORE_IS_WANTED || now - begun > self.0 {
+            if now - last > IDLE_YIELD_MAX || now - begun > self.0 {
                 return None;
             }
             last = now;
@@ -87,20 +87,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_looks_until_something_is_there() {
-        let mut looks = 0;
+    fn a_spin_checks_until_it_finds_an_event() {
+        let mut checks = 0;
         let spin = Spin::new(Duration::from_secs(3600));
-        let mut look = || {
-            looks += 1;
-            (looks == 2).then_some("it")
+        let mut check = || {
+            checks += 1;
+            (checks == 2).then_some("it")
         };
         // On a busy machine, the first call may end early because another thread needs the core.
-        let found = (0..2).find_map(|_| spin.wait(&mut look));
+        let found = (0..2).find_map(|_| spin.wait(&mut check));
         assert_eq!(found, Some("it"));
     }
 
     #[test]
-    fn vain_polls_become_rare_and_polling_returns_when_it_succeeds() {
+    fn unsuccessful_polls_become_rare_and_polling_returns_when_it_succeeds() {
         let mut backoff = SpinBackoff::default();
         let mut polls_in = |waits: u32, found: Option<()>| {
             let mut polls = 0;
@@ -118,14 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn it_ends() {
-        let mut looks = 0_u64;
-        let look = || {
-            looks += 1;
+    fn a_spin_ends_after_its_time() {
+        let mut checks = 0_u64;
+        let check = || {
+            checks += 1;
             None::<()>
         };
-        assert_eq!(Spin::new(Duration::from_micros(100)).wait(look), None);
-        assert!(looks > 0);
+        assert_eq!(Spin::new(Duration::from_micros(100)).wait(check), None);
+        assert!(checks > 0);
         assert_eq!(Spin::OFF.wait(|| -> Option<()> { panic!("it polls although it is off") }), None);
     }
 }

@@ -14,7 +14,7 @@ use crate::limits::{SPIN_MAX, SPIN_WAKES};
 use crate::{Spin, inbox};
 
 /// If a wake takes no longer than this, threads sleep at once.
-const CHEAP: Duration = Duration::from_micros(10);
+const CHEAP_WAKE_MAX: Duration = Duration::from_micros(10);
 const ROUNDS: usize = 32;
 /// If a round takes longer than this, the machine is busy. The measurement then ends, so that it does not delay the
 /// start.
@@ -48,7 +48,7 @@ impl SpinDecision {
     pub fn spin(self) -> Spin {
         match self {
             SpinDecision::Set(set) => Spin::new(set),
-            SpinDecision::Measured { wake } if wake > CHEAP => Spin::new((wake * SPIN_WAKES).min(SPIN_MAX)),
+            SpinDecision::Measured { wake } if wake > CHEAP_WAKE_MAX => Spin::new((wake * SPIN_WAKES).min(SPIN_MAX)),
             SpinDecision::Busy => Spin::new(SPIN_MAX),
             SpinDecision::OneCore | SpinDecision::Measured { .. } => Spin::OFF,
         }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_stay_awake_only_where_a_wake_is_dear() {
+    fn threads_stay_awake_only_where_a_wake_is_slow() {
         let spins = |choice: SpinDecision| choice.spin().at_most();
         assert_eq!(spins(SpinDecision::Measured { wake: us(3) }), us(0));
         assert_eq!(spins(SpinDecision::Measured { wake: us(20) }), us(20) * SPIN_WAKES);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_is_told_what_was_measured_and_what_follows() {
+    fn the_operator_is_told_the_measurement_and_its_consequence() {
         let said = SpinDecision::Measured { wake: us(40) }.to_string();
         assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
         assert!(choose(Some(us(0))).to_string().contains("--spin-us says: threads sleep"));

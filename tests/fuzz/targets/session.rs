@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
 use raftkv::base::limits::RUNS_LEVEL;
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
-use raftkv::net::{Admission, Conversation, NetLimits, OtherSide, PendingRequest};
+use raftkv::net::{Admission, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 use raftkv::wire::Hello;
 
 const ANSWERING: NodeId = NodeId::new(3).unwrap();
@@ -67,45 +67,45 @@ enum Choice {
 }
 
 fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
-    let mut session =
-        Conversation::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(Default::default(), || 0), 0);
-    session.on_level(level);
+    let mut pipeline =
+        RequestPipeline::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(Default::default(), || 0), 0);
+    pipeline.set_feature_level(level);
     let mut admission = Admission::new(REQUESTS_MAX, Default::default());
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);
     let end = loop {
-        match session.advance(&mut admission, &mut asked) {
+        match pipeline.advance(&mut admission, &mut asked) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => {
-                let rest = [&session.take_rest()[..], unsaid].concat();
+                let rest = [&pipeline.take_rest()[..], unsaid].concat();
                 assert!(said.ends_with(&rest), "bytes after the handshake were lost or invented");
                 break End::Hello(hello, rest);
             }
             Err(reason) => {
-                check_counts(&session, &admission, &asked);
+                check_counts(&pipeline, &admission, &asked);
                 break End::Closed(reason);
             }
         }
-        check_counts(&session, &admission, &asked);
-        check_bounds(&session, said);
-        if let Some(reason) = session.finished() {
+        check_counts(&pipeline, &admission, &asked);
+        check_bounds(&pipeline, said);
+        if let Some(reason) = pipeline.finished() {
             break End::Finished(reason);
         }
-        if session.has_output() {
-            take(session.requests().output(), &mut output);
+        if pipeline.has_output() {
+            take(pipeline.requests().output(), &mut output);
         } else if !asked.is_empty() {
             let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the session lets only valid requests pass");
             admission.give_back(admitted as usize);
-            session.on_reply(sequence, answer(&request), &admission);
-        } else if session.wants_input() && !unsaid.is_empty() {
+            pipeline.on_reply(sequence, answer(&request), &admission);
+        } else if pipeline.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
-            session.on_bytes(now);
+            pipeline.on_bytes(now);
             unsaid = later;
         } else {
             assert!(!has_ended, "the input has ended and no request is open, but the session does not finish");
             has_ended = true;
-            session.on_end();
+            pipeline.on_end();
         }
     };
     Heard { output, end }
@@ -117,13 +117,13 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 }
 
 /// The requests in progress are those that wait in the session, and those that it has passed on.
-fn check_counts(session: &Conversation, admission: &Admission, asked: &[PendingRequest]) {
+fn check_counts(pipeline: &RequestPipeline, admission: &Admission, asked: &[PendingRequest]) {
     let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
-    assert_eq!(admission.requests(), session.undispatched() + passed_on, "requests are counted wrongly");
+    assert_eq!(admission.requests(), pipeline.undispatched() + passed_on, "requests are counted wrongly");
 }
 
-fn check_bounds(session: &Conversation, said: &[u8]) {
-    let (held, most) = (session.buffered_bytes(), 16 * 1024 + 8 * said.len());
+fn check_bounds(pipeline: &RequestPipeline, said: &[u8]) {
+    let (held, most) = (pipeline.buffered_bytes(), 16 * 1024 + 8 * said.len());
     assert!(held <= most, "for {} bytes, the session held {held}, but the limit is {most}", said.len());
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{ClusterId, LogIndex, NodeId};
 use raftkv_interthread::events::{FromNet, KnownMembers};
-use raftkv_net::{Admission, Conversation, LinkQueue, OtherSide};
+use raftkv_net::{Admission, LinkQueue, OtherSide, RequestPipeline};
 
 use super::super::checkers::Verdict;
 use super::super::faults::Fault;
@@ -14,7 +14,7 @@ use super::super::plan::{MILLI, SECOND};
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::thread::{Inbound, Link, NodeNet};
-use super::{Wire, WireId, frames_of, place_of};
+use super::{Wire, WireId, frames_of, index_of};
 
 impl World {
     pub fn dial_all(&mut self, at: usize) {
@@ -32,7 +32,7 @@ impl World {
     }
 
     fn dial(&mut self, at: usize, peer: NodeId) {
-        let to = place_of(peer);
+        let to = index_of(peer);
         let id = self.network.wires.len() as WireId;
         let epoch = self.nodes[at].epoch;
         let Some(net) = self.net(at) else { return };
@@ -79,11 +79,15 @@ impl World {
         let Some(net) = self.net(to) else {
             return self.schedule(delay, Event::WireGone { wire: id, why: "connection refused" });
         };
-        let mut conversation =
-            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
-        conversation.on_bytes(&bytes);
+        let mut pipeline = RequestPipeline::new(
+            net.me.id,
+            Arc::clone(&net.limits),
+            raftkv_net::resp_host(Default::default(), || 0),
+            0,
+        );
+        pipeline.on_bytes(&bytes);
         let mut admission = Admission::new(net.limits.requests_max, Default::default());
-        let Ok(OtherSide::Peer(hello)) = conversation.advance(&mut admission, &mut Vec::new()) else {
+        let Ok(OtherSide::Peer(hello)) = pipeline.advance(&mut admission, &mut Vec::new()) else {
             unreachable!("a hello was sent")
         };
         let peers: Vec<NodeId> = net.links.keys().copied().collect();

@@ -64,20 +64,20 @@ impl Network {
         Network { nodes, wires: Vec::new(), blocked: vec![0; nodes * nodes], clogged: vec![false; nodes * nodes] }
     }
 
-    fn place(&self, from: usize, to: usize) -> usize {
+    fn path_index(&self, from: usize, to: usize) -> usize {
         from * self.nodes + to
     }
 
     pub fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.blocked[self.place(from, to)] > 0
+        self.blocked[self.path_index(from, to)] > 0
     }
 
     fn is_clogged(&self, from: usize, to: usize) -> bool {
-        self.clogged[self.place(from, to)]
+        self.clogged[self.path_index(from, to)]
     }
 }
 
-fn place_of(id: NodeId) -> usize {
+fn index_of(id: NodeId) -> usize {
     id.get() as usize - 1
 }
 
@@ -107,8 +107,8 @@ impl World {
 
     pub fn block(&mut self, pairs: &[(usize, usize)]) {
         for &(from, to) in pairs {
-            let place = self.network.place(from, to);
-            self.network.blocked[place] += 1;
+            let path = self.network.path_index(from, to);
+            self.network.blocked[path] += 1;
             self.doom(from, to);
         }
     }
@@ -133,9 +133,9 @@ impl World {
 
     pub fn unblock(&mut self, pairs: &[(usize, usize)]) {
         for &(from, to) in pairs {
-            let place = self.network.place(from, to);
-            self.network.blocked[place] -= 1;
-            if self.network.blocked[place] == 0 {
+            let path = self.network.path_index(from, to);
+            self.network.blocked[path] -= 1;
+            if self.network.blocked[path] == 0 {
                 self.send_held(from, to);
             }
         }
@@ -150,14 +150,14 @@ impl World {
     }
 
     pub fn clog(&mut self, from: usize, to: usize) {
-        let place = self.network.place(from, to);
-        self.network.clogged[place] = true;
+        let path = self.network.path_index(from, to);
+        self.network.clogged[path] = true;
         self.doom(from, to);
     }
 
     pub fn unclog(&mut self, from: usize, to: usize) -> Verdict {
-        let place = self.network.place(from, to);
-        self.network.clogged[place] = false;
+        let path = self.network.path_index(from, to);
+        self.network.clogged[path] = false;
         self.finish_net(from)
     }
 

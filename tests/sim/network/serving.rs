@@ -1,4 +1,4 @@
-//! The node's end of each ordered connection. The production `Conversation` and `Dispatcher` handle its requests. This file only
+//! The node's end of each ordered connection. The production `RequestPipeline` and `Dispatcher` handle its requests. This file only
 //! calls their steps, and lets time pass between the steps of a read by lease.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_interthread::reads::Unconfirmed;
-use raftkv_net::{Conversation, OrderedClient, OtherSide, Outgoing, ReadBatch};
+use raftkv_net::{OrderedClient, OtherSide, Outgoing, ReadBatch, RequestPipeline};
 
 use super::super::checkers::{Verdict, memory};
 use super::super::client::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
@@ -29,10 +29,14 @@ impl World {
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let conversation =
-            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
+        let pipeline = RequestPipeline::new(
+            net.me.id,
+            Arc::clone(&net.limits),
+            raftkv_net::resp_host(Default::default(), || 0),
+            0,
+        );
         let id = ConnectionId { slot, generation };
-        let client = OrderedClient::new(net.loop_of(id), id, address, conversation);
+        let client = OrderedClient::new(net.loop_of(id), id, address, pipeline);
         let open = OrderedConnection {
             generation,
             client,
@@ -102,9 +106,9 @@ impl World {
     }
 
     /// The step of one connection may admit the requests of others, and so touch them.
-    pub(super) fn advance_touched(&mut self, at: usize) -> Verdict {
-        while let Some(net) = self.net(at).filter(|net| !net.clients.touched.is_empty()) {
-            for connection in std::mem::take(&mut net.clients.touched) {
+    pub(super) fn advance_marked(&mut self, at: usize) -> Verdict {
+        while let Some(net) = self.net(at).filter(|net| !net.clients.to_advance.is_empty()) {
+            for connection in std::mem::take(&mut net.clients.to_advance) {
                 self.advance(at, connection)?;
             }
         }
@@ -138,7 +142,7 @@ impl World {
         if open.is_reading {
             return true;
         }
-        dispatcher.follow_access(&mut open.client, || None);
+        dispatcher.refresh_user(&mut open.client, || None);
         let Some(batch) = dispatcher.read_batch(&mut open.client, &open.pending) else { return false };
         open.is_reading = true;
         let delay = stands.draw(exits.random);
@@ -167,14 +171,14 @@ impl World {
                 Ok(OtherSide::Client) => {}
                 other => unreachable!("a client sent a handshake or a broken frame: {other:?}"),
             }
-            let more = open.client.conversation.requests().output().split();
+            let more = open.client.pipeline.requests().output().split();
             if more.is_empty() {
                 break;
             }
             output.extend_from_slice(&more);
         }
-        memory::on_held(me, "bytes of a connection", open.client.conversation.buffered_bytes(), bound)?;
-        let (conn, ended) = (open.conn, open.client.conversation.finished().is_some());
+        memory::on_held(me, "bytes of a connection", open.client.pipeline.buffered_bytes(), bound)?;
+        let (conn, ended) = (open.conn, open.client.pipeline.finished().is_some());
         if open.pending.is_empty() || !self.begin_reading(at, connection) {
             self.submit(at, connection);
         }

@@ -46,8 +46,8 @@ impl fmt::Display for Brief<'_> {
             Request::List { after, limit, revision: None, .. } => {
                 write!(f, "list {limit} after {:?}", after.as_ref().map(text))
             }
-            Request::Writes(operations) => operations.iter().enumerate().try_for_each(|(place, operation)| {
-                let separator = if place > 0 { ", " } else { "" };
+            Request::Writes(operations) => operations.iter().enumerate().try_for_each(|(index, operation)| {
+                let separator = if index > 0 { ", " } else { "" };
                 write!(f, "{separator}{}", Brief(&Request::Write(operation.clone())))
             }),
             other => write!(f, "{other:?}"),

@@ -10,7 +10,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
 use raftkv_interthread::watch_index::EngineId;
 use raftkv_net::{
-    Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
+    Backoff, BudgetShare, Dispatcher, LinkQueue, Me, MemoryPressure, NetLimits, OrderedClient, Outgoing, PeerAddresses,
     PendingRequest, Recipients, UnreadAnswer,
 };
 use raftkv_watch::WatchEngine;
@@ -46,7 +46,7 @@ pub struct NodeNet {
 pub struct OrderedConnections {
     pub by_slot: BTreeMap<u32, OrderedConnection>,
     /// The connections that have got answers in this turn, or may be read again.
-    pub touched: Vec<ConnectionId>,
+    pub to_advance: Vec<ConnectionId>,
     /// The reads that have got their answers from a read round.
     pub round_reads: u64,
 }
@@ -63,8 +63,8 @@ impl Recipients for OrderedConnections {
     }
 
     fn on_replied(&mut self, id: ConnectionId, _: u32) {
-        if !self.touched.contains(&id) {
-            self.touched.push(id);
+        if !self.to_advance.contains(&id) {
+            self.to_advance.push(id);
         }
     }
 
@@ -72,7 +72,7 @@ impl Recipients for OrderedConnections {
         self.on_replied(id, 0);
     }
 
-    fn on_round_ended(&mut self, id: ConnectionId, reads: usize, _: Option<UnreadAnswer>) -> Option<Memory> {
+    fn on_round_ended(&mut self, id: ConnectionId, reads: usize, _: Option<UnreadAnswer>) -> Option<MemoryPressure> {
         self.round_reads += reads as u64;
         self.on_replied(id, reads as u32);
         None
@@ -94,9 +94,9 @@ pub struct OrderedConnection {
 impl OrderedConnection {
     /// Returns whether the conversation has got new input.
     pub fn read_socket(&mut self) -> bool {
-        let may_read = !self.is_reading && !self.held.is_empty() && self.client.conversation.wants_input();
+        let may_read = !self.is_reading && !self.held.is_empty() && self.client.pipeline.wants_input();
         if may_read {
-            self.client.conversation.on_bytes(&self.held);
+            self.client.pipeline.on_bytes(&self.held);
             self.held.clear();
         }
         may_read
@@ -194,8 +194,8 @@ impl NodeNet {
 
     /// The connection, and the dispatcher of its loop.
     pub fn connection(&mut self, id: ConnectionId) -> Option<(&mut OrderedConnection, &mut Dispatcher)> {
-        let place = usize::from(self.loop_of(id).0);
-        Some((self.clients.get_mut(id)?, &mut self.dispatchers[place]))
+        let index = usize::from(self.loop_of(id).0);
+        Some((self.clients.get_mut(id)?, &mut self.dispatchers[index]))
     }
 
     /// Ends the batches of all loops, and returns their events. The loops also exchange their claims on the shared limit.
@@ -203,10 +203,10 @@ impl NodeNet {
         self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.admit_waiting(|| now, &mut self.clients));
         self.http.admit_waiting(now);
         // The first pass publishes all claims, and the second one reads them.
-        self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.set_memory(Memory::Free));
+        self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.set_memory_pressure(MemoryPressure::Low));
         let mut outgoing = Vec::new();
         for dispatcher in self.dispatchers.iter_mut().chain([&mut self.http.dispatcher]) {
-            dispatcher.set_memory(Memory::Free);
+            dispatcher.set_memory_pressure(MemoryPressure::Low);
             dispatcher.end_batch();
             outgoing.extend(dispatcher.take_outgoing());
         }

@@ -17,7 +17,7 @@ use super::super::node::Life;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::shown::Shown;
-use super::{WireId, frames_of, is_consensus, place_of};
+use super::{WireId, frames_of, index_of, is_consensus};
 
 impl World {
     pub fn on_net_event(&mut self, at: usize, event: ToNet) {
@@ -69,7 +69,7 @@ impl World {
                 continue;
             }
             memory::on_held(id, "bytes queued for a peer", link.queue.bytes(), net.limits.link_queue_bytes_max)?;
-            if self.network.is_clogged(at, place_of(*peer)) {
+            if self.network.is_clogged(at, index_of(*peer)) {
                 continue;
             }
             let Some(wire) = link.wire.filter(|_| link.is_up) else { continue };
@@ -90,9 +90,9 @@ impl World {
                 self.send_frame(wire, frame);
             }
         }
-        self.advance_touched(at)?;
+        self.advance_marked(at)?;
         self.run_http_connections(at);
-        self.advance_touched(at)
+        self.advance_marked(at)
     }
 
     /// Sends one frame from a node. Chance decides what happens to the frame.

@@ -24,7 +24,7 @@ impl Clients {
             self.meter.on_close(connection);
         }
         table.close(id, reason);
-        self.note_memory(table);
+        self.update_memory_pressure(table);
     }
 
     /// See [`ConnectionTable::linger`].
@@ -66,12 +66,12 @@ impl Clients {
         if reason == CloseReason::TooSlow
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
         {
-            if client.conversation.awaits_detection() {
-                client.conversation.decide();
+            if client.pipeline.awaits_detection() {
+                client.pipeline.decide();
                 self.advance(table, consensus, id);
-                return table.touch(id);
+                return table.schedule_write(id);
             }
-            if let Some(output) = client.conversation.why_too_slow() {
+            if let Some(output) = client.pipeline.why_too_slow() {
                 return self.linger(table, id, output, reason);
             }
         }
@@ -116,10 +116,10 @@ impl Clients {
     fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         // TLS may have encrypted the first bytes of the output already.
         if let Some(OpenConnection { role: ConnectionRole::Ordered(client), transport, .. }) = table.get_mut(id)
-            && let Some(output) = client.conversation.cut_watch(transport.held_bytes())
+            && let Some(output) = client.pipeline.cut_watch(transport.held_bytes())
         {
             self.linger(table, id, output, CloseReason::BufferBudgetFull);
-            return self.account(table, id);
+            return self.recount_memory(table, id);
         }
         self.close(table, id, CloseReason::BufferBudgetFull);
     }
@@ -138,23 +138,23 @@ impl Clients {
     /// A dismissed connection first gets all its answers. Redis's clients repeat an unanswered command, although it may have been
     /// applied. A multiplexed protocol ends its calls itself, so that each gets a status.
     #[cold]
-    pub fn on_dismissal(&mut self, table: &mut ConnectionTable, dismissal: Dismissal) {
+    pub fn drain_connections(&mut self, table: &mut ConnectionTable, cause: Dismissal) {
         for id in table.ids() {
             match table.get_mut(id).map(|connection| &mut connection.role) {
                 Some(ConnectionRole::Ordered(client))
-                    if dismissal == Dismissal::Removed || client.conversation.closes_at_stop() =>
+                    if cause == Dismissal::Removed || client.pipeline.closes_at_stop() =>
                 {
-                    client.conversation.dismiss()
+                    client.pipeline.begin_drain()
                 }
                 Some(ConnectionRole::Multiplexed(client))
-                    if dismissal == Dismissal::StillRemoved && client.idle_since().is_some() =>
+                    if cause == Dismissal::StillRemoved && client.idle_since().is_some() =>
                 {
                     self.close(table, id, CloseReason::Dismissed)
                 }
-                Some(ConnectionRole::Multiplexed(client)) if dismissal != Dismissal::Isolated => client.wake(),
+                Some(ConnectionRole::Multiplexed(client)) if cause != Dismissal::Isolated => client.wake(),
                 _ => continue,
             }
-            table.touch(id);
+            table.schedule_write(id);
         }
     }
 
@@ -163,15 +163,15 @@ impl Clients {
         if reason == CloseReason::MessagesLost
             && self.dispatcher.shared().status.leaderless_since().is_some()
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
-            && !client.conversation.requests().is_drained()
+            && !client.pipeline.requests().is_drained()
         {
-            return client.conversation.dismiss();
+            return client.pipeline.begin_drain();
         }
         self.close(table, id, reason);
     }
 
     /// The node is about to stop.
-    pub fn begin_drain(&mut self, table: &mut ConnectionTable) {
+    pub fn begin_port_drain(&mut self, table: &mut ConnectionTable) {
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.begin_drain(table);
         }

@@ -30,7 +30,7 @@ pub struct InFlightRequests {
     /// `None`: the node does not measure.
     stages: Option<Arc<Stages>>,
     /// The places of two loops differ, because consensus files a timeline under its place.
-    first_place: u32,
+    first_slot: u32,
     table: Vec<InFlightRequest>,
     free: Vec<u32>,
     /// The requests whose answers have arrived in this turn.
@@ -83,11 +83,7 @@ pub fn is_large(reply: &Reply) -> bool {
 
 impl InFlightRequests {
     pub fn new(owner: LoopId, stages: Option<Arc<Stages>>) -> InFlightRequests {
-        InFlightRequests {
-            stages,
-            first_place: u32::from(owner.0) * REQUESTS_MAX as u32,
-            ..InFlightRequests::default()
-        }
+        InFlightRequests { stages, first_slot: u32::from(owner.0) * REQUESTS_MAX as u32, ..InFlightRequests::default() }
     }
 
     #[inline]
@@ -116,27 +112,27 @@ impl InFlightRequests {
             may_be_slow: summary.is_some(),
             cost,
         };
-        if let Some(place) = self.free.pop() {
-            self.table[place as usize % REQUESTS_MAX] = entry;
+        if let Some(slot) = self.free.pop() {
+            self.table[slot as usize % REQUESTS_MAX] = entry;
             self.cost += u64::from(cost);
-            return InFlightId::new(place, is_traced);
+            return InFlightId::new(slot, is_traced);
         }
         if self.table.len() == REQUESTS_MAX {
             return InFlightId::NONE;
         }
         self.table.push(entry);
         self.cost += u64::from(cost);
-        InFlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
+        InFlightId::new(self.first_slot + self.table.len() as u32 - 1, is_traced)
     }
 
     /// The answer has arrived. Returns the read, if its answer is large.
     #[inline]
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
-        let place = id.place()?;
-        let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[place as usize % REQUESTS_MAX];
+        let slot = id.place()?;
+        let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
         timing.ready = ready.max(timing.handed_on);
         timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
-        self.answered.push(place);
+        self.answered.push(slot);
         if timing.summary.is_write || !*may_be_slow || !is_large(reply) {
             return None;
         }
@@ -145,21 +141,21 @@ impl InFlightRequests {
 
     /// The reads and writes whose answers have arrived in this turn.
     pub fn answered(&self) -> impl Iterator<Item = &RequestTiming> {
-        let requests = self.answered.iter().map(|place| &self.table[*place as usize % REQUESTS_MAX]);
+        let requests = self.answered.iter().map(|slot| &self.table[*slot as usize % REQUESTS_MAX]);
         requests.filter(|request| request.may_be_slow).map(|request| &request.timing)
     }
 
     /// `written`: the loop's last reading of the clock.
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
-        while let Some(place) = self.answered.pop() {
-            let InFlightRequest { timing, may_be_slow, cost } = &mut self.table[place as usize % REQUESTS_MAX];
+        while let Some(slot) = self.answered.pop() {
+            let InFlightRequest { timing, may_be_slow, cost } = &mut self.table[slot as usize % REQUESTS_MAX];
             self.cost -= u64::from(*cost);
             timing.ended = written.max(timing.ready);
             if *may_be_slow && let Some(stages) = &self.stages {
                 stages.recorder.on_ended(timing);
             }
-            self.free.push(place);
+            self.free.push(slot);
         }
     }
 
@@ -169,7 +165,7 @@ impl InFlightRequests {
     #[cold]
     pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
         let left = match &mut connection.role {
-            ConnectionRole::Ordered(client) => client.conversation.requests().output().len(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests().output().len(),
             ConnectionRole::Multiplexed(client) => client.output.len(),
             _ => 0,
         };
@@ -196,11 +192,11 @@ impl InFlightRequests {
     /// The timeline of a traced request whose answer has just arrived. `node`: this node.
     #[cold]
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
-        let (stages, place) = (self.stages.as_ref()?, id.place()?);
-        let timing = &self.table[place as usize % REQUESTS_MAX].timing;
+        let (stages, slot) = (self.stages.as_ref()?, id.place()?);
+        let timing = &self.table[slot as usize % REQUESTS_MAX].timing;
         let RequestTiming { began, handed_on, ready, .. } = *timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
-        let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
+        let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(slot).unwrap_or_default());
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
         if timeline.spans.is_empty() {
             timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));

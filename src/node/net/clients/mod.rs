@@ -9,7 +9,7 @@
 //! | `budget`, `cost_sampler` | the bound on the work of a turn; samples of that work, which show each client's share |
 //! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
 //! | `latency_sampler` | the latency of whole requests, in a sample of the turns |
-//! | `notices` | messages for the subscribers of Redis's channels |
+//! | `notifications` | messages for the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
 //! | `watches`, `postponed_pages` | the pages of the watch engine; large pages that wait for memory |
 
@@ -22,7 +22,7 @@ mod latency_sampler;
 mod lingering;
 mod meter;
 pub(crate) mod multiplexed;
-mod notices;
+mod notifications;
 pub(crate) mod ordered;
 mod postponed_pages;
 mod recipients;
@@ -52,14 +52,14 @@ use crate::clients::budget::TurnBudget;
 use crate::clients::cost_sampler::CostSampler;
 use crate::clients::meter::RequestMeter;
 use crate::clients::multiplexed::MultiplexedPort;
-use crate::clients::notices::{Notices, deliver_notice};
+use crate::clients::notifications::{NotificationQueue, deliver_notification};
 use crate::clients::ordered::{Interruption, OrderedPort};
 use crate::clients::postponed_pages::PostponedPages;
 use crate::clients::recipients::TableRecipients;
 use crate::clients::watches::LoopWatches;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::{ConnectionTable, earliest};
-use crate::conversation::user::has_secret;
+use crate::pipeline::user::has_secret;
 use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
 use crate::warning_limit::WarningLimit;
@@ -104,7 +104,7 @@ pub struct Clients {
     meter: RequestMeter,
     budget: TurnBudget,
     sampler: CostSampler,
-    notices: Notices,
+    notifications: NotificationQueue,
     redis: Arc<SharedRedis>,
     watches: LoopWatches,
     postponed: PostponedPages,
@@ -131,7 +131,7 @@ impl Clients {
             meter: RequestMeter::new(loop_id, handles, counters),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
             sampler: CostSampler::new(loop_id.0.into()),
-            notices: Notices::default(),
+            notifications: NotificationQueue::default(),
             redis: Arc::clone(&handles.redis),
             watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
             postponed: PostponedPages::default(),
@@ -202,7 +202,7 @@ impl Clients {
     /// Whether pages for watchers or notices for subscribers wait for the next turn.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.watches.has_work() || !self.notices.is_empty()
+        self.watches.has_work() || !self.notifications.is_empty()
     }
 
     #[inline]
@@ -213,19 +213,19 @@ impl Clients {
 
     /// Tells the admission how full the memory budget is.
     #[inline]
-    pub fn note_memory(&mut self, table: &ConnectionTable) {
-        self.dispatcher.set_memory(table.memory_level());
+    pub fn update_memory_pressure(&mut self, table: &ConnectionTable) {
+        self.dispatcher.set_memory_pressure(table.memory_pressure());
     }
 
-    fn account(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
-        table.account(id);
-        self.note_memory(table);
+    fn recount_memory(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
+        table.recount_memory(id);
+        self.update_memory_pressure(table);
     }
 
     // ---- reading -------------------------------------------------------------------------------------------
 
-    /// Reads from a client, and passes its requests on. [`Clients::finish`] writes the answers of this turn.
-    pub fn serve(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    /// Reads from a client, and passes its requests on. [`Clients::write_answers`] writes the answers of this turn.
+    pub fn read_requests(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
         self.read(table, consensus, id);
         self.count_cost(table, id, spent_before);
@@ -248,7 +248,7 @@ impl Clients {
                 Err(error) => return self.on_read_error(table, id, &error),
             }
             self.advance(table, consensus, id);
-            self.account(table, id);
+            self.recount_memory(table, id);
             if self.budget.is_spent() {
                 return; // the next turn reads the rest
             }
@@ -292,7 +292,7 @@ impl Clients {
         false
     }
 
-    pub fn serve_lingering(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
+    pub fn read_lingering(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         if let Some(connection) = table.get_mut(id)
             && lingering::drop_input(connection, &mut self.chunk, self.limits.turn_reads_max, &mut self.budget)
         {
@@ -315,7 +315,7 @@ impl Clients {
             }
             ClientPort::Multiplexed(port) => {
                 self.budget.spend(port.advance(table, id, &mut self.dispatcher));
-                table.account(id);
+                table.recount_memory(id);
                 while table.memory().exceeds(self.limits.buffered_bytes_max, 0) {
                     self.close_largest(table);
                 }
@@ -333,7 +333,7 @@ impl Clients {
                 if let Some(connection) = table.get_mut(id)
                     && let Some(client) = connection.ordered()
                 {
-                    connection.role = ConnectionRole::Introduced { input: client.conversation.take_rest() };
+                    connection.role = ConnectionRole::Introduced { input: client.pipeline.take_rest() };
                     self.hellos.push_back((id, hello));
                 }
             }
@@ -408,7 +408,7 @@ impl Clients {
     // ---- writing -------------------------------------------------------------------------------------------
 
     /// Encodes and writes the answers of a connection, and decides its next step.
-    pub fn finish(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    pub fn write_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
         self.encode_answers(table, consensus, id);
         let next = self.write(table, id);
@@ -418,7 +418,7 @@ impl Clients {
             NextStep::Continue => table.make_ready(id),
             NextStep::Read => {
                 // The memory that the client holds now decides. The last count may be older.
-                table.account(id);
+                table.recount_memory(id);
                 if table.readable_client(id).is_some() {
                     table.make_ready(id);
                 }
@@ -426,16 +426,14 @@ impl Clients {
             NextStep::Linger(reason) => self.linger(table, id, BytesMut::new(), reason),
             NextStep::Close(reason) => self.close(table, id, reason),
         }
-        table.on_finished(id);
-        self.note_memory(table);
+        table.update_memory_and_deadline(id);
+        self.update_memory_pressure(table);
     }
 
     #[inline]
     fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
-            Some(ConnectionRole::Ordered(client)) => {
-                client.conversation.requests().has_work(self.dispatcher.admission())
-            }
+            Some(ConnectionRole::Ordered(client)) => client.pipeline.requests().has_work(self.dispatcher.admission()),
             role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
         };
         if has_work {
@@ -470,38 +468,36 @@ impl Clients {
         self.budget.spend(written_bytes);
         self.meter.on_written(connection, written_bytes);
         match &self.port {
-            ClientPort::Ordered(port) => port.after_write(connection, self.dispatcher.admission(), self.phase),
-            ClientPort::Multiplexed(_) => {
-                MultiplexedPort::after_write(connection, written_bytes, port_bytes, self.phase)
-            }
+            ClientPort::Ordered(port) => port.next_step(connection, self.dispatcher.admission(), self.phase),
+            ClientPort::Multiplexed(_) => MultiplexedPort::next_step(connection, written_bytes, port_bytes, self.phase),
         }
     }
 
     // ---- subscribers ---------------------------------------------------------------------------------------
 
-    pub fn add_notices(&mut self, notices: Vec<Notice>) {
-        self.notices.add(notices);
+    pub fn add_notifications(&mut self, notifications: Vec<Notice>) {
+        self.notifications.add(notifications);
     }
 
     #[inline]
     pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
-        if self.notices.is_empty() {
+        if self.notifications.is_empty() {
             return;
         }
         self.budget.renew();
         while !self.budget.is_spent()
-            && let Some(notice) = self.notices.take()
+            && let Some(notification) = self.notifications.take()
         {
-            let lost = deliver_notice(
+            let lost = deliver_notification(
                 table,
                 self.dispatcher.loop_id(),
                 self.dispatcher.shared(),
                 &self.redis,
-                &notice,
+                &notification,
                 &mut self.budget,
             );
             lost.into_iter().for_each(|(id, reason)| self.end_subscriber(table, id, reason));
         }
-        self.note_memory(table);
+        self.update_memory_pressure(table);
     }
 }

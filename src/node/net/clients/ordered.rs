@@ -15,13 +15,15 @@ use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
 use crate::clients::in_flight::{add_timeline, lease_timeline};
-use crate::clients::notices::subscriber_number;
+use crate::clients::notifications::subscriber_number;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::conversation::user::has_secret;
+use crate::pipeline::user::has_secret;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
-use crate::{Admission, Conversation, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, UnreadAnswer};
+use crate::{
+    Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadAnswer,
+};
 
 /// Why a connection stops being a client's in the middle of its input.
 pub enum Interruption {
@@ -64,12 +66,12 @@ impl OrderedPort {
 
     pub fn open(&self, id: ConnectionId, remote: IpAddr, dispatcher: &Dispatcher) -> OrderedClient {
         let number = subscriber_number(dispatcher.loop_id(), id);
-        let mut conversation =
-            Conversation::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
+        let mut pipeline =
+            RequestPipeline::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
         if dispatcher.shared().status.conditions.has(NodeCondition::Removed) {
-            conversation.admit_only_operators();
+            pipeline.admit_only_operators();
         }
-        OrderedClient::new(dispatcher.loop_id(), id, remote, conversation)
+        OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }
 
     /// Decodes requests for the dispatcher, and encodes answers. Copied output counts against the budget. Returns whether an answer may
@@ -84,10 +86,10 @@ impl OrderedPort {
     ) -> Result<bool, Interruption> {
         self.read_by_lease(connection, dispatcher, budget, now);
         let Some(client) = connection.ordered() else { return Ok(false) };
-        let output_before = client.conversation.requests().output().len();
-        let held_before = client.conversation.requests().held_bytes();
+        let output_before = client.pipeline.requests().output().len();
+        let held_before = client.pipeline.requests().held_bytes();
         let other_side = dispatcher.advance(client, &mut self.pending);
-        let requests = client.conversation.requests();
+        let requests = client.pipeline.requests();
         // A protocol may filter a large answer, and write little of it.
         let taken_bytes = held_before.saturating_sub(requests.held_bytes());
         budget.spend(requests.output().len().saturating_sub(output_before).max(taken_bytes));
@@ -117,7 +119,7 @@ impl OrderedPort {
     ) -> bool {
         let may_be_refused = may_be_refused(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
-        dispatcher.follow_access(client, || connection.transport.certificate_name());
+        dispatcher.refresh_user(client, || connection.transport.certificate_name());
         !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
     }
 
@@ -125,7 +127,7 @@ impl OrderedPort {
     fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
         match self.pending.first() {
             Some(first) => !matches!(first.request, Request::Run(_)),
-            None => client.conversation.may_have_simple_gets(),
+            None => client.pipeline.may_have_simple_gets(),
         }
     }
 
@@ -137,13 +139,13 @@ impl OrderedPort {
         now: Instant,
     ) -> bool {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
-        let output_before = client.conversation.requests().output().len();
+        let output_before = client.pipeline.requests().output().len();
         let (mut gets, mut replies) = (0, 0);
         while (gets < self.limits.connection_requests_max || !budget.is_spent())
             && self.may_begin_with_read(client)
             && let Some(batch) = dispatcher.read_batch(client, &self.pending)
         {
-            let caller = client.conversation.caller();
+            let caller = client.pipeline.caller();
             // Simple reads get a slot only after the output has filled up.
             let on_read = |request: &Request| {
                 if connection.unread.is_none() {
@@ -161,7 +163,7 @@ impl OrderedPort {
                 add_timeline(trace, lease_timeline(self.node, now.elapsed()));
             }
         }
-        budget.spend(client.conversation.requests().output().len() - output_before);
+        budget.spend(client.pipeline.requests().output().len() - output_before);
         replies > 0
     }
 
@@ -173,7 +175,7 @@ impl OrderedPort {
         dispatcher: &mut Dispatcher,
     ) -> Result<(), Interruption> {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(()) };
-        let is_client = client.conversation.is_client();
+        let is_client = client.pipeline.is_client();
         if connection.transport.lacks_certificate() && (is_client || !self.pending.is_empty()) {
             if self.pending.iter().any(|pending| has_secret(&pending.request)) {
                 self.tls.note_secret(connection.remote, &connection.transport);
@@ -181,57 +183,54 @@ impl OrderedPort {
             dispatcher.close_ordered(client, &mut self.pending);
             let message = self.tls.refuse_client(connection.remote, &connection.transport);
             return Err(Interruption::Refused(
-                client.conversation.refuse(ErrorCode::TlsRequired, &message),
+                client.pipeline.refuse(ErrorCode::TlsRequired, &message),
                 CloseReason::Unauthenticated,
             ));
         }
-        if connection.must_be_peer_by.is_some() && is_client {
+        if connection.reserve_deadline.is_some() && is_client {
             if self.counts.is_overfull() {
                 dispatcher.close_ordered(client, &mut self.pending);
                 let connections = self.limits.connections_max;
                 let message =
                     format!("all {connections} connections for clients are taken; try again later, or elsewhere");
                 return Err(Interruption::Refused(
-                    client.conversation.refuse(ErrorCode::Busy, &message),
+                    client.pipeline.refuse(ErrorCode::Busy, &message),
                     CloseReason::TooManyConnections,
                 ));
             }
-            connection.must_be_peer_by = None;
+            connection.reserve_deadline = None;
         }
         Ok(())
     }
 
     /// The socket has taken as much output as it can in this turn.
     #[inline]
-    pub fn after_write(&self, connection: &mut OpenConnection, admission: &Admission, phase: LoopPhase) -> NextStep {
+    pub fn next_step(&self, connection: &mut OpenConnection, admission: &Admission, phase: LoopPhase) -> NextStep {
         let may_write_more = connection.may_write_more();
         let ConnectionRole::Ordered(client) = &mut connection.role else { return NextStep::Wait };
-        let conversation = &mut client.conversation;
-        conversation.release_drained();
+        let pipeline = &mut client.pipeline;
+        pipeline.shrink_buffers();
         // Consensus has ended, so no further answer comes.
         let is_left_over = phase == LoopPhase::Stopping
-            && conversation.closes_at_stop()
-            && (connection.readable || !conversation.requests().is_drained())
-            && !conversation.has_output()
-            && !conversation.requests().has_work(admission);
-        if let Some(reason) = conversation.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
-            if conversation.input_ended() {
+            && pipeline.closes_at_stop()
+            && (connection.readable || !pipeline.requests().is_drained())
+            && !pipeline.has_output()
+            && !pipeline.requests().has_work(admission);
+        if let Some(reason) = pipeline.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
+            if pipeline.input_ended() {
                 return NextStep::Close(reason);
             }
             return NextStep::Linger(reason);
         }
         // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
-        if conversation.input_ended()
-            && conversation.is_watching()
-            && self.counts.clients() > self.limits.connections_max / 2
-        {
+        if pipeline.input_ended() && pipeline.is_watching() && self.counts.clients() > self.limits.connections_max / 2 {
             return NextStep::Close(CloseReason::Finished);
         }
-        if conversation.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
+        if pipeline.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
             return NextStep::Close(CloseReason::TooMuchUnread);
         }
-        let has_work = conversation.requests().has_work(admission) || may_write_more;
-        let has_unread_input = connection.readable && conversation.wants_input() && holds(Guard::UnreadRemembered);
+        let has_work = pipeline.requests().has_work(admission) || may_write_more;
+        let has_unread_input = connection.readable && pipeline.wants_input() && holds(Guard::UnreadRemembered);
         if has_work {
             NextStep::Continue
         } else if has_unread_input {
@@ -244,5 +243,5 @@ impl OrderedPort {
 
 #[inline]
 fn may_be_refused(connection: &OpenConnection) -> bool {
-    connection.transport.lacks_certificate() || connection.must_be_peer_by.is_some()
+    connection.transport.lacks_certificate() || connection.reserve_deadline.is_some()
 }

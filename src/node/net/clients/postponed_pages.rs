@@ -17,7 +17,7 @@ use crate::connections::ConnectionTable;
 /// Pages fill this fraction of the buffers at most. Escapes on a line can multiply their size.
 const PARTS_OF_BUFFERS: usize = 6;
 /// After this time without room, pages may fill the buffers. `memory_budget` then closes the clients that do not read.
-const ROOM_AWAITED_MAX: Duration = Duration::from_secs(2);
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
@@ -34,16 +34,16 @@ impl PostponedPages {
 }
 
 impl Clients {
-    fn room_for_pages_bytes(&mut self, table: &ConnectionTable) -> usize {
+    fn space_for_pages_bytes(&mut self, table: &ConnectionTable) -> usize {
         let buffered_bytes = table.memory().total_bytes();
-        let room = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
-        self.postponed.full_since = (room == 0).then(|| self.postponed.full_since.unwrap_or(table.now()));
+        let space = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
+        self.postponed.full_since = (space == 0).then(|| self.postponed.full_since.unwrap_or(table.now()));
         match self.postponed.full_since {
             _ if self.phase == LoopPhase::Stopping => usize::MAX,
-            Some(since) if since + ROOM_AWAITED_MAX <= table.now() => {
+            Some(since) if since + SPACE_WAIT_MAX <= table.now() => {
                 self.limits.scarce_from_bytes().saturating_sub(buffered_bytes)
             }
-            _ => room,
+            _ => space,
         }
     }
 
@@ -58,7 +58,7 @@ impl Clients {
     ) {
         if let Ok(Outcome::Changes { page, .. }) = &mut reply.result
             && let Some(first) = page.changes.first()
-            && self.room_for_pages_bytes(table) == 0
+            && self.space_for_pages_bytes(table) == 0
         {
             // The key shares its memory with the value.
             let next_key = Bytes::copy_from_slice(&first.key);
@@ -67,15 +67,15 @@ impl Clients {
         }
         self.pass_reply(table, &origin, reply, ready);
         if let Some(id) = origin.address.connection() {
-            self.account(table, id);
+            self.recount_memory(table, id);
         }
     }
 
     /// Each turn calls this, so that a later shortage begins its own wait.
     #[inline]
     pub(super) fn resume_pages(&mut self, table: &mut ConnectionTable) {
-        let has_room = table.memory().total_bytes() < self.limits.buffered_bytes_max / PARTS_OF_BUFFERS;
-        if has_room && self.postponed.queue.is_empty() {
+        let has_space = table.memory().total_bytes() < self.limits.buffered_bytes_max / PARTS_OF_BUFFERS;
+        if has_space && self.postponed.queue.is_empty() {
             self.postponed.full_since = None;
         } else {
             self.resume_fitting_pages(table);
@@ -84,11 +84,11 @@ impl Clients {
 
     #[inline(never)]
     fn resume_fitting_pages(&mut self, table: &mut ConnectionTable) {
-        let mut room = self.room_for_pages_bytes(table);
-        while room > 0
+        let mut space = self.space_for_pages_bytes(table);
+        while space > 0
             && let Some((origin, reply, bytes)) = self.postponed.queue.pop_front()
         {
-            room = room.saturating_sub(bytes);
+            space = space.saturating_sub(bytes);
             self.pass_reply(table, &origin, reply, Moment::ZERO);
             if let Some(id) = origin.address.connection() {
                 table.make_ready(id);

@@ -6,7 +6,7 @@ use raftkv_interthread::events::ConnectionId;
 
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
-use crate::{CallTag, Memory, OrderedClient, Recipients, UnreadAnswer};
+use crate::{CallTag, MemoryPressure, OrderedClient, Recipients, UnreadAnswer};
 
 pub struct TableRecipients<'a> {
     pub table: &'a mut ConnectionTable,
@@ -28,7 +28,7 @@ impl Recipients for TableRecipients<'_> {
     fn on_replied(&mut self, id: ConnectionId, requests: u32) {
         if let Some(connection) = self.table.get_mut(id) {
             connection.unwritten.add(self.ready, requests);
-            self.table.touch(id);
+            self.table.schedule_write(id);
         }
     }
 
@@ -42,15 +42,20 @@ impl Recipients for TableRecipients<'_> {
         }
     }
 
-    fn on_round_ended(&mut self, id: ConnectionId, _reads: usize, large: Option<UnreadAnswer>) -> Option<Memory> {
+    fn on_round_ended(
+        &mut self,
+        id: ConnectionId,
+        _reads: usize,
+        large: Option<UnreadAnswer>,
+    ) -> Option<MemoryPressure> {
         if let Some(large) = large
             && let Some(connection) = self.table.get_mut(id)
         {
             connection.unread.get_or_insert(large);
         }
-        self.table.account(id);
-        self.table.touch(id);
-        Some(self.table.memory_level())
+        self.table.recount_memory(id);
+        self.table.schedule_write(id);
+        Some(self.table.memory_pressure())
     }
 
     #[inline]
@@ -60,7 +65,7 @@ impl Recipients for TableRecipients<'_> {
         {
             client.on_answer(tag, answer);
             connection.unwritten.add(self.ready, 1);
-            self.table.touch(id);
+            self.table.schedule_write(id);
         }
     }
 }

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_abandoned_scans_displace_a_slow_one() {
+    fn only_abandoned_scans_displace_a_slow_scan() {
         let (host, key, steps) =
             (resp_host(HostParts::default(), || 0), [0; 4096], RESP_CURSORS_BYTES_MAX as u64 / 4096);
         let slow = Cursor(u64::MAX);

@@ -92,10 +92,10 @@ impl Clients {
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
             // The watcher is finished at once, unless it has its place on the list already.
-            let earlier = table.touched_count(QueueKind::Clients);
+            let earlier = table.to_write_count(QueueKind::Clients);
             self.on_reply(table, origin, reply, Moment::ZERO);
-            if let Some(id) = table.take_touched_client(earlier) {
-                self.finish(table, consensus, id);
+            if let Some(id) = table.take_client_to_write(earlier) {
+                self.write_answers(table, consensus, id);
             }
         }
         self.watches.answers = answers;

@@ -37,9 +37,9 @@ pub struct OpenConnection {
     /// An event has reported the end of the input, or of the connection. No other event will follow.
     pub input_ended: bool,
     /// The connection is on the ready list of its work queue.
-    pub(super) is_ready: bool,
+    pub(super) is_on_ready_list: bool,
     /// The connection is on the touched list of its work queue.
-    pub(super) is_touched: bool,
+    pub(super) is_on_write_list: bool,
     /// The connection is in the fair queue of deferred clients.
     pub(super) is_deferred: bool,
     /// The estimated cost of its next service from that queue.
@@ -50,15 +50,15 @@ pub struct OpenConnection {
     /// This connection's share of `MemoryBudget::buffered_bytes`.
     pub(super) counted_bytes: usize,
     /// The earliest entry of this connection among the loop's deadlines.
-    pub(super) armed: Option<Instant>,
+    pub(super) scheduled_check: Option<Instant>,
     /// Set if this connection uses the reserve for peers, because clients had taken all other connections. The loop
     /// closes it at this time if no peer's handshake has come. A client gets `busy` here, unless another client has
     /// left meanwhile.
-    pub must_be_peer_by: Option<Instant>,
+    pub reserve_deadline: Option<Instant>,
 
     /// The number of the incomplete frame or line, and the time at which the loop first saw it.
-    unit: Option<(u64, Instant)>,
-    backlog: Backlog,
+    incomplete_request: Option<(u64, Instant)>,
+    output_deadline: OutputDeadline,
     pub unwritten: Unwritten,
     pub unread: Option<UnreadAnswer>,
 }
@@ -100,7 +100,7 @@ pub struct PeerInput {
 /// Checks that the other side reads its answers. All output that is buffered at one moment must be written before a
 /// deadline. Without that rule, a client that reads one byte a minute could hold its answers for ever.
 #[derive(Debug, Default)]
-struct Backlog {
+struct OutputDeadline {
     /// Bytes written since the connection began.
     written: u64,
     /// The value that `written` must reach, and the deadline.
@@ -117,18 +117,18 @@ impl OpenConnection {
             readable: true,
             writable: true,
             input_ended: false,
-            is_ready: false,
-            is_touched: false,
+            is_on_ready_list: false,
+            is_on_write_list: false,
             is_deferred: false,
             service_cost: 0,
 
             waits_below_bytes: None,
             counted_bytes: 0,
-            armed: None,
-            must_be_peer_by: None,
+            scheduled_check: None,
+            reserve_deadline: None,
 
-            unit: None,
-            backlog: Backlog::default(),
+            incomplete_request: None,
+            output_deadline: OutputDeadline::default(),
             unwritten: Unwritten::default(),
             unread: None,
         }
@@ -147,7 +147,7 @@ impl OpenConnection {
     /// The client whose share the work for this connection counts against.
     pub fn requester(&self) -> Requester {
         let caller = match &self.role {
-            ConnectionRole::Ordered(client) => client.conversation.caller(),
+            ConnectionRole::Ordered(client) => client.pipeline.caller(),
             ConnectionRole::Multiplexed(client) => client.caller,
             _ => Caller::ANONYMOUS,
         };
@@ -173,7 +173,7 @@ impl OpenConnection {
     pub fn has_wanted_input(&self) -> bool {
         self.readable
             && match &self.role {
-                ConnectionRole::Ordered(client) => client.conversation.wants_input(),
+                ConnectionRole::Ordered(client) => client.pipeline.wants_input(),
                 ConnectionRole::Multiplexed(client) => client.wants_input(),
                 _ => false,
             }
@@ -192,7 +192,7 @@ impl OpenConnection {
     pub fn buffered_bytes(&self) -> usize {
         self.transport.held_bytes()
             + match &self.role {
-                ConnectionRole::Ordered(client) => client.conversation.buffered_bytes(),
+                ConnectionRole::Ordered(client) => client.pipeline.buffered_bytes(),
                 ConnectionRole::Multiplexed(client) => client.buffered_bytes(),
                 ConnectionRole::Peer(peer) => peer.input.capacity() + peer.output.capacity(),
                 ConnectionRole::Arriving { .. } => 0,
@@ -208,7 +208,7 @@ impl OpenConnection {
 
     pub fn has_output(&self) -> bool {
         match &self.role {
-            ConnectionRole::Ordered(client) => client.conversation.has_output(),
+            ConnectionRole::Ordered(client) => client.pipeline.has_output(),
             ConnectionRole::Multiplexed(client) => !client.output.is_empty(),
             ConnectionRole::Peer(peer) => !peer.output.is_empty(),
             ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } | ConnectionRole::Dialed { .. } => {
@@ -249,10 +249,10 @@ impl OpenConnection {
     pub fn on_client_input(&mut self, bytes: &[u8]) {
         self.readable &= !bytes.is_empty();
         match &mut self.role {
-            ConnectionRole::Ordered(client) if bytes.is_empty() => client.conversation.on_end(),
+            ConnectionRole::Ordered(client) if bytes.is_empty() => client.pipeline.on_end(),
             ConnectionRole::Ordered(client) => {
                 Step::BytesIn.pass(format_args!("{} bytes from {}", bytes.len(), self.remote));
-                client.conversation.on_bytes(bytes);
+                client.pipeline.on_bytes(bytes);
             }
             ConnectionRole::Multiplexed(client) => client.on_input(bytes, &self.transport.socket),
             _ => {}
@@ -263,7 +263,7 @@ impl OpenConnection {
     /// of written bytes. A connection with `ConnectionRole::Dialed` has no output here: its link has the queue.
     pub fn flush(&mut self, bytes_max: usize) -> io::Result<usize> {
         let output = match &mut self.role {
-            ConnectionRole::Ordered(client) => client.conversation.requests().output(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests().output(),
             ConnectionRole::Multiplexed(client) => &mut client.output,
             ConnectionRole::Peer(peer) => &mut peer.output,
             ConnectionRole::Lingering { output, .. } => output,
@@ -279,7 +279,7 @@ impl OpenConnection {
                     Step::BytesOut.pass(format_args!("{written} bytes to {}", self.remote));
                     input::consume(output, written);
                     total += written;
-                    self.backlog.written += written as u64;
+                    self.output_deadline.written += written as u64;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
@@ -293,13 +293,13 @@ impl OpenConnection {
     /// calls this once in each turn that touched the connection, after reading and writing.
     #[inline(always)]
     pub(super) fn note_progress(&mut self, now: Instant, limits: &NetLimits) {
-        let (unit, output_bytes) = match &mut self.role {
+        let (incomplete_request, output_bytes) = match &mut self.role {
             // A slow watcher holds one page. It must stay connected to learn where to resume.
-            ConnectionRole::Ordered(client) if client.conversation.is_watching() => {
-                (client.conversation.unit_begun(), 0)
+            ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
+                (client.pipeline.incomplete_request(), 0)
             }
             ConnectionRole::Ordered(client) => {
-                (client.conversation.unit_begun(), client.conversation.requests().output().len())
+                (client.pipeline.incomplete_request(), client.pipeline.requests().output().len())
             }
             ConnectionRole::Multiplexed(client) => (None, client.output.len()),
             ConnectionRole::Peer(peer) => (None, peer.output.len()),
@@ -308,26 +308,26 @@ impl OpenConnection {
                 (None, 0)
             }
         };
-        self.unit = match (unit, self.unit) {
+        self.incomplete_request = match (incomplete_request, self.incomplete_request) {
             (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
             (Some(number), _) => Some((number, now)),
             (None, _) => None,
         };
-        let backlog = &mut self.backlog;
-        let drained = backlog.due.is_none_or(|(target, _)| backlog.written >= target);
+        let output_deadline = &mut self.output_deadline;
+        let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
         if output_bytes == 0 || !holds(Guard::SlowReaderClosed) {
-            backlog.due = None;
+            output_deadline.due = None;
         } else if drained {
-            backlog.due = Some((backlog.written + output_bytes as u64, now + limits.write_deadline));
+            output_deadline.due = Some((output_deadline.written + output_bytes as u64, now + limits.write_deadline));
         }
     }
 
     /// Gives the other side more time for its incomplete request, and for reading its answers.
     pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
-        if let Some((_, since)) = &mut self.unit {
+        if let Some((_, since)) = &mut self.incomplete_request {
             *since += pause;
         }
-        if let Some((_, by)) = &mut self.backlog.due {
+        if let Some((_, by)) = &mut self.output_deadline.due {
             *by += pause;
         }
         if let ConnectionRole::Lingering { until, .. } = &mut self.role {
@@ -339,9 +339,9 @@ impl OpenConnection {
     #[inline]
     pub(super) fn may_need_check(&self) -> bool {
         matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })
-            || self.unit.is_some()
-            || self.backlog.due.is_some()
-            || self.must_be_peer_by.is_some()
+            || self.incomplete_request.is_some()
+            || self.output_deadline.due.is_some()
+            || self.reserve_deadline.is_some()
             || self.transport.deadline().is_some()
     }
 
@@ -353,9 +353,9 @@ impl OpenConnection {
 
     /// The next deadline of this connection, and the reason for which the loop closes the connection then.
     pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
-        let unit_time = match &self.role {
-            ConnectionRole::Ordered(client) if client.conversation.may_be_hello() => limits.hello_deadline,
-            ConnectionRole::Ordered(client) if client.conversation.awaits_detection() => DETECTION_WAIT,
+        let request_time = match &self.role {
+            ConnectionRole::Ordered(client) if client.pipeline.may_be_hello() => limits.hello_deadline,
+            ConnectionRole::Ordered(client) if client.pipeline.awaits_detection() => DETECTION_WAIT,
             _ => limits.frame_deadline,
         };
         let lingering = match &self.role {
@@ -364,11 +364,11 @@ impl OpenConnection {
         };
         let due = |since: Instant, time: Duration, reason| (since + time, reason);
         [
-            self.unit
+            self.incomplete_request
                 .filter(|_| holds(Guard::SlowSenderClosed))
-                .map(|(_, since)| due(since, unit_time, CloseReason::TooSlow)),
-            self.backlog.due.map(|(_, by)| (by, CloseReason::Unread)),
-            self.must_be_peer_by.map(|by| (by, CloseReason::TooManyConnections)),
+                .map(|(_, since)| due(since, request_time, CloseReason::TooSlow)),
+            self.output_deadline.due.map(|(_, by)| (by, CloseReason::Unread)),
+            self.reserve_deadline.map(|by| (by, CloseReason::TooManyConnections)),
             self.transport.deadline().map(|by| (by, CloseReason::Unauthenticated)),
             lingering,
         ]

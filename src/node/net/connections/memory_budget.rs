@@ -36,7 +36,7 @@ pub struct MemoryBudget {
     waiting_clients: BTreeMap<usize, BTreeSet<ConnectionId>>,
 
     /// The time since which the buffers have been so full that the loop does not read from all clients.
-    scarce_since: Option<Instant>,
+    high_pressure_since: Option<Instant>,
 }
 
 impl MemoryBudget {
@@ -47,7 +47,7 @@ impl MemoryBudget {
             share: None,
             client_loops: 1,
             waiting_clients: BTreeMap::new(),
-            scarce_since: None,
+            high_pressure_since: None,
         }
     }
 
@@ -58,9 +58,9 @@ impl MemoryBudget {
 
     /// Updates the claim of this loop, and learns those of the others.
     #[inline]
-    pub(super) fn settle(&mut self) {
+    pub(super) fn exchange_claims(&mut self) {
         if let Some(share) = &mut self.share {
-            self.others_bytes = share.settle(self.buffered_bytes);
+            self.others_bytes = share.exchange_claims(self.buffered_bytes);
         }
     }
 
@@ -85,13 +85,13 @@ impl MemoryBudget {
         let bytes = connection.buffered_bytes();
         self.buffered_bytes = self.buffered_bytes - connection.counted_bytes + bytes;
         connection.counted_bytes = bytes;
-        self.settle();
+        self.exchange_claims();
     }
 
     /// Subtracts the buffers of a closed connection.
     pub(super) fn release(&mut self, connection: &OpenConnection) {
         self.buffered_bytes -= connection.counted_bytes;
-        self.settle();
+        self.exchange_claims();
     }
 
     /// Whether the loop must not read from this client, because memory is short. If so, the client joins the waiting
@@ -104,7 +104,7 @@ impl MemoryBudget {
         limits: &NetLimits,
     ) -> bool {
         let from = limits.not_read_from_bytes(client.counted_bytes);
-        let is_over = self.total_bytes() >= from && client.must_be_peer_by.is_none();
+        let is_over = self.total_bytes() >= from && client.reserve_deadline.is_none();
         let waits_below = (is_over && holds(Guard::BufferBounded)).then_some(from);
         let before = std::mem::replace(&mut client.waits_below_bytes, waits_below);
         if before != waits_below {
@@ -125,14 +125,14 @@ impl MemoryBudget {
     }
 
     /// Whether the buffers have been nearly full for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
-    pub(super) fn was_scarce_for_long(&mut self, now: Instant, limits: &NetLimits) -> bool {
+    pub(super) fn has_lasting_pressure(&mut self, now: Instant, limits: &NetLimits) -> bool {
         if self.total_bytes() < limits.scarce_from_bytes() {
-            self.scarce_since = None;
+            self.high_pressure_since = None;
             return false;
         }
-        let is_long = *self.scarce_since.get_or_insert(now) + limits.jam_deadline <= now;
+        let is_long = *self.high_pressure_since.get_or_insert(now) + limits.jam_deadline <= now;
         if is_long {
-            self.scarce_since = None;
+            self.high_pressure_since = None;
         }
         is_long
     }
@@ -140,7 +140,7 @@ impl MemoryBudget {
     /// The next time at which the loop must look at the budget, even if no event comes.
     #[inline]
     pub(super) fn deadline(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
-        let scarce = self.scarce_since.map(|since| since + limits.jam_deadline);
+        let scarce = self.high_pressure_since.map(|since| since + limits.jam_deadline);
         if self.share.is_none() { scarce } else { earliest(scarce, self.next_retry(now, limits)) }
     }
 

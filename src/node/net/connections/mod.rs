@@ -9,7 +9,7 @@
 //! | `memory_budget` | the memory that connections share |
 //! | `pauses` | detects the time for which the process was stopped |
 //!
-//! A heap has an entry for the next deadline of each connection (`OpenConnection::armed`). If the deadline moves
+//! A heap has an entry for the next deadline of each connection (`OpenConnection::scheduled_check`). If the deadline moves
 //! later, the entry stays. When it is due, the loop adds an entry for the new deadline. So a connection that makes
 //! progress does not add an entry in every turn.
 //!
@@ -43,7 +43,7 @@ use crate::connections::work_queues::{QueueKind, WorkQueues};
 use crate::listening::ConnectionPool;
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
-use crate::{BudgetShare, Memory, NetLimits};
+use crate::{BudgetShare, MemoryPressure, NetLimits};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
@@ -130,7 +130,9 @@ impl ConnectionTable {
     #[cold]
     fn postpone_deadlines(&mut self, pause: Duration) {
         for Reverse((by, id)) in &self.deadlines {
-            if let Some(connection) = self.slots.get_mut(*id).filter(|connection| connection.armed == Some(*by)) {
+            if let Some(connection) =
+                self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
+            {
                 connection.postpone_deadlines(pause);
             }
         }
@@ -203,7 +205,7 @@ impl ConnectionTable {
         }
         let connection = self.remove(id)?;
         let mut moved = OpenConnection::new(connection.transport, connection.remote, connection.role);
-        moved.must_be_peer_by = connection.must_be_peer_by;
+        moved.reserve_deadline = connection.reserve_deadline;
         Some(moved)
     }
 
@@ -233,7 +235,7 @@ impl ConnectionTable {
     pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         connection.role = ConnectionRole::Peer(peer);
-        connection.must_be_peer_by = None;
+        connection.reserve_deadline = None;
         self.counts.remove_client();
     }
 
@@ -246,7 +248,7 @@ impl ConnectionTable {
         if connection.is_peer() {
             self.counts.add_client();
         }
-        let is_in_reserve = connection.must_be_peer_by.take().is_some();
+        let is_in_reserve = connection.reserve_deadline.take().is_some();
         let limits = &self.limits;
         let wait = match reason {
             _ if is_in_reserve => limits.reserve_hello_deadline,
@@ -255,7 +257,7 @@ impl ConnectionTable {
         };
         let until = self.now + wait;
         connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
-        self.touch(id);
+        self.schedule_write(id);
         self.make_ready(id);
     }
 
@@ -264,7 +266,7 @@ impl ConnectionTable {
     /// Puts the connection on the ready list. The loop serves it later in this turn or in the next one.
     pub fn make_ready(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id)
-            && !std::mem::replace(&mut connection.is_ready, true)
+            && !std::mem::replace(&mut connection.is_on_ready_list, true)
         {
             self.queues.of(connection).ready.push_back(id);
         }
@@ -272,11 +274,11 @@ impl ConnectionTable {
 
     /// Puts the connection on the touched list. The loop then writes its output and sets its deadline, in this turn or
     /// in the next one with enough budget.
-    pub fn touch(&mut self, id: ConnectionId) {
+    pub fn schedule_write(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id)
-            && !std::mem::replace(&mut connection.is_touched, true)
+            && !std::mem::replace(&mut connection.is_on_write_list, true)
         {
-            self.queues.of(connection).touched.push_back(id);
+            self.queues.of(connection).to_write.push_back(id);
         }
     }
 
@@ -291,8 +293,8 @@ impl ConnectionTable {
     }
 
     #[inline]
-    pub fn touched_count(&self, kind: QueueKind) -> usize {
-        self.queues.get(kind).touched.len()
+    pub fn to_write_count(&self, kind: QueueKind) -> usize {
+        self.queues.get(kind).to_write.len()
     }
 
     /// Moves the first connection of the ready list to the touched list. `None`: it has closed.
@@ -300,26 +302,26 @@ impl ConnectionTable {
     pub fn next_ready(&mut self, kind: QueueKind) -> Option<ConnectionId> {
         let id = self.queues.get_mut(kind).ready.pop_front()?;
         let connection = self.slots.get_mut(id)?;
-        connection.is_ready = false;
-        if !std::mem::replace(&mut connection.is_touched, true) {
-            self.queues.of(connection).touched.push_back(id);
+        connection.is_on_ready_list = false;
+        if !std::mem::replace(&mut connection.is_on_write_list, true) {
+            self.queues.of(connection).to_write.push_back(id);
         }
         Some(id)
     }
 
     /// Takes the first connection off the touched list. `None`: it has closed.
     #[inline]
-    pub fn next_touched(&mut self, kind: QueueKind) -> Option<ConnectionId> {
-        let id = self.queues.get_mut(kind).touched.pop_front()?;
+    pub fn next_to_write(&mut self, kind: QueueKind) -> Option<ConnectionId> {
+        let id = self.queues.get_mut(kind).to_write.pop_front()?;
         let connection = self.slots.get_mut(id)?;
-        connection.is_touched = false;
+        connection.is_on_write_list = false;
         Some(id)
     }
 
     /// Takes the client at this place off the touched list, ahead of its turn.
-    pub fn take_touched_client(&mut self, place: usize) -> Option<ConnectionId> {
-        let id = self.queues.get_mut(QueueKind::Clients).touched.remove(place)?;
-        self.slots.get_mut(id)?.is_touched = false;
+    pub fn take_client_to_write(&mut self, index: usize) -> Option<ConnectionId> {
+        let id = self.queues.get_mut(QueueKind::Clients).to_write.remove(index)?;
+        self.slots.get_mut(id)?.is_on_write_list = false;
         Some(id)
     }
 
@@ -332,7 +334,7 @@ impl ConnectionTable {
     pub fn defer_ready(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
         while let Some(id) = self.queues.get_mut(QueueKind::Clients).ready.pop_front() {
             let Some(connection) = self.slots.get_mut(id) else { continue };
-            connection.is_ready = false;
+            connection.is_on_ready_list = false;
             if !std::mem::replace(&mut connection.is_deferred, true) {
                 self.queues.deferred.push(flow_of(id, connection), SERVICE_COST + connection.service_cost, id);
             }
@@ -341,8 +343,8 @@ impl ConnectionTable {
 
     /// The same for the clients on both lists.
     pub fn defer_all(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
-        for _ in 0..self.touched_count(QueueKind::Clients) {
-            if let Some(id) = self.next_touched(QueueKind::Clients) {
+        for _ in 0..self.to_write_count(QueueKind::Clients) {
+            if let Some(id) = self.next_to_write(QueueKind::Clients) {
                 self.make_ready(id);
             }
         }
@@ -374,17 +376,17 @@ impl ConnectionTable {
 
     /// How full the budget of the whole port is.
     #[inline]
-    pub fn memory_level(&self) -> Memory {
+    pub fn memory_pressure(&self) -> MemoryPressure {
         self.limits.memory(self.memory.total_bytes())
     }
 
     /// Learns the present claims of the port's other loops.
-    pub fn settle_memory(&mut self) {
-        self.memory.settle();
+    pub fn exchange_memory_claims(&mut self) {
+        self.memory.exchange_claims();
     }
 
     /// Counts the present size of this connection's buffers.
-    pub fn account(&mut self, id: ConnectionId) {
+    pub fn recount_memory(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.memory.recount(connection);
         }
@@ -412,10 +414,10 @@ impl ConnectionTable {
         }
     }
 
-    /// See [`MemoryBudget::was_scarce_for_long`].
+    /// See [`MemoryBudget::has_lasting_pressure`].
     #[inline]
-    pub fn was_scarce_for_long(&mut self) -> bool {
-        self.memory.was_scarce_for_long(self.now, &self.limits)
+    pub fn has_lasting_pressure(&mut self) -> bool {
+        self.memory.has_lasting_pressure(self.now, &self.limits)
     }
 
     /// The counted size of each client's buffers.
@@ -442,26 +444,26 @@ impl ConnectionTable {
         {
             self.deadlines.pop();
             let Some(connection) = self.slots.get_mut(id) else { continue };
-            if connection.armed == Some(by) {
-                connection.armed = None;
+            if connection.scheduled_check == Some(by) {
+                connection.scheduled_check = None;
             }
             let is_woken = connection.multiplexed().is_some_and(|client| client.wake_if_due(self.now));
             match connection.deadline(&self.limits) {
                 Some((due, reason)) if due <= self.now => return Some((id, reason)),
-                _ if is_woken => self.touch(id),
-                _ => self.arm(id),
+                _ if is_woken => self.schedule_write(id),
+                _ => self.schedule_check(id),
             }
         }
         None
     }
 
     /// Updates the memory and the deadline of this connection, after the turn has read from it and written to it.
-    pub fn on_finished(&mut self, id: ConnectionId) {
+    pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.memory.recount(connection);
             connection.note_progress(self.now, &self.limits);
             if connection.may_need_check() {
-                self.arm(id);
+                self.schedule_check(id);
             } else {
                 debug_assert_eq!(connection.next_check(&self.limits), None);
             }
@@ -469,12 +471,12 @@ impl ConnectionTable {
     }
 
     /// Notes the next deadline of this connection, unless an earlier one is noted already.
-    fn arm(&mut self, id: ConnectionId) {
+    fn schedule_check(&mut self, id: ConnectionId) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         if let Some(by) = connection.next_check(&self.limits)
-            && connection.armed.is_none_or(|armed| by < armed)
+            && connection.scheduled_check.is_none_or(|scheduled_check| by < scheduled_check)
         {
-            connection.armed = Some(by);
+            connection.scheduled_check = Some(by);
             self.deadlines.push(Reverse((by, id)));
         }
     }

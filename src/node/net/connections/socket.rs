@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     /// How long the kernel waits for a silent side, according to the options of the socket.
-    fn patience(socket: &Socket) -> Duration {
+    fn silence_timeout(socket: &Socket) -> Duration {
         let Socket(stream) = socket;
         let socket = SockRef::from(stream);
         assert!(socket.keepalive().unwrap(), "no keep-alive packets are sent");
@@ -183,7 +183,7 @@ mod tests {
         stream.set_nonblocking(true).unwrap();
         let accepted = Socket::accepted(TcpStream::from_std(stream)).unwrap();
         let two_minutes = Duration::from_secs(120);
-        assert!(patience(&accepted) <= two_minutes && patience(&dialed) <= two_minutes);
+        assert!(silence_timeout(&accepted) <= two_minutes && silence_timeout(&dialed) <= two_minutes);
         #[cfg(target_os = "linux")]
         for (socket, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
             let Socket(stream) = socket;

@@ -24,7 +24,7 @@ use raftkv_tls::{
 
 use crate::NodeTls;
 use crate::connections::socket::Socket;
-use crate::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
+use crate::limits::{UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_DEADLINE};
 use crate::split_tls::about_peer_rules;
 use crate::tls::UnauthenticatedSlot;
 
@@ -89,7 +89,7 @@ impl Transport {
         anonymous: Anonymous,
         unauthenticated: Option<UnauthenticatedSlot>,
     ) -> Transport {
-        let until = unauthenticated.is_some().then(|| Instant::now() + STRANGER_DEADLINE);
+        let until = unauthenticated.is_some().then(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
         let security = Security {
             tls,
             stage: TlsStage::Undecided { anonymous, for_peers },
@@ -311,7 +311,7 @@ impl Security {
     fn after_read<T>(&mut self, read: io::Result<T>, received_bytes: usize) -> io::Result<T> {
         let read = read.map_err(|error| self.explain(error));
         self.maybe_end_handshake()?;
-        if self.until.is_some() && received_bytes > STRANGER_BYTES_MAX {
+        if self.until.is_some() && received_bytes > UNAUTHENTICATED_BYTES_MAX {
             return Err(io::Error::new(ErrorKind::PermissionDenied, "it has sent too much without a certificate"));
         }
         read
@@ -333,12 +333,12 @@ impl Security {
                 self.stage = TlsStage::Plain { received_bytes: 0 };
                 return Ok(());
             }
-            self.until.get_or_insert_with(|| Instant::now() + STRANGER_DEADLINE);
+            self.until.get_or_insert_with(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
             let Some(for_peers) = for_peers.take() else { return self.begin_handshake(socket, anonymous, &[]) };
             self.stage = TlsStage::Selecting { reader: Box::default(), for_peers };
         }
         let TlsStage::Selecting { reader, for_peers } = &mut self.stage else { return Ok(()) };
-        let (role, received) = reader.read(socket, STRANGER_BYTES_MAX)?;
+        let (role, received) = reader.read(socket, UNAUTHENTICATED_BYTES_MAX)?;
         if role == ClaimedRole::Peer {
             self.tls = Some(for_peers.clone());
             self.peer_rules = None;

@@ -35,13 +35,13 @@ pub(super) struct WorkQueue {
     /// Connections to serve: their sockets have unread input, or they have answers to encode.
     pub ready: VecDeque<ConnectionId>,
     /// Connections to finish: the loop encodes and writes their answers, and sets their deadlines.
-    pub touched: VecDeque<ConnectionId>,
+    pub to_write: VecDeque<ConnectionId>,
 }
 
 impl WorkQueues {
     #[inline]
     pub fn are_idle(&self) -> bool {
-        self.deferred.is_empty() && self.lists.iter().all(|queue| queue.ready.is_empty() && queue.touched.is_empty())
+        self.deferred.is_empty() && self.lists.iter().all(|queue| queue.ready.is_empty() && queue.to_write.is_empty())
     }
 
     #[inline]

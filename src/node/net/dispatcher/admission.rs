@@ -4,7 +4,7 @@ use raftkv_api::{CapacityLimit, Request};
 use raftkv_interthread::counters::RefusalCounts;
 
 use crate::dispatcher::scheduler::demand::is_keep_alive;
-use crate::{BudgetShare, Memory};
+use crate::{BudgetShare, MemoryPressure};
 
 /// Further places, so that an overloaded node still reports its state, keeps leases alive and takes logins.
 const RESERVE: usize = 1024;
@@ -21,7 +21,7 @@ pub struct Admission {
     own_max: usize,
     /// `None`: this is the only loop of its port.
     share: Option<BudgetShare>,
-    memory: Memory,
+    memory_pressure: MemoryPressure,
     /// The requests that are waiting polls. Each connection or call has one at most, so they need no place in the budget.
     waiting_polls: usize,
     refusals: RefusalCounts,
@@ -34,7 +34,7 @@ impl Admission {
             requests_max,
             own_max: requests_max,
             share: None,
-            memory: Memory::Free,
+            memory_pressure: MemoryPressure::Low,
             waiting_polls: 0,
             refusals,
         }
@@ -76,23 +76,23 @@ impl Admission {
         self.waiting_polls -= 1;
     }
 
-    pub fn memory(&self) -> Memory {
-        self.memory
+    pub fn memory_pressure(&self) -> MemoryPressure {
+        self.memory_pressure
     }
 
     /// Records how full the memory budget is, and exchanges the claims on requests with the other loops.
     #[inline]
-    pub fn set_memory(&mut self, memory: Memory) {
-        self.memory = memory;
+    pub fn set_memory_pressure(&mut self, memory_pressure: MemoryPressure) {
+        self.memory_pressure = memory_pressure;
         let used = self.limited_requests();
         if let Some(share) = &mut self.share {
-            self.own_max = self.requests_max.saturating_sub(share.settle(used));
+            self.own_max = self.requests_max.saturating_sub(share.exchange_claims(used));
         }
     }
 
     /// Whether the node can admit one more request.
     #[inline]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
@@ -108,7 +108,7 @@ impl Admission {
     pub fn try_take(&mut self, request: &Request) -> bool {
         let is_reserved =
             || matches!(request, Request::Status | Request::Storage | Request::Login(_)) || is_keep_alive(request);
-        let free = self.has_room()
+        let free = self.has_capacity()
             || (is_reserved() && self.requests < self.own_max.saturating_add(self.waiting_polls + RESERVE));
         if free {
             self.requests += 1;
@@ -118,7 +118,7 @@ impl Admission {
         free
     }
 
-    /// Counts a request after [`Admission::has_room`], or for the next part of an answer, which can't be refused halfway.
+    /// Counts a request after [`Admission::has_capacity`], or for the next part of an answer, which can't be refused halfway.
     pub fn take(&mut self) {
         self.requests += 1;
     }

@@ -115,7 +115,7 @@ impl<'a> RequestContext<'a> {
     pub fn certified_user(&mut self) -> Option<Identity> {
         let name = (self.remote.certificate_name)()?;
         let identity = self.shared().served.access().identify_certificate(&name)?;
-        self.dispatcher.on_certified(self.connection, Requester::new(identity.caller, self.remote.address));
+        self.dispatcher.on_certificate_login(self.connection, Requester::new(identity.caller, self.remote.address));
         Some(identity)
     }
 

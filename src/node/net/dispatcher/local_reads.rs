@@ -22,10 +22,10 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_interthread::reads::{CallerView, Unconfirmed};
 
-use crate::conversation::simple_gets::AnsweredGets;
 use crate::dispatcher::read_rounds::Confirmation;
 use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
-use crate::{Conversation, PendingRequest};
+use crate::pipeline::simple_gets::AnsweredGets;
+use crate::{PendingRequest, RequestPipeline};
 
 /// A batch ends after this many keys, because consensus can't apply entries meanwhile.
 pub const BATCH_KEYS_MAX: usize = 64;
@@ -51,9 +51,9 @@ pub struct ConfirmedReads {
 
 /// Step 1 for the simple gets at the front of the input.
 #[inline]
-pub(super) fn read_gets(shared: &SharedState, conversation: &mut Conversation) -> Option<Unconfirmed<ReadBatch>> {
-    let caller = conversation.caller();
-    let gets = conversation.simple_gets()?;
+pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) -> Option<Unconfirmed<ReadBatch>> {
+    let caller = pipeline.caller();
+    let gets = pipeline.simple_gets()?;
     shared
         .served
         .read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &shared.read_samples)?, replies: Vec::new() }))

@@ -10,7 +10,7 @@
 //! Recipients <-- on_reply <-- consensus
 //! ```
 //!
-//! An *ordered* connection releases a request only when its order allows that ([`Conversation`](crate::Conversation)). The calls of
+//! An *ordered* connection releases a request only when its order allows that ([`RequestPipeline`](crate::RequestPipeline)). The calls of
 //! *multiplexed* connections are independent, so the calls of several connections can share a request.
 //!
 //! | file | content |
@@ -27,7 +27,7 @@
 //! | `runs` | joins writes, and splits their answer |
 //! | `outgoing`, `recipients` | the way to consensus, and the way back |
 //! | `ordered_client` | the open poll and the held reads of an ordered connection |
-//! | `tickets`, `context` | the open requests of multiplexed connections; the interface for their protocols |
+//! | `pending_calls`, `context` | the open requests of multiplexed connections; the interface for their protocols |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -37,6 +37,7 @@ pub(crate) mod local_reads;
 pub(crate) mod ordered_client;
 mod ordered_requests;
 pub(crate) mod outgoing;
+mod pending_calls;
 mod read_rounds;
 pub(crate) mod recipients;
 mod replies;
@@ -45,7 +46,6 @@ pub(crate) mod scheduler;
 mod scheduling;
 #[cfg(test)]
 mod tests;
-mod tickets;
 pub(crate) mod waiting;
 pub(crate) mod write_pattern;
 
@@ -60,11 +60,11 @@ use raftkv_interthread::events::{Charge, ConnectionId, FromNet, LoopId, Requeste
 use raftkv_metrics::NetCounters;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
+use crate::dispatcher::pending_calls::{CallAddress, PendingCalls};
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
-use crate::dispatcher::tickets::{CallAddress, Tickets};
 use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
-use crate::{Admission, BudgetShare, Memory, Outgoing, PendingRequest};
+use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
@@ -89,9 +89,9 @@ pub struct Dispatcher {
     work_bytes: usize,
     /// `None`: consensus answers all reads without a lease.
     rounds: Option<ReadRounds<HeldReads>>,
-    tickets: Tickets,
+    pending_calls: PendingCalls,
     /// The last user that the certificate of each multiplexed connection has logged in.
-    certified: BTreeMap<ConnectionId, Caller>,
+    certificate_users: BTreeMap<ConnectionId, Caller>,
     outgoing: OutgoingQueue,
     has_stopped: bool,
 }
@@ -114,8 +114,8 @@ impl Dispatcher {
             work_bytes_min: 0,
             work_bytes: 0,
             rounds: None,
-            tickets: Tickets::new(loop_id),
-            certified: BTreeMap::new(),
+            pending_calls: PendingCalls::new(loop_id),
+            certificate_users: BTreeMap::new(),
             outgoing: OutgoingQueue::default(),
             has_stopped: false,
         }
@@ -145,10 +145,10 @@ impl Dispatcher {
         self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
     }
 
-    /// See [`Admission::set_memory`].
+    /// See [`Admission::set_memory_pressure`].
     #[inline]
-    pub fn set_memory(&mut self, memory: Memory) {
-        self.admission.set_memory(memory);
+    pub fn set_memory_pressure(&mut self, pressure: MemoryPressure) {
+        self.admission.set_memory_pressure(pressure);
     }
 
     #[inline]
@@ -166,8 +166,8 @@ impl Dispatcher {
 
     // ---- requests of multiplexed connections, which come through a `RequestContext` ------------------------
 
-    fn on_certified(&mut self, connection: ConnectionId, requester: Requester) {
-        if self.certified.insert(connection, requester.caller) != Some(requester.caller) {
+    fn on_certificate_login(&mut self, connection: ConnectionId, requester: Requester) {
+        if self.certificate_users.insert(connection, requester.caller) != Some(requester.caller) {
             self.outgoing.push(FromNet::Certified(requester));
         }
     }
@@ -192,19 +192,19 @@ impl Dispatcher {
             self.scheduler.on_answer(charge, &Err(error.clone()));
             return Err(error);
         }
-        self.tickets.set_requester(self.shared_requester(requester), &mut self.outgoing);
+        self.pending_calls.set_requester(self.sharing_requester(requester), &mut self.outgoing);
         let description = request.describe();
         if description.is_write() {
-            self.tickets.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
+            self.pending_calls.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
         } else if let Subject::Value(_) = description.subject {
-            self.tickets.add_get(request, address, charge, &mut self.outgoing);
+            self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
         } else if description.wait().is_some() {
             self.admission.begin_wait();
             // The watch engine shares its work by address, also without users.
-            self.tickets.set_requester(requester, &mut self.outgoing);
-            self.tickets.add_poll(request, address, &mut self.outgoing);
+            self.pending_calls.set_requester(requester, &mut self.outgoing);
+            self.pending_calls.add_poll(request, address, &mut self.outgoing);
         } else {
-            self.tickets.add_read(request, address, charge, &mut self.outgoing);
+            self.pending_calls.add_read(request, address, charge, &mut self.outgoing);
         }
         Ok(())
     }
@@ -221,18 +221,18 @@ impl Dispatcher {
 
     /// While the cluster has no users, all clients count as one. So they all share their tickets.
     #[inline]
-    fn shared_requester(&self, requester: Requester) -> Requester {
+    fn sharing_requester(&self, requester: Requester) -> Requester {
         if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
     }
 
     fn end_wait_of_call(&mut self, connection: ConnectionId, call: u32) {
-        self.tickets.end_wait(connection, call, &mut self.outgoing);
+        self.pending_calls.end_wait(connection, call, &mut self.outgoing);
     }
 
     /// The connection ends, and so do the waits of its polls.
     pub fn close_multiplexed(&mut self, connection: ConnectionId) {
-        self.certified.remove(&connection);
-        self.tickets.end_all_waits(connection, &mut self.outgoing);
+        self.certificate_users.remove(&connection);
+        self.pending_calls.end_all_waits(connection, &mut self.outgoing);
     }
 
     // ---- the way out ---------------------------------------------------------------------------------------
@@ -240,7 +240,7 @@ impl Dispatcher {
     /// Closes the requests that several connections share, so that they can leave: the get, the run and the confirmation.
     #[inline(always)]
     pub fn end_batch(&mut self) {
-        self.tickets.end_batch(&mut self.outgoing);
+        self.pending_calls.end_batch(&mut self.outgoing);
         if let Some(rounds) = &mut self.rounds
             && let Some(confirmation) = rounds.close_round()
         {

@@ -12,11 +12,11 @@ use raftkv_interthread::status::NodeCondition;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::waiting::OrderedQueue;
-use crate::{Admission, Conversation, PendingRequest};
+use crate::{Admission, PendingRequest, RequestPipeline};
 
 #[derive(Debug)]
 pub struct OrderedClient {
-    pub conversation: Conversation,
+    pub pipeline: RequestPipeline,
     /// The timelines so far, while the client traces its requests.
     pub(crate) trace: Option<Vec<Timeline>>,
     /// The requests that wait for the scheduler.
@@ -34,14 +34,14 @@ pub struct OrderedClient {
     is_diverted: bool,
 }
 
-fn may_be_held(read: &PendingRequest) -> bool {
+fn may_join_round(read: &PendingRequest) -> bool {
     read.if_not_leading == IfNotLeading::Read && read.request.describe().is_short_read()
 }
 
 impl OrderedClient {
-    pub fn new(loop_id: LoopId, id: ConnectionId, remote: IpAddr, conversation: Conversation) -> OrderedClient {
+    pub fn new(loop_id: LoopId, id: ConnectionId, remote: IpAddr, pipeline: RequestPipeline) -> OrderedClient {
         OrderedClient {
-            conversation,
+            pipeline,
             trace: None,
             queue: OrderedQueue::default(),
             loop_id,
@@ -63,7 +63,7 @@ impl OrderedClient {
     }
 
     pub(super) fn requester(&self) -> Requester {
-        Requester::new(self.conversation.caller(), self.remote)
+        Requester::new(self.pipeline.caller(), self.remote)
     }
 
     /// The origin of the poll that may wait for a change.
@@ -101,26 +101,26 @@ impl OrderedClient {
         if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
             admission.end_wait();
         }
-        self.conversation.on_reply(sequence, reply, admission);
+        self.pipeline.on_reply(sequence, reply, admission);
     }
 
     /// A request has failed with `code`. A node that can't serve lets its clients go, after all their answers.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
         if shared.status.is_stopping() {
-            self.conversation.on_node_stopping();
+            self.pipeline.on_node_stopping();
         }
         let must_leave = shared.status.conditions.has(NodeCondition::Removed)
-            || (shared.status.conditions.has(NodeCondition::Isolated) && self.conversation.closes_at_stop());
+            || (shared.status.conditions.has(NodeCondition::Isolated) && self.pipeline.closes_at_stop());
         if must_leave && code == ErrorCode::NoLeader {
-            self.conversation.dismiss();
+            self.pipeline.begin_drain();
         }
     }
 
     /// Ends the wait of a poll that would delay a later answer, or the end of the connection.
     #[inline]
     pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
-        if self.waiting_poll.is_some_and(|sequence| !self.conversation.may_wait(sequence)) {
+        if self.waiting_poll.is_some_and(|sequence| !self.pipeline.may_wait(sequence)) {
             self.end_wait(admission, outgoing);
         }
     }
@@ -144,8 +144,8 @@ impl OrderedClient {
         if self.held_batches == 0 {
             let may_begin = self.trace.is_none()
                 && first.may_read_locally
-                && may_be_held(first)
-                && shared.served.may_read_unseen(self.conversation.caller(), &first.request);
+                && may_join_round(first)
+                && shared.served.may_read_unseen(self.pipeline.caller(), &first.request);
             if !may_begin {
                 return false;
             }
@@ -156,8 +156,8 @@ impl OrderedClient {
     }
 
     /// How many requests at the front of a held batch the loop may answer itself.
-    pub(super) fn answerable(&self, held: &[PendingRequest]) -> usize {
-        if self.is_diverted { 0 } else { held.iter().take_while(|read| may_be_held(read)).count() }
+    pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
+        if self.is_diverted { 0 } else { held.iter().take_while(|read| may_join_round(read)).count() }
     }
 
     /// The round of a batch is over, and the requests in `rest` go to consensus.

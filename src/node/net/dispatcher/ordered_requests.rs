@@ -7,13 +7,13 @@ use raftkv_interthread::reads::Unconfirmed;
 
 use super::{Dispatcher, HeldReads, local_reads};
 use crate::limits::TURN_READ_COST_BYTES;
-use crate::{ConfirmedReads, Memory, OrderedClient, OtherSide, PendingRequest, ReadBatch};
+use crate::{ConfirmedReads, MemoryPressure, OrderedClient, OtherSide, PendingRequest, ReadBatch};
 
 impl Dispatcher {
-    /// See [`Conversation::follow_access`](crate::Conversation::follow_access). Call it before the connection's next requests.
+    /// See [`RequestPipeline::refresh_user`](crate::RequestPipeline::refresh_user). Call it before the connection's next requests.
     #[inline(always)]
-    pub fn follow_access(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        if client.conversation.follow_access(&self.shared, certificate_name).is_some() {
+    pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
+        if client.pipeline.refresh_user(&self.shared, certificate_name).is_some() {
             self.outgoing.push(FromNet::Certified(client.requester()));
         }
     }
@@ -25,17 +25,17 @@ impl Dispatcher {
         client: &mut OrderedClient,
         pending: &mut Vec<PendingRequest>,
     ) -> Result<OtherSide, CloseReason> {
-        client.conversation.on_level(self.shared.served.level());
-        client.conversation.advance(&mut self.admission, pending)
+        client.pipeline.set_feature_level(self.shared.served.level());
+        client.pipeline.advance(&mut self.admission, pending)
     }
 
     /// Reads the connection's oldest open requests, if they are short reads and this node has published a lease. After `Some`, call
     /// [`Dispatcher::confirm_batch`] before [`Dispatcher::advance`].
     pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
         if !pending.is_empty() {
-            local_reads::read_pending(&self.shared, client.conversation.caller(), pending)
-        } else if self.admission.has_room() && self.admission.memory() == Memory::Free {
-            local_reads::read_gets(&self.shared, &mut client.conversation)
+            local_reads::read_pending(&self.shared, client.pipeline.caller(), pending)
+        } else if self.admission.has_capacity() && self.admission.memory_pressure() == MemoryPressure::Low {
+            local_reads::read_gets(&self.shared, &mut client.pipeline)
         } else {
             None
         }
@@ -52,10 +52,10 @@ impl Dispatcher {
         mut on_read: impl FnMut(&Request),
     ) -> Option<ConfirmedReads> {
         let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, now) else {
-            client.conversation.withdraw_gets();
+            client.pipeline.withdraw_gets();
             return None;
         };
-        client.conversation.confirm_gets(&gets);
+        client.pipeline.confirm_gets(&gets);
         self.counters.count_reads(gets.count);
         let mut confirmed =
             ConfirmedReads { gets: gets.count, replies: replies.len(), work_bytes: gets.count * TURN_READ_COST_BYTES };
@@ -102,7 +102,7 @@ impl Dispatcher {
         let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
         pending.extend(queued.into_iter().map(|queued| queued.pending));
         self.discard(pending);
-        self.admission.give_back(client.conversation.requests().take_undispatched());
+        self.admission.give_back(client.pipeline.requests().take_undispatched());
         client.end_watches(&mut self.admission, &mut self.outgoing);
     }
 

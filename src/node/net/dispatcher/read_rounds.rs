@@ -87,8 +87,8 @@ impl<Held> ReadRounds<Held> {
             Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(reply),
             _ => Confirmation::Declined,
         };
-        let place = origin.sequence.checked_sub(self.first_number).and_then(|place| usize::try_from(place).ok());
-        if let Some((_, answer)) = place.and_then(|place| self.closed.get_mut(place)) {
+        let index = origin.sequence.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
+        if let Some((_, answer)) = index.and_then(|index| self.closed.get_mut(index)) {
             *answer = Some(confirmation);
         }
     }

@@ -3,7 +3,7 @@
 use raftkv_api::Answer;
 use raftkv_interthread::events::ConnectionId;
 
-use crate::{CallTag, Memory, OrderedClient, UnreadAnswer};
+use crate::{CallTag, MemoryPressure, OrderedClient, UnreadAnswer};
 
 /// The connections of a loop, as the receivers of answers. The defaults suit a loop without that kind of connection.
 pub trait Recipients {
@@ -30,7 +30,12 @@ pub trait Recipients {
 
     /// An ordered connection has got the answers to this many held reads. `large`: the first one that may fill the socket.
     /// Returns how full the memory budget is now, if the loop has one.
-    fn on_round_ended(&mut self, _id: ConnectionId, _reads: usize, _large: Option<UnreadAnswer>) -> Option<Memory> {
+    fn on_round_ended(
+        &mut self,
+        _id: ConnectionId,
+        _reads: usize,
+        _large: Option<UnreadAnswer>,
+    ) -> Option<MemoryPressure> {
         None
     }
 

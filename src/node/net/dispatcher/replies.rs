@@ -13,8 +13,8 @@ use crate::{PendingRequest, Recipients, UnreadAnswer};
 impl Dispatcher {
     /// The connection that waits for the answer to `address`; the first one, if several share it.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
-        let ReplyAddress::Ticket(_, ticket) = address else { return address.connection() };
-        self.tickets.calls(ticket)?.first().map(|(connection, _)| *connection)
+        let ReplyAddress::Ticket(_, request_id) = address else { return address.connection() };
+        self.pending_calls.calls(request_id)?.first().map(|(connection, _)| *connection)
     }
 
     /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
@@ -23,7 +23,7 @@ impl Dispatcher {
         self.scheduler.on_answer(origin.charge, &reply.result);
         match origin.address {
             ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
-            ReplyAddress::Ticket(_, ticket) => self.answer_ticket(ticket, reply, recipients),
+            ReplyAddress::Ticket(_, request_id) => self.answer_calls(request_id, reply, recipients),
             ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
         }
     }
@@ -55,10 +55,10 @@ impl Dispatcher {
         }
     }
 
-    fn answer_ticket(&mut self, ticket: TicketId, reply: Reply, recipients: &mut impl Recipients) {
-        let Some(calls) = self.tickets.calls(ticket).map(|calls| calls.len() as u32) else { return };
+    fn answer_calls(&mut self, request_id: TicketId, reply: Reply, recipients: &mut impl Recipients) {
+        let Some(calls) = self.pending_calls.calls(request_id).map(|calls| calls.len() as u32) else { return };
         self.count_reply(&reply, calls, calls);
-        self.tickets.answer(ticket, reply.result, &mut self.admission, recipients);
+        self.pending_calls.answer(request_id, reply.result, &mut self.admission, recipients);
     }
 
     #[inline(never)]
@@ -89,8 +89,8 @@ impl Dispatcher {
                         self.count_reply(&reply, 1, 1);
                         recipients.on_answer(id, tag, reply.result);
                     } else {
-                        self.tickets.set_requester(requester, &mut self.outgoing);
-                        self.tickets.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
+                        self.pending_calls.set_requester(requester, &mut self.outgoing);
+                        self.pending_calls.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
                     }
                 }
             }
@@ -110,12 +110,12 @@ impl Dispatcher {
         if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
             client.on_error(error.code, &self.shared);
         }
-        let caller = client.conversation.caller();
-        let answerable = client.answerable(&batch);
+        let caller = client.pipeline.caller();
+        let answerable_count = client.answerable_count(&batch);
         let mut answered = 0;
         let mut large = None;
-        while answered < answerable {
-            let reads = &batch[answered..answerable];
+        while answered < answerable_count {
+            let reads = &batch[answered..answerable_count];
             let requests = reads.iter().map(|read| &read.request);
             local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
             if replies.is_empty() {
@@ -133,8 +133,8 @@ impl Dispatcher {
         client.end_hold(&batch);
         self.send(client, &mut batch, &|| Moment::ZERO);
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-        if let Some(memory) = recipients.on_round_ended(id, answered, large) {
-            self.set_memory(memory);
+        if let Some(pressure) = recipients.on_round_ended(id, answered, large) {
+            self.set_memory_pressure(pressure);
         }
     }
 
@@ -146,9 +146,13 @@ impl Dispatcher {
         self.refuse_waiting(recipients);
         let held = self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default();
         self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
-        for ticket in self.tickets.ids() {
-            let code = if self.tickets.is_write(ticket) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };
-            self.answer_ticket(ticket, Reply::refused(code, STOPPED, None), recipients);
+        for request_id in self.pending_calls.ids() {
+            let code = if self.pending_calls.is_write(request_id) {
+                ErrorCode::OutcomeUnknown
+            } else {
+                ErrorCode::ShuttingDown
+            };
+            self.answer_calls(request_id, Reply::refused(code, STOPPED, None), recipients);
         }
     }
 }

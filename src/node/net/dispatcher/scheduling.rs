@@ -20,9 +20,9 @@ impl Dispatcher {
         &self.waiting
     }
 
-    /// The cost that this loop may have with consensus in `lane`.
-    pub fn window_of(&self, lane: Lane) -> u64 {
-        self.scheduler.window_of(lane)
+    /// The cost that this loop may have with consensus in `class`.
+    pub fn window_of(&self, class: Lane) -> u64 {
+        self.scheduler.window_of(class)
     }
 
     /// A tick of the scheduler follows each change of these figures, so other turns need not publish them.
@@ -61,7 +61,7 @@ impl Dispatcher {
 
     /// A multiplexed connection has submitted `writes` in one step.
     #[inline]
-    pub(crate) fn classify_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
+    pub(crate) fn note_step_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
         if writes.count > 0
             && pattern.on_step(writes, self.shared.status.cluster_second())
             && !self.waiting.has_backlog(id)
@@ -83,10 +83,8 @@ impl Dispatcher {
         clock: &dyn Fn() -> Moment,
     ) {
         let mut queued_at = None;
-        let answer_bytes = client.conversation.requests().last_answer_bytes();
-        if (1..=LIGHT_BYTES_MAX).contains(&client.conversation.requests().writing_bytes())
-            && !client.conversation.has_input()
-        {
+        let answer_bytes = client.pipeline.requests().last_answer_bytes();
+        if (1..=LIGHT_BYTES_MAX).contains(&client.pipeline.requests().writing_bytes()) && !client.pipeline.has_input() {
             self.note_light_write();
         }
         for next in pending.drain(..) {
@@ -102,15 +100,15 @@ impl Dispatcher {
             }
         }
         if queued_at.is_some() {
-            self.await_turn(client);
+            self.enqueue_ordered(client);
         }
     }
 
-    fn await_turn(&mut self, client: &mut OrderedClient) {
+    fn enqueue_ordered(&mut self, client: &mut OrderedClient) {
         let id = client.id();
         let flow = self.flow_of(client.requester(), id);
         client.queue.schedule(id, flow, &mut self.scheduler);
-        client.conversation.pause_input();
+        client.pipeline.pause_input();
     }
 
     /// A call that still waits at its `deadline` gets `timeout`.
@@ -131,11 +129,11 @@ impl Dispatcher {
             && self.shared.served.may_read_unseen(call.requester.caller, &call.request)
         {
             self.count_call(&call.request)?;
-            let held = HeldReads::Multiplexed(call.address, self.shared_requester(call.requester), call.request);
+            let held = HeldReads::Multiplexed(call.address, self.sharing_requester(call.requester), call.request);
             self.rounds.as_mut().expect("it was checked above").add(held);
             return Ok(());
         }
-        if demand.lane == Lane::Writes {
+        if demand.class == Lane::Writes {
             writes.count += 1;
             writes.cost_bytes += demand.cost() as usize;
         }
@@ -146,7 +144,7 @@ impl Dispatcher {
     }
 
     fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
-        if !self.waiting.has_room_for(&queued) {
+        if !self.waiting.accepts(&queued) {
             self.shared.refusals.count(CapacityLimit::Queues);
             let message =
                 format!("{} MiB of requests wait for their turn; try again later", self.waiting.bytes() >> 20);
@@ -180,13 +178,13 @@ impl Dispatcher {
     #[inline]
     pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
         if self.scheduler.needs_tick() {
-            self.admit_in_turn(clock(), recipients);
+            self.admit_from_queues(clock(), recipients);
             self.publish_gauges();
         }
     }
 
     #[inline(never)]
-    fn admit_in_turn(&mut self, now: Moment, recipients: &mut impl Recipients) {
+    fn admit_from_queues(&mut self, now: Moment, recipients: &mut impl Recipients) {
         if self.shared.status.is_stopping() {
             return self.refuse_waiting(recipients);
         }
@@ -194,23 +192,23 @@ impl Dispatcher {
         let objective =
             if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
         self.scheduler.tick(now, second, objective);
-        self.tickets.end_batch(&mut self.outgoing);
+        self.pending_calls.end_batch(&mut self.outgoing);
         let is_contended = self.scheduler.is_contended();
         self.awaits_input &= is_contended;
         while !self.awaits_input
-            && let Some((batch, room)) = self.scheduler.next()
+            && let Some((batch, part)) = self.scheduler.next()
         {
             for work in batch {
                 match work {
                     QueuedWork::Ordered { id, requests } => {
-                        let has_resumed = self.admit_ordered(id, requests, room, recipients);
+                        let has_resumed = self.admit_ordered(id, requests, part, recipients);
                         self.awaits_input = is_contended && has_resumed && recipients.has_input(id);
                     }
-                    QueuedWork::Call(queued) => self.admit_call(*queued, room, now, recipients),
+                    QueuedWork::Call(queued) => self.admit_call(*queued, part, now, recipients),
                 }
             }
         }
-        self.tickets.end_batch(&mut self.outgoing);
+        self.pending_calls.end_batch(&mut self.outgoing);
         self.outgoing.set_queued_at(Moment::ZERO);
         self.scheduler.tick(now, second, objective);
     }
@@ -220,26 +218,26 @@ impl Dispatcher {
         &mut self,
         id: ConnectionId,
         requests: usize,
-        room: WindowPart,
+        part: WindowPart,
         recipients: &mut impl Recipients,
     ) -> bool {
         let client = recipients.ordered(id).expect("the close of a connection ends its wait");
         for QueuedRequest { pending, demand, since } in self.waiting.take_ordered(&mut client.queue, requests) {
-            let charge = demand.map_or(Charge::NONE, |demand| self.scheduler.admit(room, demand));
+            let charge = demand.map_or(Charge::NONE, |demand| self.scheduler.admit(part, demand));
             self.outgoing.set_queued_at(since);
             client.send(pending, charge, &mut self.admission, &mut self.outgoing);
         }
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
         if !client.queue.is_empty() {
-            self.await_turn(client);
+            self.enqueue_ordered(client);
             return false;
         }
-        client.conversation.resume_input();
+        client.pipeline.resume_input();
         recipients.on_resumed(id);
         true
     }
 
-    fn admit_call(&mut self, queued: QueuedCall, room: WindowPart, now: Moment, recipients: &mut impl Recipients) {
+    fn admit_call(&mut self, queued: QueuedCall, part: WindowPart, now: Moment, recipients: &mut impl Recipients) {
         self.waiting.forget_call(&queued);
         let (id, tag) = queued.call.address;
         let started = if queued.deadline.is_some_and(|deadline| deadline <= now) {
@@ -248,7 +246,7 @@ impl Dispatcher {
                 "the call has reached its deadline before its turn; nothing was changed",
             ))
         } else {
-            let charge = self.scheduler.admit(room, queued.demand);
+            let charge = self.scheduler.admit(part, queued.demand);
             self.outgoing.set_queued_at(queued.since);
             self.start_call(queued.call, charge)
         };
@@ -270,7 +268,7 @@ impl Dispatcher {
                 }
                 QueuedWork::Ordered { id, .. } => {
                     let client = recipients.ordered(id).expect("the close of a connection ends its wait");
-                    client.conversation.resume_input();
+                    client.pipeline.resume_input();
                     let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
                     for origin in Vec::from_iter(queued.iter().map(|queued| client.origin_of(&queued.pending))) {
                         self.answer_connection(id, &origin, refusal(), recipients);

@@ -15,8 +15,8 @@ use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, O
 
 use crate::clients::resp_host::resp_host;
 use crate::{
-    BudgetShare, CallTag, Conversation, Dispatcher, OrderedClient, Outgoing, PortState, Recipients, Remote,
-    RequestContext,
+    BudgetShare, CallTag, Dispatcher, OrderedClient, Outgoing, PortState, Recipients, Remote, RequestContext,
+    RequestPipeline,
 };
 
 fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
@@ -92,11 +92,11 @@ fn answer(dispatcher: &mut Dispatcher, origin: Origin, outcome: Outcome) -> Vec<
 
 /// An ordered connection that has sent `input`.
 fn ordered(dispatcher: &mut Dispatcher, input: &[u8]) -> OrderedClient {
-    let conversation =
-        Conversation::new(NodeId::new(1).unwrap(), Arc::default(), resp_host(Default::default(), || 0), 0);
-    let mut client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, conversation);
+    let pipeline =
+        RequestPipeline::new(NodeId::new(1).unwrap(), Arc::default(), resp_host(Default::default(), || 0), 0);
+    let mut client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, pipeline);
     let mut pending = Vec::new();
-    client.conversation.on_bytes(input);
+    client.pipeline.on_bytes(input);
     dispatcher.advance(&mut client, &mut pending).unwrap();
     dispatcher.submit(&mut client, &mut pending, &|| Moment(100));
     client
@@ -141,7 +141,7 @@ fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() 
 }
 
 #[test]
-fn a_get_is_answered_at_once_only_before_the_end_of_the_lease() {
+fn a_get_is_answered_at_once_only_before_the_lease_expires() {
     let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10);
     shared.served.publish(Some(Moment(101)));
     assert_eq!(ask(&mut dispatcher, 1, 1, get()), Some(Ok(value_at(0))));
@@ -188,7 +188,7 @@ fn a_close_ends_the_waits_of_its_own_connection() {
 }
 
 #[test]
-fn at_the_stop_an_open_write_is_unknown_and_a_later_one_is_refused() {
+fn at_the_stop_an_open_write_is_unknown_and_a_later_write_is_refused() {
     let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
     ask(&mut dispatcher, 1, 1, get());
     ask(&mut dispatcher, 2, 1, put());
@@ -242,7 +242,7 @@ fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
 }
 
 /// Answers a write, and returns the requests that take its room.
-fn make_room(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
+fn free_capacity(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
     answer(dispatcher, origin, Outcome::Put { revision: Revision(1) });
     dispatcher.admit_waiting(|| Moment(200), connections);
     requests(dispatcher)
@@ -253,16 +253,16 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
     let (mut dispatcher, _, origins) = full_dispatcher();
     let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
     let client = ordered(&mut dispatcher, b"PUT k 1\nLEASE KEEP 7\n");
-    assert!(!client.conversation.wants_input());
+    assert!(!client.pipeline.wants_input());
     ask(&mut dispatcher, 9, 4, put());
     ask(&mut dispatcher, 9, 5, keep.clone());
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == keep));
     let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
-    let admitted = make_room(&mut dispatcher, origins[0], &mut connections);
-    let admitted = [admitted, make_room(&mut dispatcher, origins[1], &mut connections)].concat();
+    let admitted = free_capacity(&mut dispatcher, origins[0], &mut connections);
+    let admitted = [admitted, free_capacity(&mut dispatcher, origins[1], &mut connections)].concat();
     let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
     assert!(matches!(&own[..], [(_, Request::Run(_)), (_, second)] if *second == keep), "{own:?}");
-    assert!(connections.ordered.unwrap().conversation.wants_input());
+    assert!(connections.ordered.unwrap().pipeline.wants_input());
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn a_waiting_request_is_dropped_with_its_connection_its_call_or_its_deadline() {
     assert_eq!(context.withdraw(1), 1);
     dispatcher.close_ordered(&mut client, &mut Vec::new());
     let mut connections = Connections::default();
-    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert_eq!(free_capacity(&mut dispatcher, origins[0], &mut connections), []);
     assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
     assert_eq!((dispatcher.waiting().bytes(), dispatcher.admission().requests()), (0, 2));
 }
@@ -321,11 +321,11 @@ fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
     let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
     ask(&mut dispatcher, 1, 1, put());
     shared.status.publish_stopping();
-    assert_eq!(make_room(&mut dispatcher, origins[0], &mut connections), []);
+    assert_eq!(free_capacity(&mut dispatcher, origins[0], &mut connections), []);
     assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
     let mut client = connections.ordered.unwrap();
     dispatcher.advance(&mut client, &mut Vec::new()).unwrap();
-    assert!(client.conversation.requests().output().starts_with(b"ERR shutting_down"));
+    assert!(client.pipeline.requests().output().starts_with(b"ERR shutting_down"));
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
 }
 
 #[test]
-fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resumed_connection() {
+fn another_address_gets_the_remaining_capacity_only_after_the_next_read_of_a_resumed_connection() {
     let (mut dispatcher, _, origins) = full_dispatcher();
     let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
     let remote = Remote { address: [127, 0, 0, 2].into(), ..Remote::LOCAL };
@@ -348,7 +348,7 @@ fn another_address_gets_the_rest_of_the_room_only_after_the_next_read_of_a_resum
         RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
     context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
     answer(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
-    assert!(matches!(make_room(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::Run(_))]));
+    assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::Run(_))]));
     dispatcher.begin_turn();
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));

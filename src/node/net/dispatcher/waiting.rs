@@ -15,9 +15,9 @@ use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, Requester};
 use raftkv_interthread::fair_queue::Flow;
 
 use crate::PendingRequest;
+use crate::dispatcher::pending_calls::CallAddress;
 use crate::dispatcher::scheduler::demand::Demand;
-use crate::dispatcher::scheduler::{LanePosition, Scheduler};
-use crate::dispatcher::tickets::CallAddress;
+use crate::dispatcher::scheduler::{Scheduler, SchedulerPosition};
 
 /// An ordered connection's turn covers its first requests up to this cost.
 const QUANTUM: u64 = 32 * 1024;
@@ -83,7 +83,7 @@ pub(super) struct QueuedRequest {
 #[derive(Debug, Default)]
 pub(super) struct OrderedQueue {
     requests: VecDeque<QueuedRequest>,
-    position: Option<LanePosition>,
+    position: Option<SchedulerPosition>,
 }
 
 impl OrderedQueue {
@@ -110,12 +110,12 @@ impl OrderedQueue {
         let mut requests = 1;
         for next in self.requests.iter().skip(1) {
             match next.demand {
-                Some(next) if next.lane != first.lane || cost + next.cost() > QUANTUM => break,
+                Some(next) if next.class != first.class || cost + next.cost() > QUANTUM => break,
                 next => cost += next.map_or(0, Demand::cost),
             }
             requests += 1;
         }
-        self.position = Some(scheduler.enqueue(first.lane, flow, cost, QueuedWork::Ordered { id, requests }));
+        self.position = Some(scheduler.enqueue(first.class, flow, cost, QueuedWork::Ordered { id, requests }));
     }
 }
 
@@ -125,7 +125,7 @@ pub struct WaitingRequests {
     bytes: usize,
     weight: usize,
     /// By connection, call and part.
-    calls: BTreeMap<(ConnectionId, u32, u16), LanePosition>,
+    calls: BTreeMap<(ConnectionId, u32, u16), SchedulerPosition>,
     connection_weights: BTreeMap<ConnectionId, usize>,
     /// By client, because each new connection would otherwise get a part of the reserve.
     small_call_bytes: BTreeMap<Requester, usize>,
@@ -206,7 +206,7 @@ impl WaitingRequests {
     // ---- multiplexed connections ---------------------------------------------------------------------------
 
     /// Nobody repeats a refused clean-up. Each one follows an admitted request of an open call, so their number is bounded.
-    pub(super) fn has_room_for(&self, queued: &QueuedCall) -> bool {
+    pub(super) fn accepts(&self, queued: &QueuedCall) -> bool {
         let (_, tag) = queued.call.address;
         self.bytes < CALLS_BYTES_MAX || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
     }
@@ -226,7 +226,7 @@ impl WaitingRequests {
         if queued.is_small() {
             *self.small_call_bytes.entry(queued.call.requester).or_default() += bytes;
         }
-        let position = scheduler.enqueue(demand.lane, flow, demand.cost(), QueuedWork::Call(Box::new(queued)));
+        let position = scheduler.enqueue(demand.class, flow, demand.cost(), QueuedWork::Call(Box::new(queued)));
         self.calls.insert((id, tag.call, tag.part), position);
     }
 
@@ -243,7 +243,7 @@ impl WaitingRequests {
     }
 
     /// The position of a waiting request of this call.
-    pub(super) fn find_call(&self, id: ConnectionId, call: u32) -> Option<LanePosition> {
+    pub(super) fn find_call(&self, id: ConnectionId, call: u32) -> Option<SchedulerPosition> {
         self.calls.range((id, call, 0)..=(id, call, u16::MAX)).next().map(|(_, position)| *position)
     }
 

@@ -41,14 +41,14 @@ impl Net {
         self.port.counts.clients() < self.port.limits.connections_max + reserve
     }
 
-    fn has_room(&self, pool: ConnectionPool) -> bool {
+    fn has_capacity(&self, pool: ConnectionPool) -> bool {
         pool == ConnectionPool::Monitoring || self.may_take_another()
     }
 
     /// A connection waits to be accepted. At a full port, its client sees no difference from a refusal.
     pub(super) fn on_listener_event(&mut self, listener: usize) {
         self.listeners.on_ready(listener);
-        if !self.has_room(self.listeners.get(listener).pool) {
+        if !self.has_capacity(self.listeners.get(listener).pool) {
             self.port.counts.count_refusal(CloseReason::TooManyConnections);
         }
     }
@@ -60,7 +60,7 @@ impl Net {
 
     #[inline(never)]
     fn next_listener(&self) -> Option<usize> {
-        self.listeners.next_ready(self.table.now(), |pool| self.has_room(pool))
+        self.listeners.next_ready(self.table.now(), |pool| self.has_capacity(pool))
     }
 
     pub(super) fn maybe_accept(&mut self) {
@@ -119,9 +119,9 @@ impl Net {
             self.report_full();
         }
         if self.port.counts.is_overfull() && self.port.kind == PortKind::Multiplexed {
-            self.make_room();
+            self.displace_idle_connection();
         } else if self.port.counts.is_overfull() {
-            connection.must_be_peer_by = Some(self.table.now() + self.port.limits.reserve_hello_deadline);
+            connection.reserve_deadline = Some(self.table.now() + self.port.limits.reserve_hello_deadline);
             self.report_full();
         }
         if let Some(group) = &self.group {
@@ -156,7 +156,7 @@ impl Net {
 
     // ---- idle connections of the HTTP port -----------------------------------------------------------------
 
-    fn make_room(&mut self) {
+    fn displace_idle_connection(&mut self) {
         if let Some(group) = &mut self.group {
             group.begin_idle_search(self.table.now() + self.port.limits.accept_retry);
         } else {
@@ -175,14 +175,14 @@ impl Net {
     #[inline]
     pub(super) fn next_idle_search(&self) -> Option<Instant> {
         let group = self.group.as_ref()?;
-        let needs_room =
+        let is_blocked =
             self.port.kind == PortKind::Multiplexed && self.listeners.is_any_ready() && self.port.counts.is_overfull();
-        needs_room.then(|| group.next_search())
+        is_blocked.then(|| group.next_search())
     }
 
     pub(super) fn maybe_search_idle_again(&mut self) {
         if self.next_idle_search().is_some_and(|at| at <= self.table.now()) {
-            self.make_room();
+            self.displace_idle_connection();
         }
     }
 
@@ -198,7 +198,7 @@ impl Net {
                     self.peers.on_hello(&mut self.table, &mut *self.consensus, id, &hello);
                 }
             }
-            GroupMessage::Room => self.listeners.retry_now(),
+            GroupMessage::ConnectionFreed => self.listeners.retry_now(),
             GroupMessage::FindIdle(longest) => {
                 if let Some(group) = &self.group {
                     group.continue_idle_search(longest, idle_connections(&self.table).map(|(since, _)| since).min());

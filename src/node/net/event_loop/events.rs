@@ -28,7 +28,7 @@ impl Net {
     fn note_event(&mut self, id: ConnectionId, event: &Event) {
         let Some(connection) = self.table.get_mut(id) else { return };
         // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
-        if event.is_error() && connection.ordered().is_some_and(|client| client.conversation.is_watching()) {
+        if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }
         let has_ended = event.is_read_closed() || event.is_error();
@@ -52,7 +52,7 @@ impl Net {
             self.messages_taken += 1;
             match message {
                 LoopMessage::Event(event) => self.on_event(event),
-                LoopMessage::Drain => self.clients.begin_drain(&mut self.table),
+                LoopMessage::Drain => self.clients.begin_port_drain(&mut self.table),
                 LoopMessage::FromGroup(message) => self.on_group_message(message),
                 LoopMessage::Resolved(_) if self.stopping.is_some() => {}
                 LoopMessage::Resolved(resolved) => {
@@ -72,8 +72,8 @@ impl Net {
                 clients.on_reply(table, origin, reply, ready);
             }
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
-            ToNet::Notices(notices) => clients.add_notices(notices),
-            ToNet::Dismiss(dismissal) => clients.on_dismissal(table, dismissal),
+            ToNet::Notices(notifications) => clients.add_notifications(notifications),
+            ToNet::Dismiss(cause) => clients.drain_connections(table, cause),
             ToNet::Send { message } => peers.on_send(table, consensus, message),
             ToNet::Forward { to, id, term, caller, request } => {
                 peers.on_forward(table, consensus, to, ForwardedRequest { id, term, caller, request })

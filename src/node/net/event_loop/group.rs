@@ -43,7 +43,7 @@ pub struct GroupMember {
 pub struct LoopGroup {
     /// In the order of [`LoopRole`].
     members: Arc<[GroupMember]>,
-    own_place: usize,
+    own_index: usize,
 
     shard: Option<ShardKey>,
     /// The first loop begins no further search for an idle connection before this time.
@@ -58,7 +58,7 @@ pub enum GroupMessage {
     /// A connection that has sent this hello.
     Peer(Box<OpenConnection>, Box<Hello>),
     /// The port was full, and a connection has closed. The message only wakes the first loop.
-    Room,
+    ConnectionFreed,
     /// Goes from loop to loop. It has the time since which the longest idle connection so far is idle, and the place of its loop.
     FindIdle(Option<(Moment, usize)>),
     /// The receiver has the longest idle connection.
@@ -66,17 +66,17 @@ pub enum GroupMessage {
 }
 
 impl LoopGroup {
-    pub fn new(members: Arc<[GroupMember]>, own_place: usize, shared: &SharedState) -> LoopGroup {
-        let shard = (members[own_place].role == LoopRole::Clients).then(|| shared.served.add_reader());
-        LoopGroup { members, own_place, shard, next_search: Instant::now() }
+    pub fn new(members: Arc<[GroupMember]>, own_index: usize, shared: &SharedState) -> LoopGroup {
+        let shard = (members[own_index].role == LoopRole::Clients).then(|| shared.served.add_reader());
+        LoopGroup { members, own_index, shard, next_search: Instant::now() }
     }
 
     pub fn role(&self) -> LoopRole {
-        self.members[self.own_place].role
+        self.members[self.own_index].role
     }
 
-    fn send(&self, place: usize, message: GroupMessage) {
-        self.members[place].mailbox.send(LoopMessage::FromGroup(message));
+    fn send(&self, index: usize, message: GroupMessage) {
+        self.members[index].mailbox.send(LoopMessage::FromGroup(message));
     }
 
     /// The loop calls this on its own thread, before its first turn.
@@ -93,9 +93,9 @@ impl LoopGroup {
     pub fn send_client(&self, role: LoopRole, connection: OpenConnection) {
         let candidates = self.members.iter().enumerate().filter(|(_, member)| member.role == role);
         let load = |(_, member): &(usize, &GroupMember)| member.counters.open.load(Ordering::Relaxed);
-        let (place, member) = candidates.min_by_key(load).expect("the group has a loop with this role");
+        let (index, member) = candidates.min_by_key(load).expect("the group has a loop with this role");
         member.counters.open.fetch_add(1, Ordering::Relaxed);
-        self.send(place, GroupMessage::Client(Box::new(connection)));
+        self.send(index, GroupMessage::Client(Box::new(connection)));
     }
 
     /// The first loop has accepted `connection`. While TLS is optional, a connection has no deadline for its first byte. So it
@@ -122,11 +122,11 @@ impl LoopGroup {
 
     /// `own`: the time since which this loop's longest idle connection is idle.
     pub fn continue_idle_search(&self, longest: Option<(Moment, usize)>, own: Option<Moment>) {
-        let longest = longest.into_iter().chain(own.map(|since| (since, self.own_place))).min();
-        if self.own_place + 1 < self.members.len() {
-            self.send(self.own_place + 1, GroupMessage::FindIdle(longest));
-        } else if let Some((_, place)) = longest {
-            self.send(place, GroupMessage::CloseIdle);
+        let longest = longest.into_iter().chain(own.map(|since| (since, self.own_index))).min();
+        if self.own_index + 1 < self.members.len() {
+            self.send(self.own_index + 1, GroupMessage::FindIdle(longest));
+        } else if let Some((_, index)) = longest {
+            self.send(index, GroupMessage::CloseIdle);
         }
     }
 }

@@ -39,7 +39,7 @@ pub struct Listeners {
     /// No descriptor was free. The listeners try again at this time.
     paused_until: Option<Instant>,
     /// The log already has a warning about the missing descriptor. The next successful `accept` resets this flag.
-    lack_logged: bool,
+    has_logged_shortage: bool,
 }
 
 /// The result of one `accept`.
@@ -63,7 +63,7 @@ impl Listeners {
             let descriptor = listener.socket.as_fd().as_raw_fd();
             registry.register(&mut SourceFd(&descriptor), Token(FIRST_LISTENER + index), Interest::READABLE)?;
         }
-        Ok(Listeners { ready: (0..all.len()).collect(), all, paused_until: None, lack_logged: false })
+        Ok(Listeners { ready: (0..all.len()).collect(), all, paused_until: None, has_logged_shortage: false })
     }
 
     pub fn get(&self, index: usize) -> &Listener {
@@ -100,11 +100,11 @@ impl Listeners {
     }
 
     /// The next listener at which a connection may wait and can be accepted.
-    pub fn next_ready(&self, now: Instant, has_room: impl Fn(ConnectionPool) -> bool) -> Option<usize> {
+    pub fn next_ready(&self, now: Instant, has_capacity: impl Fn(ConnectionPool) -> bool) -> Option<usize> {
         if self.paused_until.is_some_and(|until| now < until) {
             return None;
         }
-        self.ready.iter().copied().find(|index| has_room(self.all[*index].pool))
+        self.ready.iter().copied().find(|index| has_capacity(self.all[*index].pool))
     }
 
     pub fn accept(&mut self, index: usize, now: Instant, retry: Duration) -> Accepted {
@@ -112,7 +112,7 @@ impl Listeners {
         let accepted = loop {
             match self.all[index].socket.accept() {
                 Ok((socket, remote)) => {
-                    self.lack_logged = false;
+                    self.has_logged_shortage = false;
                     self.paused_until = None;
                     break Accepted::Connection(socket, remote);
                 }
@@ -121,7 +121,7 @@ impl Listeners {
                     // The connection ended before it was accepted. The next one may be intact.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset => {}
                     // EMFILE, ENFILE, ENOBUFS or ENOMEM. For an unknown error, a pause does no harm either.
-                    _ => break self.on_lack(&error, now, retry),
+                    _ => break self.pause_for_shortage(&error, now, retry),
                 },
             }
         };
@@ -129,9 +129,9 @@ impl Listeners {
         accepted
     }
 
-    fn on_lack(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
+    fn pause_for_shortage(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
         self.paused_until = (holds(Guard::AcceptPauses)).then_some(now + retry);
-        if !std::mem::replace(&mut self.lack_logged, true) {
+        if !std::mem::replace(&mut self.has_logged_shortage, true) {
             log::warn!(target: LOG_TARGET,
                 "net: no new connections are accepted until one closes: {error}; raise the descriptor limit (ulimit -n)"
             );

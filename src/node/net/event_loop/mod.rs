@@ -153,17 +153,17 @@ impl Net {
         self.serve_peers();
         self.recheck_certificates();
         self.maybe_accept();
-        self.serve_clients();
+        self.read_clients();
         self.clients.serve_subscribers(&mut self.table);
         self.end_batch();
         self.close_overdue();
         self.clients.read_pages(&self.table, &mut *self.consensus);
-        self.finish_clients();
+        self.write_clients();
         self.clients.write_pages(&mut self.table, &mut *self.consensus);
-        if self.table.was_scarce_for_long() {
+        if self.table.has_lasting_pressure() {
             self.clients.evict_largest(&mut self.table);
         }
-        // Some requests waited for an answer that came in this turn. `finish_clients` has released them just now.
+        // Some requests waited for an answer that came in this turn. `write_clients` has released them just now.
         self.end_batch();
         self.end_turn();
         Ok(())
@@ -174,7 +174,7 @@ impl Net {
         let now = Instant::now();
         self.table.begin_turn(now);
         if self.group.is_some() {
-            self.settle_budgets();
+            self.exchange_budget_claims();
             self.maybe_search_idle_again();
         }
         if turns.is_multiple_of(TURNS_PER_SAMPLE) && self.saturation.is_due(now) && self.serves_clients() {
@@ -205,7 +205,7 @@ impl Net {
             self.listeners.retry_now();
         }
         if has_closed || self.group.is_some() {
-            self.settle_budgets();
+            self.exchange_budget_claims();
         }
         self.table.resume_waiting();
         self.peers.credit().resume_waiting(&mut self.table);
@@ -215,9 +215,9 @@ impl Net {
     }
 
     #[inline(never)]
-    fn settle_budgets(&mut self) {
-        self.table.settle_memory();
-        self.clients.note_memory(&self.table);
+    fn exchange_budget_claims(&mut self) {
+        self.table.exchange_memory_claims();
+        self.clients.update_memory_pressure(&self.table);
     }
 
     /// Closes the connections that have lost their right since their handshake.
@@ -268,7 +268,7 @@ impl Net {
         self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);
 
         for id in self.table.ids() {
-            self.table.touch(id);
+            self.table.schedule_write(id);
         }
     }
 

@@ -138,8 +138,8 @@ impl Net {
         let members: Arc<[GroupMember]> = members.into();
         let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
         let buffers = BudgetShare::new(self.port.limits.buffered_bytes_max, members.len());
-        for (own_place, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
-            net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_place, &net.port.shared)));
+        for (own_index, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
+            net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_index, &net.port.shared)));
             net.table.join_group(buffers.clone(), client_loops);
             net.clients.join_group(requests.clone());
         }

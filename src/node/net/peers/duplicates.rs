@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_processes_the_one_that_the_peer_reaches_keeps_the_link() {
+    fn the_process_that_the_peer_reaches_keeps_the_link_against_a_duplicate() {
         let real = process(2, "h:2", 2);
         for copy in [process(2, "h:9", 2), process(2, "h:2", 9), process(2, "h:9", 9), process(7, "h:2", 2)] {
             let mut peer = Peer::new(&real, Some(&real));

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_hello_is_refused_with_what_is_wrong() {
+    fn every_other_hello_is_refused_with_its_mistake() {
         assert!(refused(|hello| hello.to = node(3)).contains("dialed it as node 3"));
         assert!(refused(|hello| hello.from.id = node(1)).contains("two nodes share an id"));
         assert!(refused(|hello| hello.from.id = node(9)).contains("no peer 9; its peers are 2, 3"));

@@ -43,10 +43,10 @@ impl Peers {
         let Some(connection) = table.get_mut(id) else { return };
         // In this order, a node that catches up between the two checks still refuses.
         let too_early = self.why_too_early(connection);
-        let unproved = self.why_unproved(connection);
+        let missing_certificate = self.why_certificate_needed(connection);
         let remote = connection.remote;
-        let certified =
-            unproved.map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
+        let certified = missing_certificate
+            .map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
         let is_credible = self.tls.is_credible(&connection.transport) || !holds(Guard::ClusterSignCertified);
         if let Err(why) = certified {
             self.tls.report(remote, &std::io::Error::other(why.clone()));
@@ -96,7 +96,7 @@ impl Peers {
         if let Some((older, why)) = older {
             self.supersede(table, older, why);
         }
-        table.touch(id);
+        table.schedule_write(id);
         self.take_peer_frames(table, consensus, id);
     }
 
@@ -114,7 +114,7 @@ impl Peers {
         let now = table.now();
         if let Some(link) = self.links.get_mut(&from.id) {
             if !self.duplicates.get(&from.id).is_some_and(DuplicateDetector::has_duplicate) {
-                link.is_announced_at(&from.address);
+                link.on_announced_address(&from.address);
                 link.on_inbound_hello(now);
             }
             return;
@@ -205,7 +205,7 @@ impl Peers {
         table.linger(older, output, CloseReason::Superseded);
     }
 
-    pub fn serve_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    pub fn read_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let now = table.now();
         let mut read_bytes = 0;
         while read_bytes < self.limits.turn_peer_bytes_max {
@@ -217,7 +217,7 @@ impl Peers {
                 return;
             }
             // The link may be older than the authentication.
-            if let Some(why) = self.why_unproved(connection) {
+            if let Some(why) = self.why_certificate_needed(connection) {
                 self.tls.report(connection.remote, &std::io::Error::other(why));
                 return self.close(table, consensus, id, CloseReason::Unauthenticated);
             }
@@ -261,7 +261,7 @@ impl Peers {
                 }
             }
         }
-        table.account(id);
+        table.recount_memory(id);
     }
 
     fn on_peer_frame(&mut self, consensus: &mut dyn Deliver, from: NodeId, frame: PeerFrame) {
@@ -300,12 +300,12 @@ impl Peers {
             if let Some(link) = self.links.get_mut(&peer)
                 && !self.duplicates.get(&peer).is_some_and(DuplicateDetector::has_duplicate)
             {
-                link.is_reached_at(address);
+                link.on_passed_on_address(address);
             }
         }
     }
 
-    pub fn finish_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    pub fn write_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {
             log::debug!(target: LOG_TARGET, "net: a peer at {} can't be written: {error}", connection.remote);

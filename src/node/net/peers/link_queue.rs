@@ -166,9 +166,9 @@ mod tests {
         assert_eq!((written, result.unwrap_err().kind()), (100, io::ErrorKind::WouldBlock));
         push(&mut queue, Urgency::Control, 99, 7).unwrap();
         let taken = drain(&mut queue, 1000);
-        let place = taken.iter().position(|&byte| byte == 99).unwrap();
-        assert!(place <= CHUNKS_AT_ONCE * CHUNK_BYTES, "the heartbeat waited for {place} bytes of data");
-        assert_eq!(place % CHUNK_BYTES, CHUNK_BYTES - 100, "the heartbeat is in the middle of a frame");
+        let offset = taken.iter().position(|&byte| byte == 99).unwrap();
+        assert!(offset <= CHUNKS_AT_ONCE * CHUNK_BYTES, "the heartbeat waited for {offset} bytes of data");
+        assert_eq!(offset % CHUNK_BYTES, CHUNK_BYTES - 100, "the heartbeat is in the middle of a frame");
         let data: Vec<u8> = taken.into_iter().filter(|&byte| byte != 99).collect();
         assert!(data.is_sorted(), "the data changed its order");
         assert_eq!(data.len(), 10 * CHUNK_BYTES - 100);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_writes_its_budget_and_what_came_meanwhile_goes_first_in_the_next() {
+    fn a_turn_writes_its_budget_and_a_later_control_message_goes_first_in_the_next_turn() {
         let mut queue = LinkQueue::new(usize::MAX);
         for byte in 0..10 {
             push(&mut queue, Urgency::Data, byte, CHUNK_BYTES).unwrap();
@@ -185,12 +185,12 @@ mod tests {
         assert!(result.is_ok());
         assert_eq!(written, 2 * CHUNK_BYTES);
         push(&mut queue, Urgency::Control, 99, 7).unwrap();
-        let place = drain(&mut queue, usize::MAX).iter().position(|&byte| byte == 99).unwrap();
-        assert!(place <= CHUNK_BYTES, "the heartbeat waited for {place} bytes of data");
+        let offset = drain(&mut queue, usize::MAX).iter().position(|&byte| byte == 99).unwrap();
+        assert!(offset <= CHUNK_BYTES, "the heartbeat waited for {offset} bytes of data");
     }
 
     #[test]
-    fn the_bound_is_in_bytes_and_what_was_written_no_longer_counts() {
+    fn the_bound_is_in_bytes_and_written_bytes_no_longer_count() {
         let mut queue = LinkQueue::new(1000);
         push(&mut queue, Urgency::Data, 1, 600).unwrap();
         push(&mut queue, Urgency::Control, 1, 400).unwrap();

@@ -130,7 +130,7 @@ impl Peers {
     pub fn add_optional_addresses(&mut self, addresses: Vec<(NodeId, Arc<str>)>) {
         for (id, address) in addresses {
             if let Some(link) = self.links.get_mut(&id) {
-                link.may_be_at(address);
+                link.set_configured_address(address);
             }
         }
     }

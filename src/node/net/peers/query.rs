@@ -85,11 +85,11 @@ impl MemberQuery {
         stream.write_all(&output)?;
         stream.flush()?;
         let mut input = BytesMut::new();
-        let reply = raftkv_wire::decode_hello_reply(read_frame(&mut stream, &mut input)?).map_err(foreign)?;
+        let reply = raftkv_wire::decode_hello_reply(read_frame(&mut stream, &mut input)?).map_err(not_raftkv)?;
         if let Some(why) = reason(&reply) {
             return Err(io::Error::other(format!("it refuses: {why}")));
         }
-        let report = raftkv_wire::decode_cluster_report(read_frame(&mut stream, &mut input)?).map_err(foreign)?;
+        let report = raftkv_wire::decode_cluster_report(read_frame(&mut stream, &mut input)?).map_err(not_raftkv)?;
         Ok(QueryAnswer { node: reply.from.id, cluster_name: reply.from.cluster_name, report })
     }
 }
@@ -105,11 +105,11 @@ fn connect(address: &str) -> io::Result<TcpStream> {
 fn read_frame(stream: &mut impl Read, input: &mut BytesMut) -> io::Result<Bytes> {
     let mut chunk = [0; 4096];
     loop {
-        if let Some(frame) = raftkv_wire::input::take_frame(input, FRAME_BYTES_MAX).map_err(foreign)? {
+        if let Some(frame) = raftkv_wire::input::take_frame(input, FRAME_BYTES_MAX).map_err(not_raftkv)? {
             return Ok(frame);
         }
         match stream.read(&mut chunk) {
-            Ok(0) => return Err(foreign("it closed the connection")),
+            Ok(0) => return Err(not_raftkv("it closed the connection")),
             Ok(length) => input.extend_from_slice(&chunk[..length]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -117,7 +117,7 @@ fn read_frame(stream: &mut impl Read, input: &mut BytesMut) -> io::Result<Bytes>
     }
 }
 
-fn foreign(why: impl std::fmt::Display) -> io::Error {
+fn not_raftkv(why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("it does not answer like raftkv ({why}), and raftkv can't join members of etcd"))
 }
 

@@ -55,7 +55,7 @@ fn lines_and_frames_are_served_on_one_port() {
 
 /// The manual promises this. The tests of `replica` check the answers of consensus.
 #[test]
-fn what_is_refused_at_the_door_names_no_leader() {
+fn a_refusal_by_the_net_thread_names_no_leader() {
     let node = Node::alone(NetLimits { requests_max: 1, ..NetLimits::default() });
     let (mut client, mut bytes) = (node.connect(), BytesMut::new());
     let large = Operation::Put { key: "a".into(), value: vec![0; VALUE_BYTES_MAX + 1].into() };
@@ -173,7 +173,7 @@ fn an_answer_that_comes_long_after_the_client_ended_its_input_still_reaches_it()
 }
 
 #[test]
-fn an_answer_for_a_closed_connection_never_reaches_the_next_one_in_its_slot() {
+fn an_answer_for_a_closed_connection_never_reaches_the_next_connection_in_its_slot() {
     let node = Node::alone(NetLimits::default());
     let (mut gone, mut observer) = (node.connect(), node.connect());
     gone.write("GET old\n");
@@ -212,7 +212,7 @@ fn a_request_counts_until_it_is_answered_even_if_its_connection_is_gone() {
 }
 
 #[test]
-fn at_the_bound_of_connections_accepting_pauses_until_one_closes() {
+fn at_the_bound_of_connections_accepting_pauses_until_a_connection_closes() {
     let limits = NetLimits { connections_max: 2, reserve_hello_deadline: DEADLINE, ..NetLimits::default() };
     let node = Node::with_store(limits);
     let (mut first, mut second) = (node.connect(), node.connect());
@@ -233,7 +233,7 @@ fn at_the_bound_of_connections_accepting_pauses_until_one_closes() {
 }
 
 #[test]
-fn the_end_of_the_node_writes_what_is_answered_and_closes_the_rest() {
+fn a_stopping_node_writes_the_ready_answers_and_closes_the_other_connections() {
     let mut node = Node::alone(NetLimits::default());
     let (mut answered, mut waiting) = (node.connect(), node.connect());
     answered.write("GET a\n");

@@ -172,7 +172,7 @@ fn after_one_read_has_gone_to_consensus_the_held_reads_of_its_connection_follow(
 }
 
 #[test]
-fn the_error_of_a_confirmation_answers_its_reads_and_frees_their_places() {
+fn the_error_of_a_confirmation_answers_its_reads_and_frees_their_capacity() {
     let group = Group::alone(NetLimits { requests_max: 1, ..NetLimits::default() });
     let mut client = group.connect();
     for _ in 0..2 {

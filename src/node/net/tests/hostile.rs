@@ -85,7 +85,7 @@ fn lines_that_end_in_cr_alone_are_explained_when_their_time_is_over() {
 }
 
 #[test]
-fn a_frame_that_is_none_is_told_why_and_closes_the_connection() {
+fn an_invalid_frame_gets_the_reason_and_closes_the_connection() {
     let node = Node::with_store(NetLimits::default());
     let frame_max = u32::try_from(FRAME_BYTES_MAX).unwrap();
     let mut asked = BytesMut::new();
@@ -223,7 +223,7 @@ fn peak_of_half_frames(bound: usize, count: usize, bytes: usize) -> usize {
 }
 
 #[test]
-fn near_the_bound_of_all_bytes_who_holds_much_is_not_read_and_the_deadline_frees_the_memory() {
+fn near_the_buffer_budget_a_client_with_large_buffers_is_not_read_and_the_deadline_frees_the_memory() {
     let bound = 8 * 1024 * 1024;
     let peak = peak_of_half_frames(bound, 16, usize::MAX);
     // The node stops reading from large clients at three quarters of the budget. The last buffer to grow may double
@@ -270,7 +270,7 @@ fn hoarder(node: &Node) -> Client {
 }
 
 #[test]
-fn those_who_hold_the_memory_make_way_for_the_others() {
+fn the_clients_that_hold_the_memory_are_closed_in_favour_of_the_others() {
     let limits = NetLimits {
         buffered_bytes_max: 4 * 1024 * 1024,
         write_deadline: Duration::from_secs(3600),
@@ -287,7 +287,7 @@ fn those_who_hold_the_memory_make_way_for_the_others() {
 /// In this test, the node never closes the connections with large buffers. It must answer the other clients
 /// nevertheless.
 #[test]
-fn who_holds_little_is_read_while_others_hold_the_memory() {
+fn a_client_with_small_buffers_is_read_while_others_hold_the_memory() {
     let limits = NetLimits {
         buffered_bytes_max: 16 * 1024 * 1024,
         connection_buffered_bytes_max: 1024 * 1024,
@@ -344,7 +344,7 @@ fn a_line_that_is_too_long_is_told_so_even_while_it_is_still_being_sent() {
 }
 
 #[test]
-fn a_last_answer_is_not_lost_to_a_reset_by_what_the_client_still_sends() {
+fn further_input_of_the_client_causes_no_reset_that_loses_the_last_answer() {
     let node = Node::with_store(NetLimits::default());
     let mut client = node.connect();
     client.write([&b"PUT a 1\nQUIT\n"[..], &[b'x'; 1_000_000]].concat());

@@ -55,7 +55,7 @@ fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
 
 /// Consensus may answer the first read later, from a newer state. Then the second read must not show an older state.
 #[test]
-fn no_read_is_answered_at_once_while_an_earlier_one_is_with_consensus() {
+fn no_read_is_answered_at_once_while_an_earlier_read_is_with_consensus() {
     let (node, shared) = with_lease(|| Moment(99));
     shared.served.publish(None);
     let mut client = node.connect();

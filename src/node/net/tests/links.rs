@@ -115,7 +115,7 @@ fn alone_with_peers(limits: NetLimits) -> Node {
 }
 
 #[test]
-fn two_nodes_link_both_ways_and_say_everything_there_is_to_say() {
+fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
     let [one, two] = pair([quick(), quick()], |_| {});
     assert_eq!((one.link_up(), two.link_up()), (node_id(2), node_id(1)));
     one.send(ToNet::Send { message: heartbeat(1, 2, 7) });
@@ -222,7 +222,7 @@ fn a_hello_that_is_not_from_a_peer_to_this_node_is_refused_and_nothing_behind_it
 
 /// One TCP segment contains the hello, a message, and a part of another message.
 #[test]
-fn what_comes_right_behind_a_hello_is_heard_if_the_hello_is_welcome() {
+fn messages_right_behind_a_hello_are_delivered_if_the_hello_is_accepted() {
     let node = alone_with_peers(quick());
     let hello_and_more = |from| {
         let (mut client, mut bytes) = (node.connect(), BytesMut::new());
@@ -246,7 +246,7 @@ fn what_comes_right_behind_a_hello_is_heard_if_the_hello_is_welcome() {
 }
 
 #[test]
-fn a_client_can_not_pass_as_a_peer_nor_a_peer_send_what_is_anothers() {
+fn a_client_can_not_pass_as_a_peer_nor_a_peer_send_the_message_of_another_node() {
     let node = alone_with_peers(quick());
     // A peer's message without a hello, then a hello after a client's request.
     let mut first = node.connect();
@@ -297,14 +297,14 @@ fn a_peer_that_dials_again_supersedes_its_older_link() {
 
 /// The cluster has nodes 1 and 2. Another process runs on a copy of node 2's directory, at another address.
 #[test]
-fn of_two_processes_with_one_id_the_one_that_is_reached_keeps_the_link_and_both_learn_of_the_other() {
+fn the_reached_process_keeps_the_link_against_a_duplicate_and_both_learn_of_each_other() {
     let [one, two] = pair([quick(), quick()], |_| {});
     assert_eq!((one.link_up(), two.link_up()), (node_id(2), node_id(1)));
     let copy = Node::start(config(2, listener(), &[(1, one.address)], quick()));
     for (process, part) in [(&copy, "it refuses: two processes"), (&two, "it has ended the link: two processes")] {
         let why = process.link_down(part);
-        let places = [two.address, copy.address].map(|address| address.to_string());
-        assert!(places.iter().all(|place| why.contains(place)) && !why.contains("remove"), "{why}");
+        let addresses = [two.address, copy.address].map(|address| address.to_string());
+        assert!(addresses.iter().all(|address| why.contains(address)) && !why.contains("remove"), "{why}");
     }
     // The copy continues to ask for the link, and node 1 continues to refuse.
     copy.link_down("it refuses: two processes");
@@ -350,7 +350,7 @@ fn a_removed_peer_is_cut_off_and_not_let_in_again() {
 }
 
 #[test]
-fn a_peer_that_is_called_by_another_name_keeps_its_link_and_one_that_moves_does_not() {
+fn a_peer_keeps_its_link_under_another_host_name_but_not_after_a_move() {
     let [one, two] = pair([quick(), quick()], |_| {});
     one.link_up();
     let set_peers = |address: String| one.send(ToNet::SetMembers { members: known(vec![member(2, address)]) });
@@ -442,7 +442,7 @@ fn without_credit_no_peer_is_read_until_there_is_some() {
 }
 
 #[test]
-fn what_can_not_be_forwarded_is_refused_for_certain() {
+fn a_request_that_can_not_be_forwarded_is_refused_for_certain() {
     let node = alone_with_peers(quick());
     node.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 1, term: Term(1), request: get() });
     let (from, id, reply) = node.unsent();
@@ -450,7 +450,7 @@ fn what_can_not_be_forwarded_is_refused_for_certain() {
 }
 
 #[test]
-fn a_peer_that_reads_nothing_loses_the_link_and_delays_nobody() {
+fn a_peer_that_reads_nothing_loses_the_link_and_delays_no_client() {
     let limits = NetLimits { link_queue_bytes_max: 1_000_000, ..quick() };
     let [one, two] = pair([limits, NetLimits { peer_credit_bytes_max: 0, ..quick() }], |_| {});
     one.link_up();
@@ -478,7 +478,7 @@ fn a_peer_that_takes_nothing_for_too_long_loses_the_link() {
 }
 
 #[test]
-fn clients_never_keep_a_peer_out_and_are_refused_in_the_room_for_peers() {
+fn clients_never_keep_a_peer_out_and_are_refused_in_the_reserve_for_peers() {
     let node = alone_with_peers(NetLimits { connections_max: 2, ..quick() });
     let (mut first, mut second) = (node.connect(), node.connect());
     assert_eq!((first.ask("PING"), second.ask("PING")), ("PONG".into(), "PONG".into()));
@@ -496,7 +496,7 @@ fn clients_never_keep_a_peer_out_and_are_refused_in_the_room_for_peers() {
 }
 
 #[test]
-fn who_says_nothing_keeps_no_peer_out() {
+fn silent_connections_keep_no_peer_out() {
     let node = alone_with_peers(NetLimits { connections_max: 2, hello_deadline: DEADLINE, ..quick() });
     let silent: Vec<_> = (0..20).map(|_| node.connect()).collect();
     let (mut peer, reply) = node.greet(&node.hello_from(2));
@@ -507,7 +507,7 @@ fn who_says_nothing_keeps_no_peer_out() {
 }
 
 #[test]
-fn in_the_room_for_peers_every_request_in_frames_is_answered_busy_under_its_id() {
+fn in_the_reserve_for_peers_every_request_in_frames_is_answered_busy_under_its_id() {
     let node = alone_with_peers(NetLimits { connections_max: 1, requests_max: 3, ..quick() });
     let mut first = node.connect();
     assert_eq!(first.ask("PING"), "PONG");
@@ -604,7 +604,7 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
 }
 
 #[test]
-fn a_peer_of_an_older_level_is_not_sent_what_it_does_not_know() {
+fn a_peer_of_an_older_level_gets_no_message_that_it_does_not_know() {
     for (level, knows) in [(1, false), (READ_QUESTIONS_LEVEL, true)] {
         let (node, mut peer) = linked_to(level);
         let read_index = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
@@ -619,7 +619,7 @@ fn a_peer_of_an_older_level_is_not_sent_what_it_does_not_know() {
 }
 
 #[test]
-fn whoever_answers_a_hello_with_something_else_is_no_peer() {
+fn a_program_that_answers_a_hello_with_other_bytes_is_no_peer() {
     let other = listener();
     let node = Node::start(config(1, listener(), &[(2, other.local_addr().unwrap())], quick()));
     for answer in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"\0\0\0\x03abc", b"\0\0\0\0", &[0xff; 100]] {

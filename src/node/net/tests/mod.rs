@@ -2,11 +2,11 @@
 //! play the part of consensus. They wait for events, never for a fixed time, and fail at a deadline.
 
 mod clients;
-mod conversation;
 mod groups;
 mod hostile;
 mod leases;
 mod links;
+mod pipeline;
 mod simple_requests;
 mod stages;
 mod turns;

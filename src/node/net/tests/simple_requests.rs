@@ -146,7 +146,7 @@ fn compare_one<P: Protocol>(
 }
 
 #[test]
-fn a_simple_line_means_what_the_general_way_finds() {
+fn a_simple_line_means_the_same_as_in_the_general_parser() {
     let line = |random: &mut Random| {
         let mut line = pick(random, &["GET", "get", "PUT", "Put", "DELETE", "STAT", "ANY GET"]).to_string();
         for _ in 0..random.below(4) {
@@ -159,7 +159,7 @@ fn a_simple_line_means_what_the_general_way_finds() {
 }
 
 #[test]
-fn a_simple_command_of_redis_means_what_the_general_way_finds() {
+fn a_simple_command_of_redis_means_the_same_as_in_the_general_parser() {
     const NAMES: [&str; 9] = ["GET", "set", "SeT", "SETEX", "del", "INCR", "decr", "INCRBY", "GETX"];
     const WORDS: [&str; 11] = ["k", "", "EX", "px", "NX", "1", "0", "-5", "01", "9223372036854775807", "0123456789ab"];
     let command = |random: &mut Random| {
@@ -173,7 +173,7 @@ fn a_simple_command_of_redis_means_what_the_general_way_finds() {
 }
 
 #[test]
-fn a_simple_frame_means_what_the_general_way_finds() {
+fn a_simple_frame_means_the_same_as_in_the_general_parser() {
     let frame = |random: &mut Random, request: &Request| {
         let mut out = BytesMut::new();
         raftkv_wire::encode_request(

@@ -143,7 +143,7 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
 }
 
 #[test]
-fn a_heartbeat_leaves_in_its_turn_however_much_waits_for_clients_who_are_written_in_turns() {
+fn a_heartbeat_leaves_in_the_same_turn_however_much_output_waits_for_clients() {
     let (turn, connection, answer) = (64 * 1024, 16 * 1024, 200_000);
     let limits =
         NetLimits { turn_client_bytes_max: turn, turn_connection_bytes_max: connection, ..NetLimits::default() };
@@ -228,7 +228,7 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     let origin = node.next_request();
     let has_ended = |node: &Stepped| {
         let connection = node.net.table().get(origin.address.connection().unwrap()).expect("it waits for its answer");
-        matches!(&connection.role, ConnectionRole::Ordered(client) if client.conversation.input_ended())
+        matches!(&connection.role, ConnectionRole::Ordered(client) if client.pipeline.input_ended())
     };
     while !has_ended(&node) {
         node.net.turn().unwrap();
@@ -245,7 +245,7 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
 }
 
 #[test]
-fn what_a_peer_sent_is_read_before_clients_who_are_read_in_turns() {
+fn a_peer_is_read_before_the_clients_which_share_the_turns() {
     let turn = 4 * 1024;
     let limits = NetLimits { turn_client_bytes_max: turn, turn_reads_max: 1, ..NetLimits::default() };
     let mut node = Stepped::start(limits);
@@ -276,7 +276,7 @@ fn what_a_peer_sent_is_read_before_clients_who_are_read_in_turns() {
 /// The GET waits for the answer to the PUT. So the loop delivers it late in the turn, when it writes that answer. If
 /// the loop did not call `turn_ends` after that, consensus would sleep with an event in its inbox.
 #[test]
-fn what_an_answer_sets_free_is_followed_by_the_end_of_a_turn() {
+fn a_request_that_an_answer_releases_is_followed_by_a_wake_of_consensus() {
     enum Heard {
         Event(FromNet),
         TurnEnds,

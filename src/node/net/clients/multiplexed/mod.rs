@@ -211,7 +211,7 @@ impl MultiplexedPort {
         for id in table.ids() {
             if let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) {
                 client.wake();
-                table.touch(id);
+                table.schedule_write(id);
             }
         }
     }
@@ -283,7 +283,7 @@ impl MultiplexedPort {
             connection.unread.get_or_insert(*unread);
         }
         let writes = context.writes;
-        dispatcher.classify_writes(id, &mut client.write_pattern, writes);
+        dispatcher.note_step_writes(id, &mut client.write_pattern, writes);
         let is_long_lived = client.protocol.phase() == ConnectionPhase::LongLived;
         match (std::mem::replace(&mut client.is_long_lived, is_long_lived), is_long_lived) {
             (false, true) => self.counts.add_long_lived(),
@@ -297,7 +297,7 @@ impl MultiplexedPort {
     }
 
     /// The socket has taken `written_bytes`, and takes no more in this turn. `port_bytes`: the buffers of the whole port.
-    pub fn after_write(
+    pub fn next_step(
         connection: &mut OpenConnection,
         written_bytes: usize,
         port_bytes: usize,

@@ -20,7 +20,7 @@ const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) a
 
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
-    pub lane: Lane,
+    pub class: Lane,
     pub memory_bytes: usize,
     pub work_bytes: usize,
 }
@@ -30,7 +30,7 @@ impl Demand {
     #[inline]
     pub fn of(request: &Request) -> Option<Demand> {
         let description = request.describe();
-        let lane = match description.handling {
+        let class = match description.handling {
             Handling::Write | Handling::UnnumberedWrite => match description.subject {
                 Subject::Script(_) => Lane::Scripts,
                 Subject::NoKey if is_keep_alive(request) => Lane::KeepAlives,
@@ -52,13 +52,13 @@ impl Demand {
             }
             _ => KEY_COST_BYTES * description.turn_share(),
         };
-        Some(Demand { lane, memory_bytes: description.memory_bytes(), work_bytes })
+        Some(Demand { class, memory_bytes: description.memory_bytes(), work_bytes })
     }
 
     /// A forwarded read loads the links with its answer, which is probably as large as the connection's last one.
     #[inline]
     pub fn expecting(mut self, answer_bytes: usize) -> Demand {
-        if self.lane == Lane::Reads {
+        if self.class == Lane::Reads {
             self.work_bytes = self.work_bytes.max(answer_bytes);
         }
         self

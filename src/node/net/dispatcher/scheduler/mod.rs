@@ -40,16 +40,16 @@ const STALL_TIME: Duration = Duration::from_millis(500);
 const HANG_TIME: Duration = Duration::from_secs(8);
 
 /// The position of a waiter in the scheduler.
-pub type LanePosition = (Lane, QueuePosition);
+pub type SchedulerPosition = (Lane, QueuePosition);
 
 pub struct Scheduler<W> {
-    lanes: [LaneState<W>; Lane::ALL.len()],
+    classes: [ClassState<W>; Lane::ALL.len()],
     needs_tick: bool,
     /// The last cluster time, and the first tick that has seen it.
     cluster_second: Option<(u64, Moment)>,
 }
 
-struct LaneState<W> {
+struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
     /// The kinds of answers since the last tick.
@@ -61,15 +61,15 @@ struct LaneState<W> {
 
 impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
-        let lanes = Lane::ALL.map(|lane| LaneState {
-            window: AdmissionWindow::new(lane),
+        let classes = Lane::ALL.map(|class| ClassState {
+            window: AdmissionWindow::new(class),
             queue: FairQueue::with_quantum(CALLS_QUANTUM),
             has_served: false,
             has_failed: false,
             served_at: Moment::ZERO,
             is_stalled: false,
         });
-        Scheduler { lanes, needs_tick: false, cluster_second: None }
+        Scheduler { classes, needs_tick: false, cluster_second: None }
     }
 }
 
@@ -77,26 +77,26 @@ impl<W> Scheduler<W> {
     /// `None`: the request must wait.
     #[inline]
     pub fn try_admit(&mut self, demand: Demand) -> Option<Charge> {
-        let LaneState { window, queue, .. } = &mut self.lanes[demand.lane as usize];
-        let room = window.room_for(demand.cost()).filter(|_| queue.is_empty())?;
-        Some(self.admit(room, demand))
+        let ClassState { window, queue, .. } = &mut self.classes[demand.class as usize];
+        let part = window.find_capacity(demand.cost()).filter(|_| queue.is_empty())?;
+        Some(self.admit(part, demand))
     }
 
-    /// Admits a request of the waiter for which [`Scheduler::next`] has found `room`.
+    /// Admits a request of the waiter for which [`Scheduler::next`] has found `part`.
     #[inline]
-    pub fn admit(&mut self, room: WindowPart, demand: Demand) -> Charge {
-        let charge = self.lanes[demand.lane as usize].window.take(room, demand.cost());
+    pub fn admit(&mut self, part: WindowPart, demand: Demand) -> Charge {
+        let charge = self.classes[demand.class as usize].window.take(part, demand.cost());
         self.needs_tick |= charge.timed > 0;
         charge
     }
 
-    pub fn enqueue(&mut self, lane: Lane, flow: Flow, cost: u64, waiter: W) -> LanePosition {
+    pub fn enqueue(&mut self, class: Lane, flow: Flow, cost: u64, waiter: W) -> SchedulerPosition {
         self.needs_tick = true;
-        (lane, self.lanes[lane as usize].queue.push(flow, cost, waiter))
+        (class, self.classes[class as usize].queue.push(flow, cost, waiter))
     }
 
-    pub fn remove(&mut self, (lane, position): LanePosition) -> Option<W> {
-        self.lanes[lane as usize].queue.remove(position)
+    pub fn remove(&mut self, (class, position): SchedulerPosition) -> Option<W> {
+        self.classes[class as usize].queue.remove(position)
     }
 
     /// Each charge must return here once.
@@ -105,12 +105,12 @@ impl<W> Scheduler<W> {
         if charge == Charge::NONE {
             return;
         }
-        let lane = &mut self.lanes[charge.lane as usize];
-        lane.window.give_back(charge, answer.is_ok());
+        let class = &mut self.classes[charge.lane as usize];
+        class.window.give_back(charge, answer.is_ok());
         match answer {
-            Ok(_) => lane.has_served = true,
+            Ok(_) => class.has_served = true,
             Err(error) => {
-                lane.has_failed |=
+                class.has_failed |=
                     matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown)
             }
         }
@@ -127,41 +127,43 @@ impl<W> Scheduler<W> {
         self.needs_tick = false;
         self.cluster_second.take_if(|(second, _)| *second != cluster_second);
         let (_, seen_at) = *self.cluster_second.get_or_insert((cluster_second, now));
-        for lane in &mut self.lanes {
-            if std::mem::take(&mut lane.has_served) {
-                lane.served_at = now;
+        for class in &mut self.classes {
+            if std::mem::take(&mut class.has_served) {
+                class.served_at = now;
             }
-            lane.is_stalled = std::mem::take(&mut lane.has_failed) && now.since(lane.served_at) >= STALL_TIME;
-            lane.is_stalled |= now.since(seen_at) >= HANG_TIME;
-            self.needs_tick |= lane.window.tick(now, cluster_second, objective) || !lane.queue.is_empty();
+            class.is_stalled = std::mem::take(&mut class.has_failed) && now.since(class.served_at) >= STALL_TIME;
+            class.is_stalled |= now.since(seen_at) >= HANG_TIME;
+            self.needs_tick |= class.window.tick(now, cluster_second, objective) || !class.queue.is_empty();
         }
     }
 
     /// Whether several users or addresses compete for a window that still serves.
     pub fn is_contended(&self) -> bool {
-        self.lanes.iter().all(|lane| !lane.is_stalled)
-            && self.lanes.iter().any(|lane| !lane.queue.is_empty() && lane.queue.has_several_clients())
+        self.classes.iter().all(|class| !class.is_stalled)
+            && self.classes.iter().any(|class| !class.queue.is_empty() && class.queue.has_several_clients())
     }
 
     /// The next waiters whose window has room. They belong to one connection.
     pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
-        self.lanes.iter_mut().find_map(|lane| {
-            let room =
-                lane.window.room_for(lane.queue.next_cost()?).or(lane.is_stalled.then_some(WindowPart::Regular))?;
-            Some((lane.queue.pop_batch(), room))
+        self.classes.iter_mut().find_map(|class| {
+            let part = class
+                .window
+                .find_capacity(class.queue.next_cost()?)
+                .or(class.is_stalled.then_some(WindowPart::Regular))?;
+            Some((class.queue.pop_batch(), part))
         })
     }
 
     /// The next waiter, without regard to the windows.
     pub fn take_any(&mut self) -> Option<W> {
-        self.lanes.iter_mut().find_map(|lane| lane.queue.pop()).map(|(_, waiter)| waiter)
+        self.classes.iter_mut().find_map(|class| class.queue.pop()).map(|(_, waiter)| waiter)
     }
 
     pub fn is_drained(&self) -> bool {
-        self.lanes.iter().all(|lane| lane.window.is_empty() && lane.queue.is_empty())
+        self.classes.iter().all(|class| class.window.is_empty() && class.queue.is_empty())
     }
 
-    pub fn window_of(&self, lane: Lane) -> u64 {
-        self.lanes[lane as usize].window.limit()
+    pub fn window_of(&self, class: Lane) -> u64 {
+        self.classes[class as usize].window.limit()
     }
 }

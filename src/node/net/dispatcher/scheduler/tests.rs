@@ -11,7 +11,7 @@ use super::*;
 
 const STEP_US: u64 = 100;
 const BYTES_PER_US: u64 = 20;
-const WRITE: Demand = Demand { lane: Lane::Writes, memory_bytes: 32_000, work_bytes: 0 };
+const WRITE: Demand = Demand { class: Lane::Writes, memory_bytes: 32_000, work_bytes: 0 };
 
 fn enqueue(scheduler: &mut Scheduler<()>) {
     enqueue_from(scheduler, 0);
@@ -71,10 +71,10 @@ impl Cluster {
     fn admit(&mut self, at: usize) {
         let scheduler = &mut self.loops[at];
         scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000, self.objective);
-        while let Some((_, room)) = scheduler.next() {
+        while let Some((_, part)) = scheduler.next() {
             self.busy_until_us = self.busy_until_us.max(self.now_us) + WRITE.cost() / BYTES_PER_US;
             let answered = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
-            self.in_flight.push_back((answered, self.now_us, at, scheduler.admit(room, WRITE)));
+            self.in_flight.push_back((answered, self.now_us, at, scheduler.admit(part, WRITE)));
             enqueue(scheduler);
         }
     }
@@ -113,12 +113,12 @@ fn late_loops_get_their_share_and_do_not_push_the_delay_up() {
 }
 
 #[test]
-fn small_requests_and_keep_alives_have_bounded_room_beside_a_full_window() {
+fn small_requests_and_keep_alives_have_bounded_capacity_beside_a_full_window() {
     let mut scheduler = Scheduler::<()>::default();
     let mut admitted = |demand| (0..100_000).take_while(|_| scheduler.try_admit(demand).is_some()).count();
     assert_eq!(admitted(Demand { memory_bytes: 1 << 20, ..WRITE }), 3);
     assert_eq!(admitted(Demand { memory_bytes: 1024, ..WRITE }), 48);
-    assert_eq!(admitted(Demand { lane: Lane::KeepAlives, memory_bytes: 1024, work_bytes: 0 }), 1024 + 48);
+    assert_eq!(admitted(Demand { class: Lane::KeepAlives, memory_bytes: 1024, work_bytes: 0 }), 1024 + 48);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
         scheduler.on_answer(charges[0], &other_answer);
         scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
         scheduler.tick(Moment::ZERO + STALL_TIME, 0, Objective::Latency);
-        let admitted = std::iter::from_fn(|| scheduler.next().map(|(_, room)| scheduler.admit(room, WRITE)));
+        let admitted = std::iter::from_fn(|| scheduler.next().map(|(_, part)| scheduler.admit(part, WRITE)));
         assert_eq!(admitted.count(), released);
     }
 }

@@ -28,7 +28,7 @@ pub enum WindowPart {
 
 #[derive(Debug)]
 pub struct AdmissionWindow {
-    lane: Lane,
+    class: Lane,
     limit: u64,
     /// No request counts as more.
     charge_max: u64,
@@ -39,14 +39,14 @@ pub struct AdmissionWindow {
 }
 
 impl AdmissionWindow {
-    pub fn new(lane: Lane) -> AdmissionWindow {
-        let (limit, control) = match lane {
+    pub fn new(class: Lane) -> AdmissionWindow {
+        let (limit, control) = match class {
             Lane::Writes | Lane::Reads => (WINDOW_MIN, Some(DelayControl::default())),
             Lane::Scripts => (SCRIPTS_WINDOW, None),
             Lane::KeepAlives => (KEEP_ALIVES_WINDOW, None),
         };
         AdmissionWindow {
-            lane,
+            class,
             limit,
             charge_max: limit / LARGE_REQUESTS_MIN,
             in_flight: 0,
@@ -64,7 +64,7 @@ impl AdmissionWindow {
     }
 
     #[inline]
-    pub fn room_for(&mut self, cost: u64) -> Option<WindowPart> {
+    pub fn find_capacity(&mut self, cost: u64) -> Option<WindowPart> {
         if self.in_flight + cost.min(self.charge_max) <= self.limit {
             return Some(WindowPart::Regular);
         }
@@ -76,15 +76,15 @@ impl AdmissionWindow {
 
     /// Only [`WindowPart::Regular`] may be overdrawn.
     #[inline]
-    pub fn take(&mut self, room: WindowPart, cost: u64) -> Charge {
-        if room == WindowPart::Express {
+    pub fn take(&mut self, part: WindowPart, cost: u64) -> Charge {
+        if part == WindowPart::Express {
             self.express_in_flight += cost;
-            return Charge { lane: self.lane, express: cost as u16, ..Charge::NONE };
+            return Charge { lane: self.class, express: cost as u16, ..Charge::NONE };
         }
         let regular = cost.min(self.charge_max);
         self.in_flight += regular;
         let is_timed = self.control.as_mut().is_some_and(|control| control.try_time(self.in_flight));
-        Charge { lane: self.lane, regular: regular as u32, express: 0, timed: is_timed.into() }
+        Charge { lane: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
     /// `is_served`: the delay of the request says something about the load, because the request has not failed early or timed out.
@@ -103,7 +103,7 @@ impl AdmissionWindow {
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) -> bool {
         let Some(control) = &mut self.control else { return false };
         // Light readers are not tracked, and reads gain little from large batches.
-        control.set_objective(if self.lane == Lane::Reads { Objective::Latency } else { objective });
+        control.set_objective(if self.class == Lane::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();
         self.charge_max = if control.is_calibrating() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };

@@ -41,8 +41,8 @@ impl Peers {
 
     /// A peer names the callers of its requests. So while authentication is on, most peers need a certificate.
     #[inline]
-    pub fn why_unproved(&self, peer: &OpenConnection) -> Option<String> {
-        if self.shared.served.access_mode() != AccessMode::On || !self.needs_proof(peer) {
+    pub fn why_certificate_needed(&self, peer: &OpenConnection) -> Option<String> {
+        if self.shared.served.access_mode() != AccessMode::On || !self.needs_certificate(peer) {
             return None;
         }
         let advice = self.tls.unverified_peers().advice();
@@ -53,7 +53,7 @@ impl Peers {
     pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
         let rule = self.tls.unverified_peers();
         let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
-        (is_early && self.needs_proof(peer)).then(|| {
+        (is_early && self.needs_certificate(peer)).then(|| {
             format!(
                 "this single member takes no peer without a certificate until it has applied its log; {}",
                 rule.advice()
@@ -61,7 +61,7 @@ impl Peers {
         })
     }
 
-    fn needs_proof(&self, peer: &OpenConnection) -> bool {
+    fn needs_certificate(&self, peer: &OpenConnection) -> bool {
         let rule = self.tls.unverified_peers();
         !peer.transport.has_certificate()
             && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))

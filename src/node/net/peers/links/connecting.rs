@@ -193,7 +193,7 @@ impl Peers {
     // ---- the handshake, and other input --------------------------------------------------------------------
 
     /// The socket of a link has become readable or writable.
-    pub fn serve_dialed(
+    pub fn read_dialed(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,

@@ -109,7 +109,7 @@ impl Link {
     }
 
     /// Adds the address from the options. It counts more than the address in the log.
-    pub fn may_be_at(&mut self, address: Arc<str>) {
+    pub fn set_configured_address(&mut self, address: Arc<str>) {
         self.addresses.add(address);
     }
 
@@ -123,12 +123,12 @@ impl Link {
     }
 
     /// The peer says that it runs at this address.
-    pub fn is_announced_at(&mut self, address: &Arc<str>) {
+    pub fn on_announced_address(&mut self, address: &Arc<str>) {
         self.addresses.announce(address);
     }
 
     /// Another node reaches the peer at this address.
-    pub fn is_reached_at(&mut self, address: Arc<str>) {
+    pub fn on_passed_on_address(&mut self, address: Arc<str>) {
         self.addresses.pass_on(address);
     }
 
@@ -251,7 +251,7 @@ mod tests {
         let (limits, mut now, mut random) = (NetLimits::default(), Instant::now(), Random::new(1));
         let peer = Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() };
         let mut link = Link::new(peer, &limits, now);
-        let mut pause_after = |life: Duration| {
+        let mut pause_after = |uptime: Duration| {
             let process =
                 ProcessIdentity { instance: InstanceId(2), address: "h:2".into(), host: [127, 0, 0, 1].into() };
             link.on_up(Up {
@@ -262,7 +262,7 @@ mod tests {
                 process,
                 since: now,
             });
-            now += life;
+            now += uptime;
             (link.note_loss(now), link.backoff.pause(&mut random))
         };
         let (soon, first) = (Duration::from_millis(50), limits.dial_backoff_min * 3 / 2);

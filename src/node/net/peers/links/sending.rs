@@ -185,7 +185,7 @@ impl Peers {
         let Some(link) = self.links.get_mut(&to) else { return };
         let Some(connection) = link.up().map(|up| up.connection) else { return };
         match link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)) {
-            Ok(()) => table.touch(connection),
+            Ok(()) => table.schedule_write(connection),
             Err(_) => {
                 let why = format!("more than {} bytes wait to be sent to it", self.limits.link_queue_bytes_max);
                 self.lose_link(table, consensus, to, CloseReason::QueueFull, &why);
@@ -194,7 +194,7 @@ impl Peers {
     }
 
     /// Writes queued messages to the peer, as far as the budget of this turn allows. The next turn writes the rest.
-    pub fn finish_dialed(
+    pub fn write_dialed(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
@@ -215,7 +215,7 @@ impl Peers {
         }
         match result {
             Ok(()) if link.queue.is_empty() => {}
-            Ok(()) => table.touch(id),
+            Ok(()) => table.schedule_write(id),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                 connection.writable = false;
                 link.stalled_since.get_or_insert(now);

@@ -7,7 +7,7 @@ use raftkv_wire::protocol::{AnswerLength, Pacing};
 
 use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
-use crate::{Admission, Memory, PendingRequest, RequestQueue};
+use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 
 /// A decompressed value takes memory of its own before the connection has learnt the size of its answers.
 const PAST_GETS_MAX: usize = 32;
@@ -20,9 +20,9 @@ impl RequestQueue {
         let Some(Slot { state, .. }) = self.slots.front_mut() else { return };
         let RequestState::NextPart { request, if_not_leading } = state else { return };
         let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
-        limit_part(&mut request, admission.memory());
+        limit_part(&mut request, admission.memory_pressure());
         let cost_bytes = request.describe().memory_bytes();
-        *state = RequestState::Dispatched { is_write: false, cost_bytes, promised_bytes: 0, copied_bytes: 0 };
+        *state = RequestState::Dispatched { is_write: false, cost_bytes, reserved_answer_bytes: 0, copied_bytes: 0 };
         admission.take();
         // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
         // That is allowed, because a listing is not atomic.
@@ -37,34 +37,39 @@ impl RequestQueue {
     }
 
     /// Dispatches requests as far as the order rule allows.
-    pub(super) fn dispatch(&mut self, may_read_locally: bool, memory: Memory, pending: &mut Vec<PendingRequest>) {
-        while let Some(slot) = self.slots.get(self.cursor) {
+    pub(super) fn dispatch(
+        &mut self,
+        may_read_locally: bool,
+        memory_pressure: MemoryPressure,
+        pending: &mut Vec<PendingRequest>,
+    ) {
+        while let Some(slot) = self.slots.get(self.next_to_dispatch) {
             if let RequestState::Waiting { request, if_not_leading } = &slot.state {
                 let (is_write, cost_bytes) = (request.is_write(), request.describe().memory_bytes());
-                if !self.may_dispatch(request, *if_not_leading, memory) {
+                if !self.may_dispatch(request, *if_not_leading, memory_pressure) {
                     return;
                 }
-                let promised_bytes = request.describe().answer_bytes_max();
+                let reserved_answer_bytes = request.describe().answer_bytes_max();
                 let copied_bytes = request.describe().demands().map_or(0, |demands| demands.copied_bytes);
-                self.promised_bytes += promised_bytes;
+                self.reserved_answer_bytes += reserved_answer_bytes;
                 self.copying_bytes += copied_bytes;
                 if is_write {
                     self.writing_bytes += cost_bytes;
-                    self.is_ending_lease = request.ends_lease();
+                    self.is_revoking_lease = request.ends_lease();
                 } else {
-                    self.reads_are_here = *if_not_leading == IfNotLeading::Read;
+                    self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
                 }
-                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes };
-                let slot = &mut self.slots[self.cursor];
+                let dispatched = RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes };
+                let slot = &mut self.slots[self.next_to_dispatch];
                 if let RequestState::Waiting { mut request, if_not_leading } =
                     std::mem::replace(&mut slot.state, dispatched)
                 {
                     if slot.length == AnswerLength::Parts {
-                        slot.is_in_flight = true;
-                        limit_part(&mut request, memory);
+                        slot.has_parts_in_flight = true;
+                        limit_part(&mut request, memory_pressure);
                     }
-                    let sequence = self.first_sequence + self.cursor as u64;
-                    let (requests, admitted) = (slot.joined.max(1), slot.admitted);
+                    let sequence = self.first_sequence + self.next_to_dispatch as u64;
+                    let (requests, admitted) = (slot.run_writes.max(1), slot.admitted);
                     pending.push(PendingRequest {
                         sequence,
                         request,
@@ -76,66 +81,71 @@ impl RequestQueue {
                 }
                 *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
             }
-            self.cursor += 1;
+            self.next_to_dispatch += 1;
         }
     }
 
-    pub(super) fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, memory: Memory) -> bool {
+    pub(super) fn may_dispatch(
+        &self,
+        request: &Request,
+        if_not_leading: IfNotLeading,
+        memory_pressure: MemoryPressure,
+    ) -> bool {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
-        let largest_bytes = self.promised_bytes + request.describe().answer_bytes_max();
+        let largest_bytes = self.reserved_answer_bytes + request.describe().answer_bytes_max();
         if request.is_write() {
             // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
             return self.reads_in_flight == 0
                 && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
                 && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
-                && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
+                && (largest_bytes == self.reserved_answer_bytes || self.answers_fit(largest_bytes, memory_pressure))
                 && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
         }
         if let Request::Login(_) = request {
-            return self.cursor == 0;
+            return self.next_to_dispatch == 0;
         }
-        let is_here = if_not_leading == IfNotLeading::Read;
+        let allows_any_node = if_not_leading == IfNotLeading::Read;
         // A scan can be much work with a small answer, so the room for answers does not limit scans.
-        if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.describe().scans()) {
+        if self.reads_in_flight > 0 && (self.reads_allow_any_node != allows_any_node || request.describe().scans()) {
             return false;
         }
         if self.reads_in_flight >= PAST_GETS_MAX && request.describe().gets_past_value {
             return false;
         }
         let answers_bytes = match self.pacing {
-            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.answer_bytes),
+            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.expected_answer_bytes),
             Pacing::Strict => largest_bytes,
         };
-        self.writes_in_flight == 0 && self.has_room_for(answers_bytes, memory)
+        self.writes_in_flight == 0 && self.answers_fit(answers_bytes, memory_pressure)
     }
 
     fn may_follow_open_writes(&self, write: &Request) -> bool {
         match write {
             // A script runs on the applied state.
             Request::Script(_) => false,
-            Request::Run(_) => !self.is_ending_lease,
-            _ => !self.is_ending_lease || write.ends_lease(),
+            Request::Run(_) => !self.is_revoking_lease,
+            _ => !self.is_revoking_lease || write.ends_lease(),
         }
     }
 
     /// Whether answers of this total size fit the connection's bound.
-    fn has_room_for(&self, answers_bytes: usize, memory: Memory) -> bool {
-        let bytes_max = match memory {
-            Memory::Free => self.limits.connection_buffered_bytes_max,
-            Memory::Scarce | Memory::Short => SMALL_CLIENT_BYTES,
+    fn answers_fit(&self, answers_bytes: usize, memory_pressure: MemoryPressure) -> bool {
+        let bytes_max = match memory_pressure {
+            MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
+            MemoryPressure::High | MemoryPressure::Critical => SMALL_CLIENT_BYTES,
         };
         let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
         // One answer may be larger than the bound. If no other answer is open, waiting would never make room for it.
-        let alone = self.cursor == 0 && self.output.is_empty();
-        fits || alone
+        let is_only_answer = self.next_to_dispatch == 0 && self.output.is_empty();
+        fits || is_only_answer
     }
 }
 
 /// Makes the next part of an answer small while memory is scarce, whatever the length of its keys.
-fn limit_part(request: &mut Request, memory: Memory) {
-    if let (Request::List { limit, .. }, Memory::Scarce | Memory::Short) = (request, memory) {
+fn limit_part(request: &mut Request, memory_pressure: MemoryPressure) {
+    if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, memory_pressure) {
         *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);
     }
 }

@@ -11,11 +11,11 @@ use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::{Random, Revision};
 
 use super::{Store, node_id, put_done, value};
-use crate::settings::Memory;
-use crate::{Admission, Conversation, NetLimits, OtherSide, PendingRequest};
+use crate::settings::MemoryPressure;
+use crate::{Admission, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 
 struct Talk {
-    conversation: Conversation,
+    pipeline: RequestPipeline,
     admission: Admission,
     /// The requests that have no answer yet.
     pending: Vec<PendingRequest>,
@@ -25,7 +25,7 @@ struct Talk {
 fn talk_within(limits: NetLimits) -> Talk {
     let admission = Admission::new(limits.requests_max, Default::default());
     Talk {
-        conversation: Conversation::new(node_id(1), Arc::new(limits), crate::resp_host(Default::default(), || 0), 0),
+        pipeline: RequestPipeline::new(node_id(1), Arc::new(limits), crate::resp_host(Default::default(), || 0), 0),
         admission,
         pending: Vec::new(),
         closed: None,
@@ -38,7 +38,7 @@ fn talk() -> Talk {
 
 impl Talk {
     fn advance(&mut self) {
-        match self.conversation.advance(&mut self.admission, &mut self.pending) {
+        match self.pipeline.advance(&mut self.admission, &mut self.pending) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => panic!("{hello:?} from a client"),
             Err(reason) => self.closed = Some(reason),
@@ -46,13 +46,13 @@ impl Talk {
     }
 
     fn says(&mut self, bytes: impl AsRef<[u8]>) -> &mut Talk {
-        self.conversation.on_bytes(bytes.as_ref());
+        self.pipeline.on_bytes(bytes.as_ref());
         self.advance();
         self
     }
 
     fn ends(&mut self) {
-        self.conversation.on_end();
+        self.pipeline.on_end();
         self.advance();
     }
 
@@ -93,19 +93,19 @@ impl Talk {
         self.pending.iter().map(name).collect()
     }
 
-    fn answer(&mut self, place: usize, reply: Reply) {
-        let pending = self.pending.remove(place);
+    fn answer(&mut self, index: usize, reply: Reply) {
+        let pending = self.pending.remove(index);
         self.admission.give_back(pending.admitted as usize);
-        self.conversation.on_reply(pending.sequence, reply, &self.admission);
+        self.pipeline.on_reply(pending.sequence, reply, &self.admission);
         self.advance();
     }
 
     /// Reads all answers that are ready.
     fn hears(&mut self) -> String {
-        let output = self.conversation.requests().output();
+        let output = self.pipeline.requests().output();
         let all = String::from_utf8(output.to_vec()).unwrap();
         output.advance(all.len());
-        self.conversation.release_drained();
+        self.pipeline.shrink_buffers();
         self.advance();
         all
     }
@@ -140,25 +140,25 @@ fn large() -> Reply {
 }
 
 #[test]
-fn where_memory_is_scarce_one_large_answer_is_held_at_a_time() {
+fn under_high_memory_pressure_one_large_answer_is_held_at_a_time() {
     let mut talk = talk();
-    talk.admission.set_memory(Memory::Scarce);
+    talk.admission.set_memory_pressure(MemoryPressure::High);
     talk.says("GET a\nGET b\nGET c\n");
     assert_eq!(talk.asks(), ["get a"], "the first answer may have the largest size");
     talk.answer(0, large());
     assert_eq!(talk.asks(), [""; 0], "the client has not read the first answer yet");
     assert!(talk.hears().starts_with("xxx"));
     assert_eq!(talk.asks(), ["get b"]);
-    talk.admission.set_memory(Memory::Free);
+    talk.admission.set_memory_pressure(MemoryPressure::Low);
     talk.advance();
     assert_eq!(talk.asks(), ["get b", "get c"]);
 }
 
 #[test]
-fn where_memory_is_short_what_would_be_more_than_a_little_is_refused_and_no_write() {
+fn under_critical_memory_pressure_large_reads_are_refused_but_no_write() {
     let mut talk = talk();
     talk.says("GET a\nGET b\nGET c\n");
-    talk.admission.set_memory(Memory::Short);
+    talk.admission.set_memory_pressure(MemoryPressure::Critical);
     let half = value(&"x".repeat(SMALL_CLIENT_BYTES / 2).into());
     talk.answer(2, half.clone());
     talk.answer(1, half);
@@ -172,16 +172,16 @@ fn where_memory_is_short_what_would_be_more_than_a_little_is_refused_and_no_writ
 }
 
 #[test]
-fn where_memory_is_short_a_listing_goes_on_in_small_pages() {
+fn under_critical_memory_pressure_a_listing_goes_on_in_small_pages() {
     let mut talk = talk();
-    talk.admission.set_memory(Memory::Short);
+    talk.admission.set_memory_pressure(MemoryPressure::Critical);
     talk.says("LIST\n");
     assert_eq!(talk.asks(), ["list 64 after -"]);
     let long: Vec<String> = (10..74).map(|number| format!("{number}{}", "k".repeat(4094))).collect();
     talk.answer(0, keys(&long.iter().map(|key| &**key).collect::<Vec<_>>(), true));
     assert_eq!(talk.hears(), long.join("\n") + "\n");
     assert!(talk.asks()[0].starts_with("list 64 after 73k"), "{:?}", talk.asks());
-    talk.admission.set_memory(Memory::Free);
+    talk.admission.set_memory_pressure(MemoryPressure::Low);
     talk.answer(0, keys(&["z"], true));
     assert_eq!(talk.asks(), ["list 1000 after z"]);
 }
@@ -222,7 +222,7 @@ fn answers_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
 }
 
 #[test]
-fn what_is_quoted_reaches_the_store_as_bytes_and_comes_back_quoted() {
+fn quoted_text_reaches_the_store_as_bytes_and_comes_back_quoted() {
     let mut talk = talk();
     talk.says("PUT \"a b\" \"\\x00\\n\"\r\n");
     let Request::Write(Operation::Put { key, value: stored }) = talk.pending[0].request.clone() else { panic!() };
@@ -246,12 +246,12 @@ fn frames_are_answered_in_order_under_their_own_ids() {
         talk.says(chunk);
     }
     assert_eq!(talk.asks(), ["get k7", "get k3", "get k9"]);
-    for place in [2, 0, 0] {
-        let Request::Get { key, .. } = &talk.pending[place].request else { panic!() };
+    for index in [2, 0, 0] {
+        let Request::Get { key, .. } = &talk.pending[index].request else { panic!() };
         let reply = value(&key.clone());
-        talk.answer(place, reply);
+        talk.answer(index, reply);
     }
-    let output = talk.conversation.requests().output();
+    let output = talk.pipeline.requests().output();
     let mut ids = Vec::new();
     while let Some((id, reply)) = raftkv_wire::take_reply(output, &mut None).unwrap() {
         assert_eq!(reply.result, value(&format!("k{id}").into()).result);
@@ -306,13 +306,13 @@ fn after_the_end_of_input_everything_asked_is_answered_also_a_last_line_without_
     talk.says("\r\n\nPUT a 1\nGET a");
     talk.ends();
     assert_eq!(talk.asks(), ["put a"]);
-    assert_eq!(talk.conversation.finished(), None);
+    assert_eq!(talk.pipeline.finished(), None);
     talk.answer(0, put_done());
     assert_eq!(talk.asks(), ["get a"]);
     talk.answer(0, value(&"1".into()));
-    assert_eq!(talk.conversation.finished(), None, "the answers are not written yet");
+    assert_eq!(talk.pipeline.finished(), None, "the answers are not written yet");
     assert_eq!(talk.hears(), "OK\n1\n");
-    assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+    assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
 }
 
 /// The client may have died while it wrote the line. If `DELETE user12` is cut short, it names another key.
@@ -325,22 +325,22 @@ fn a_write_without_its_line_end_is_refused() {
         assert_eq!(talk.asks(), ["get a"], "{cut}");
         talk.answer(0, value(&"1".into()));
         assert!(talk.hears().starts_with("1\nERR bad_arguments the connection ended within this line"), "{cut}");
-        assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+        assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
     }
 }
 
 #[test]
-fn quit_answers_what_came_before_it_and_nothing_behind() {
+fn quit_answers_the_earlier_requests_and_no_later_request() {
     let mut talk = talk();
     talk.says("GET a\nQUIT\nPUT a 1\n").says("PUT a 2\n");
     assert_eq!(talk.asks(), ["get a"]);
     talk.answer(0, value(&"1".into()));
     assert_eq!(talk.hears(), "1\n");
-    assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+    assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
 }
 
 #[test]
-fn nothing_of_an_http_request_runs_not_even_what_came_with_it() {
+fn nothing_of_an_http_request_runs_not_even_the_lines_that_came_with_it() {
     let attacks = [
         "POST /x HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nPUT a 1\r\n",
         "PUT /a HTTP/1.1\r\nPUT a 1\r\n",
@@ -363,7 +363,7 @@ fn nothing_of_an_http_request_runs_not_even_what_came_with_it() {
             }
             assert!(talk.asks().is_empty(), "{attack:?} ran {:?}", talk.asks());
             assert!(talk.hears().starts_with("HTTP/1.1 400 Bad Request\r\n"), "{attack:?}");
-            assert_eq!(talk.conversation.finished(), Some(CloseReason::Http), "{attack:?}");
+            assert_eq!(talk.pipeline.finished(), Some(CloseReason::Http), "{attack:?}");
         }
     }
 }
@@ -376,20 +376,20 @@ fn a_later_line_may_look_like_http() {
 }
 
 #[test]
-fn a_line_that_never_ends_is_answered_and_ends_the_conversation() {
+fn a_line_that_never_ends_is_answered_and_ends_the_connection() {
     let mut talk = talk();
     talk.says("PING\nPUT a ");
     let chunk = [b'x'; 64 * 1024];
     let mut sent = 0;
-    while talk.conversation.wants_input() {
+    while talk.pipeline.wants_input() {
         talk.says(chunk);
         sent += chunk.len();
         assert!(sent <= LINE_BYTES_MAX + 2 * chunk.len());
-        assert!(talk.conversation.buffered_bytes() <= 3 * LINE_BYTES_MAX);
+        assert!(talk.pipeline.buffered_bytes() <= 3 * LINE_BYTES_MAX);
     }
     let heard = talk.hears();
     assert!(heard.starts_with("PONG\nERR line_too_long "), "{heard}");
-    assert_eq!(talk.conversation.finished(), Some(CloseReason::LineTooLong));
+    assert_eq!(talk.pipeline.finished(), Some(CloseReason::LineTooLong));
 }
 
 #[test]
@@ -425,19 +425,19 @@ fn a_full_connection_is_not_read_and_goes_on_when_it_is_answered() {
     let mut talk = talk_within(NetLimits { connection_requests_max: 2, ..NetLimits::default() });
     talk.says("GET a\nGET b\nGET c\nGET d\n");
     assert_eq!(talk.asks(), ["get a", "get b"]);
-    assert!(!talk.conversation.wants_input());
+    assert!(!talk.pipeline.wants_input());
     assert_eq!(
-        talk.conversation.unit_begun(),
+        talk.pipeline.incomplete_request(),
         None,
         "the node has not read the rest, so the client has no deadline for it"
     );
     talk.answer(1, value(&"2".into()));
-    assert!(!talk.conversation.wants_input(), "the first request still has no answer");
+    assert!(!talk.pipeline.wants_input(), "the first request still has no answer");
     talk.answer(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get c", "get d"]);
     talk.answer(0, value(&"3".into()));
     talk.answer(0, value(&"4".into()));
-    assert!(talk.conversation.wants_input());
+    assert!(talk.pipeline.wants_input());
     assert_eq!(talk.hears(), "1\n2\n3\n4\n");
 }
 
@@ -467,15 +467,15 @@ fn large_answers_slow_down_the_reads_that_ask_for_them() {
 }
 
 #[test]
-fn a_read_that_waits_for_room_goes_when_the_answers_before_it_were_taken() {
+fn a_read_that_waits_for_buffer_space_goes_when_the_answers_before_it_were_taken() {
     let mut talk = talk_within(NetLimits { connection_buffered_bytes_max: 1000, ..NetLimits::default() });
     talk.says("GET a\nGET b\n");
     assert_eq!(talk.asks(), ["get a"], "the size of the answers is not known yet");
     talk.answer(0, value(&Bytes::from(vec![b'x'; 900])));
     assert!(talk.asks().is_empty(), "the client has not read the first answer yet");
-    let output = talk.conversation.requests().output();
+    let output = talk.pipeline.requests().output();
     output.advance(output.len());
-    assert!(talk.conversation.requests().has_work(&talk.admission));
+    assert!(talk.pipeline.requests().has_work(&talk.admission));
     talk.advance();
     assert_eq!(talk.asks(), ["get b"]);
 }
@@ -489,25 +489,21 @@ fn buffers_of_an_idle_connection_are_given_back() {
     talk.says("GET a\n");
     talk.answer(0, value(&Bytes::from(vec![b'x'; 900_000])));
     talk.hears();
-    assert!(talk.conversation.buffered_bytes() <= 16 * 1024, "{} bytes", talk.conversation.buffered_bytes());
+    assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
     // The buffer is also free of memory that `buffered_bytes` does not count.
-    assert!(!talk.conversation.requests().output().try_reclaim(16 * 1024));
+    assert!(!talk.pipeline.requests().output().try_reclaim(16 * 1024));
 }
 
 #[test]
-fn an_idle_connection_keeps_no_room_for_as_many_requests_as_it_once_had() {
+fn an_idle_connection_frees_the_slots_of_its_earlier_requests() {
     let mut talk = talk();
     talk.says("PUT a x\n".repeat(1000));
-    assert!(
-        talk.conversation.buffered_bytes() > 100 * 1024,
-        "the room is counted: {}",
-        talk.conversation.buffered_bytes()
-    );
+    assert!(talk.pipeline.buffered_bytes() > 100 * 1024, "the room is counted: {}", talk.pipeline.buffered_bytes());
     while !talk.pending.is_empty() {
         talk.answer(0, put_done());
     }
     talk.hears();
-    assert!(talk.conversation.buffered_bytes() <= 16 * 1024, "{} bytes", talk.conversation.buffered_bytes());
+    assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
 }
 
 /// One client sends its requests in random pieces without waiting, and gets its answers in a random order. It must read
@@ -534,7 +530,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         let (mut one_by_one, mut store, mut expected) = (talk_within(limits.clone()), Store::default(), String::new());
         for line in &script {
             one_by_one.says(line);
-            while !one_by_one.pending.is_empty() || one_by_one.conversation.has_output() {
+            while !one_by_one.pending.is_empty() || one_by_one.pipeline.has_output() {
                 if !one_by_one.pending.is_empty() {
                     let reply = store.answer(one_by_one.pending[0].request.clone());
                     one_by_one.answer(0, reply);
@@ -553,7 +549,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 replies.push((pending.sequence, store.answer(pending.request)));
             }
             match random.below(3) {
-                0 if !input.is_empty() && piped.conversation.wants_input() => {
+                0 if !input.is_empty() && piped.pipeline.wants_input() => {
                     let length = 1 + random.below(30.min(input.len() as u64)) as usize;
                     let chunk: Vec<u8> = input.drain(..length).collect();
                     piped.says(chunk);
@@ -561,13 +557,13 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 1 if !replies.is_empty() => {
                     let (sequence, reply) = replies.remove(random.below(replies.len() as u64) as usize);
                     piped.admission.give_back(1);
-                    piped.conversation.on_reply(sequence, reply, &piped.admission);
+                    piped.pipeline.on_reply(sequence, reply, &piped.admission);
                     piped.advance();
                 }
                 _ => heard += &piped.hears(),
             }
-            let quiet = !piped.conversation.has_output() && piped.pending.is_empty() && replies.is_empty();
-            if input.is_empty() && quiet && !piped.conversation.requests().has_work(&piped.admission) {
+            let quiet = !piped.pipeline.has_output() && piped.pending.is_empty() && replies.is_empty();
+            if input.is_empty() && quiet && !piped.pipeline.requests().has_work(&piped.admission) {
                 break;
             }
         }
@@ -593,21 +589,21 @@ fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_cause
         let get = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
         talk.says([get, get, "*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"].concat());
         if code != ShuttingDown {
-            talk.conversation.on_node_stopping();
+            talk.pipeline.on_node_stopping();
         }
         talk.answer(1, Reply::refused(code, "", None));
         talk.answer(0, value(&"v".into()));
-        assert_eq!(talk.conversation.finished(), None, "an answer is unwritten");
+        assert_eq!(talk.pipeline.finished(), None, "an answer is unwritten");
         assert_eq!(talk.hears(), "$1\r\nv\r\n");
-        assert_eq!((talk.conversation.finished(), talk.pending.len()), (Some(CloseReason::Stopping), 0));
-        assert_eq!(talk.admission.requests(), talk.conversation.undispatched());
+        assert_eq!((talk.pipeline.finished(), talk.pending.len()), (Some(CloseReason::Stopping), 0));
+        assert_eq!(talk.admission.requests(), talk.pipeline.undispatched());
     }
 }
 
 #[test]
 fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
     let mut talk = talk();
-    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").conversation.on_node_stopping();
+    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").pipeline.on_node_stopping();
     talk.answer(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
     assert!(talk.hears().starts_with("-ERR outcome_unknown"));
 }

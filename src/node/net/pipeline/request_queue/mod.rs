@@ -35,8 +35,8 @@ use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::input;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
 
-use crate::conversation::user::ConnectionUser;
-use crate::{Admission, Memory, NetLimits};
+use crate::pipeline::user::ConnectionUser;
+use crate::{Admission, MemoryPressure, NetLimits};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
@@ -63,12 +63,12 @@ enum RequestState {
         request: Request,
         if_not_leading: IfNotLeading,
     },
-    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `promised_bytes`: the room for its answer.
+    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `reserved_answer_bytes`: the room for its answer.
     /// `copied_bytes`: its share of [`RequestQueue::copying_bytes`].
     Dispatched {
         is_write: bool,
         cost_bytes: usize,
-        promised_bytes: usize,
+        reserved_answer_bytes: usize,
         copied_bytes: usize,
     },
     Answered {
@@ -76,9 +76,9 @@ enum RequestState {
         cost_bytes: usize,
     },
     /// The protocol has answered without consensus.
-    Written(Bytes),
+    Encoded(Bytes),
     /// The protocol ends the connection in place of this answer. The slot stays the oldest one.
-    Withheld,
+    Aborted,
     /// The answer goes on with this request once there is room for the next part.
     NextPart {
         request: Request,
@@ -91,9 +91,9 @@ struct Slot {
     state: RequestState,
     length: AnswerLength,
     /// An answer in parts counts as a read in flight from its first dispatch to its last part.
-    is_in_flight: bool,
+    has_parts_in_flight: bool,
     /// The number of the client's writes that this queue has joined into a run. 0: the slot has a request as it came.
-    joined: u32,
+    run_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
     admitted: u32,
 }
@@ -112,13 +112,13 @@ pub struct RequestQueue {
     /// The sequence of the oldest slot.
     first_sequence: u64,
     /// All slots before this one are dispatched, or need no dispatch.
-    cursor: usize,
+    next_to_dispatch: usize,
     reads_in_flight: usize,
     /// Whether any node may answer the last dispatched reads. Reads in flight are all of one kind.
-    reads_are_here: bool,
+    reads_allow_any_node: bool,
     writes_in_flight: usize,
     /// Whether the last dispatched write [ends a lease](Request::ends_lease).
-    is_ending_lease: bool,
+    is_revoking_lease: bool,
     /// Memory of the writes in flight.
     writing_bytes: usize,
     /// The bytes that the writes in flight may copy. Such writes delay all later writes, also the keep-alives of other
@@ -126,14 +126,14 @@ pub struct RequestQueue {
     /// [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX) in flight.
     copying_bytes: usize,
     /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
-    promised_bytes: usize,
+    reserved_answer_bytes: usize,
     pub pacing: Pacing,
     /// How many further puts outside of runs count as one request with the last one.
-    covered_puts: usize,
+    free_puts_left: usize,
     /// Memory of the requests and answers in slots.
     held_bytes: usize,
     /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
-    answer_bytes: usize,
+    expected_answer_bytes: usize,
     last_answer_bytes: usize,
     output: BytesMut,
 }
@@ -148,18 +148,18 @@ impl RequestQueue {
             slots: VecDeque::new(),
             requests: 0,
             first_sequence: 0,
-            cursor: 0,
+            next_to_dispatch: 0,
             reads_in_flight: 0,
-            reads_are_here: false,
+            reads_allow_any_node: false,
             writes_in_flight: 0,
-            is_ending_lease: false,
+            is_revoking_lease: false,
             writing_bytes: 0,
             copying_bytes: 0,
-            promised_bytes: 0,
+            reserved_answer_bytes: 0,
             pacing: Pacing::Eager,
-            covered_puts: 0,
+            free_puts_left: 0,
             held_bytes: 0,
-            answer_bytes: VALUE_BYTES_MAX,
+            expected_answer_bytes: VALUE_BYTES_MAX,
             last_answer_bytes: 0,
             output: BytesMut::new(),
         }
@@ -186,7 +186,7 @@ impl RequestQueue {
 
     /// Whether the connection may have one more open request.
     #[inline]
-    pub fn has_room_for_request(&self) -> bool {
+    pub fn has_capacity_for_request(&self) -> bool {
         let is_overfull =
             self.pacing == Pacing::Strict && self.held_bytes > self.limits.connection_buffered_bytes_max / 2;
         self.requests < self.requests_max && !is_overfull
@@ -208,8 +208,8 @@ impl RequestQueue {
     }
 
     /// Whether the protocol has ended the connection. No further request is dispatched or answered.
-    pub fn is_cut(&self) -> bool {
-        self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Withheld))
+    pub fn is_aborted(&self) -> bool {
+        self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Aborted))
     }
 
     pub fn has_output(&self) -> bool {
@@ -230,7 +230,7 @@ impl RequestQueue {
     }
 
     /// Releases memory that an idle connection does not need.
-    pub fn release_drained(&mut self) {
+    pub fn shrink_buffers(&mut self) {
         input::release_drained(&mut self.output);
         input::release_drained_queue(&mut self.slots);
     }
@@ -252,13 +252,13 @@ impl RequestQueue {
     }
 
     /// An answer that the protocol has written without consensus.
-    pub fn push_written(&mut self, answer: Bytes) {
+    pub fn push_encoded(&mut self, answer: Bytes) {
         self.held_bytes += answer.len();
-        self.push(RequestState::Written(answer), AnswerLength::Whole, 0);
+        self.push(RequestState::Encoded(answer), AnswerLength::Whole, 0);
     }
 
     fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u32) {
-        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0, admitted });
+        self.slots.push_back(Slot { state, length, has_parts_in_flight: false, run_writes: 0, admitted });
         self.requests += 1;
     }
 
@@ -269,14 +269,14 @@ impl RequestQueue {
         length: AnswerLength,
         admission: &mut Admission,
     ) {
-        let is_covered = self.take_covered_put(&request);
-        if is_covered || admission.try_take(&request) {
+        let is_free = self.shares_admission_with_last_put(&request);
+        if is_free || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
             if let Request::Login(_) = request {
                 self.requests_max = 0;
             }
-            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_covered));
+            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_free));
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
@@ -294,24 +294,24 @@ impl RequestQueue {
     /// The answer to the [`PendingRequest`] with this `sequence`.
     pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
         self.user.leave_home(&mut reply);
-        let place = sequence.checked_sub(self.first_sequence).and_then(|place| usize::try_from(place).ok());
-        let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
+        let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
+        let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
             return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
         };
-        let RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes } = slot.state else {
+        let RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes } = slot.state else {
             return log::error!(target: LOG_TARGET, "net: a second answer for sequence {sequence}");
         };
-        self.promised_bytes -= promised_bytes;
+        self.reserved_answer_bytes -= reserved_answer_bytes;
         self.copying_bytes -= copied_bytes;
         let is_in_parts = slot.length == AnswerLength::Parts;
         let others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
         if !is_write {
-            self.answer_bytes = reply_bytes.max(self.answer_bytes / 2);
+            self.expected_answer_bytes = reply_bytes.max(self.expected_answer_bytes / 2);
             self.last_answer_bytes = reply_bytes;
         }
         // A write has taken effect. Answers in parts continue with small parts.
-        let may_be_refused = !is_write && !is_in_parts && admission.memory() == Memory::Short;
+        let may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
         if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
             admission.count_refused_answer();
             let message = "unread answers take up all the memory for answers; try again";
@@ -334,17 +334,17 @@ impl RequestQueue {
         let ready = |slot: &Slot| {
             matches!(
                 slot.state,
-                RequestState::Answered { .. } | RequestState::Written(_) | RequestState::NextPart { .. }
+                RequestState::Answered { .. } | RequestState::Encoded(_) | RequestState::NextPart { .. }
             )
         };
         let answers = self.output.len() < self.limits.encoded_bytes_target && self.slots.front().is_some_and(ready);
         let may_go = |slot: &Slot| match &slot.state {
             RequestState::Waiting { request, if_not_leading } => {
-                self.may_dispatch(request, *if_not_leading, admission.memory())
+                self.may_dispatch(request, *if_not_leading, admission.memory_pressure())
             }
             _ => false,
         };
-        answers || self.slots.get(self.cursor).is_some_and(may_go)
+        answers || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
     }
 
     /// Requests that `Admission` counts, but that consensus never got.
@@ -377,7 +377,7 @@ impl RequestQueue {
             }
         }
         let mut written = self.output.split();
-        while !self.slots.is_empty() && !self.is_cut() {
+        while !self.slots.is_empty() && !self.is_aborted() {
             self.write_answers(protocol);
             written.unsplit(self.output.split());
         }
@@ -396,7 +396,7 @@ impl RequestQueue {
         let may_read_locally =
             self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);
-        self.dispatch(may_read_locally, admission.memory(), pending);
+        self.dispatch(may_read_locally, admission.memory_pressure(), pending);
     }
 
     /// Encodes the oldest answers while the output holds little.
@@ -408,14 +408,14 @@ impl RequestQueue {
                 RequestState::Waiting { .. }
                 | RequestState::Dispatched { .. }
                 | RequestState::NextPart { .. }
-                | RequestState::Withheld => break,
-                RequestState::Written(answer) => {
+                | RequestState::Aborted => break,
+                RequestState::Encoded(answer) => {
                     self.held_bytes -= answer.len();
                     self.output.extend_from_slice(answer);
                 }
                 RequestState::Answered { reply, cost_bytes } => {
                     self.held_bytes -= *cost_bytes;
-                    let rest = match slot.joined {
+                    let rest = match slot.run_writes {
                         0 => protocol.answer(reply, &mut self.output),
                         writes => run_slots::answer_each(writes, reply, protocol, &mut self.output),
                     };
@@ -439,13 +439,13 @@ impl RequestQueue {
                             break;
                         }
                         AnswerRemainder::Close => {
-                            slot.state = RequestState::Withheld;
-                            self.cursor = self.slots.len();
+                            slot.state = RequestState::Aborted;
+                            self.next_to_dispatch = self.slots.len();
                             break;
                         }
                     }
                     // A request that was refused as busy never was in flight.
-                    self.reads_in_flight -= usize::from(slot.is_in_flight);
+                    self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
                     // An open login is the last request.
                     if self.requests_max == 0 && self.requests == 1 {
                         self.requests_max = self.depth_max;
@@ -453,10 +453,10 @@ impl RequestQueue {
                     }
                 }
             }
-            self.requests -= slot.joined.max(1) as usize;
+            self.requests -= slot.run_writes.max(1) as usize;
             self.slots.pop_front();
             self.first_sequence += 1;
-            self.cursor = self.cursor.saturating_sub(1);
+            self.next_to_dispatch = self.next_to_dispatch.saturating_sub(1);
         }
     }
 }

@@ -47,16 +47,16 @@ impl RequestQueue {
 
     /// Whether `request` is a put that counts as one request with the put before it. So large puts, and all puts while the
     /// cluster has an older member, count as they would in a run.
-    pub(super) fn take_covered_put(&mut self, request: &Request) -> bool {
+    pub(super) fn shares_admission_with_last_put(&mut self, request: &Request) -> bool {
         let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
         if self.pacing == Pacing::Eager || !is_put(request) {
             return false;
         }
         let last = self.slots.back().map(|slot| &slot.state);
-        let is_covered =
-            self.covered_puts > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
-        self.covered_puts = if is_covered { self.covered_puts } else { RESP_MERGED_SETS_MAX } - 1;
-        is_covered
+        let is_free =
+            self.free_puts_left > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
+        self.free_puts_left = if is_free { self.free_puts_left } else { RESP_MERGED_SETS_MAX } - 1;
+        is_free
     }
 
     /// Frees the memory that the last run has reserved in vain.
@@ -71,7 +71,7 @@ impl RequestQueue {
     /// The run in the last slot, if a write with this mode may still join it.
     #[inline(always)]
     fn open_run(&mut self, mode: IfNotLeading) -> Option<&mut WriteRun> {
-        let Slot { state, joined: 1.., .. } = self.slots.back_mut()? else { return None };
+        let Slot { state, run_writes: 1.., .. } = self.slots.back_mut()? else { return None };
         let RequestState::Waiting { request: Request::Run(run), if_not_leading } = state else { return None };
         (*if_not_leading == mode).then_some(run)
     }
@@ -82,13 +82,13 @@ impl RequestQueue {
             Joined::Open { added_bytes } => self.held_bytes += added_bytes,
             Joined::New(run) => return self.push_run(run, if_not_leading, admission),
         }
-        let Slot { joined, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
+        let Slot { run_writes, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
         self.requests += 1;
-        if self.pacing == Pacing::Eager || (*joined as usize).is_multiple_of(RESP_MERGED_SETS_MAX) {
+        if self.pacing == Pacing::Eager || (*run_writes as usize).is_multiple_of(RESP_MERGED_SETS_MAX) {
             admission.take();
             *admitted += 1;
         }
-        *joined += 1;
+        *run_writes += 1;
     }
 
     fn push_run(&mut self, run: Box<WriteRun>, if_not_leading: IfNotLeading, admission: &mut Admission) {
@@ -98,7 +98,13 @@ impl RequestQueue {
         let request = Request::Run(run);
         self.held_bytes += request.describe().memory_bytes();
         let state = RequestState::Waiting { request, if_not_leading };
-        self.slots.push_back(Slot { state, length: AnswerLength::Whole, is_in_flight: false, joined: 1, admitted: 1 });
+        self.slots.push_back(Slot {
+            state,
+            length: AnswerLength::Whole,
+            has_parts_in_flight: false,
+            run_writes: 1,
+            admitted: 1,
+        });
         self.requests += 1;
     }
 }

@@ -9,7 +9,7 @@ use super::*;
 /// A conversation in lines, after its first line.
 fn joining(limits: NetLimits) -> Talk {
     let mut talk = talk_within(limits);
-    talk.conversation.on_level(RUNS_LEVEL);
+    talk.pipeline.set_feature_level(RUNS_LEVEL);
     assert_eq!(talk.says("PING\n").hears(), "PONG\n");
     talk
 }
@@ -41,7 +41,7 @@ fn a_run_ends_at_a_read_or_at_an_answer_of_the_protocol() {
 #[test]
 fn a_cluster_with_an_older_member_gets_no_run() {
     let mut talk = joining(NetLimits::default());
-    talk.conversation.on_level(RUNS_LEVEL - 1);
+    talk.pipeline.set_feature_level(RUNS_LEVEL - 1);
     assert_eq!(talk.says("PUT a 1\nPUT b 1\n").asks(), ["put a", "put b"]);
 }
 
@@ -63,14 +63,14 @@ fn an_error_for_a_run_and_an_answer_of_another_length_hold_for_each_write() {
 fn each_write_of_a_run_counts_against_the_limits_on_requests() {
     let mut talk = joining(NetLimits { requests_max: 3, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(4)).asks(), ["run of 3"]);
-    assert!(!talk.conversation.wants_input(), "backpressure comes before a refusal");
+    assert!(!talk.pipeline.wants_input(), "backpressure comes before a refusal");
     talk.answer(0, puts_done(3));
     assert_eq!(talk.hears(), "OK\nOK\nOK\n");
     assert_eq!(talk.asks(), ["run of 1"]);
 
     let mut talk = joining(NetLimits { connection_requests_max: RUN_WRITES_MAX + 2, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(RUN_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
-    assert!(!talk.conversation.wants_input());
+    assert!(!talk.pipeline.wants_input());
     talk.answer(0, puts_done(RUN_WRITES_MAX));
     assert_eq!(talk.asks(), ["run of 2", "run of 3"]);
 }
@@ -78,7 +78,7 @@ fn each_write_of_a_run_counts_against_the_limits_on_requests() {
 #[test]
 fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     let mut talk = talk_within(NetLimits::default());
-    talk.conversation.on_level(RUNS_LEVEL);
+    talk.pipeline.set_feature_level(RUNS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
     assert_eq!(talk.pending[0].requests, 129, "the metrics count each write");
@@ -99,7 +99,7 @@ fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_olde
 fn a_waiting_run_is_given_back_when_its_connection_closes() {
     let mut talk = joining(NetLimits::default());
     talk.says("GET a\nPUT a 1\nPUT b 1\n").says("PUT c 1\n");
-    assert_eq!((talk.admission.requests(), talk.conversation.undispatched()), (4, 3));
+    assert_eq!((talk.admission.requests(), talk.pipeline.undispatched()), (4, 3));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protoc
     ] {
         for cut in 1..write.len() {
             let mut talk = talk();
-            talk.conversation.on_level(RUNS_LEVEL);
+            talk.pipeline.set_feature_level(RUNS_LEVEL);
             talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).answer(0, puts_done(1));
             assert_eq!(talk.hears(), answers, "cut at {cut}");
         }
@@ -132,11 +132,11 @@ fn simple_compound_and_other_writes_in_frames_share_a_run_in_their_order() {
         expected.push(write).unwrap();
     }
     let mut talk = talk();
-    talk.conversation.on_level(RUNS_LEVEL);
+    talk.pipeline.set_feature_level(RUNS_LEVEL);
     assert_eq!(talk.says(input).pending[0].request, Request::Run(Box::new(expected)));
     talk.answer(0, puts_done(6));
     for id in 1..=6 {
-        let answer = raftkv_wire::take_reply(talk.conversation.requests().output(), &mut None);
+        let answer = raftkv_wire::take_reply(talk.pipeline.requests().output(), &mut None);
         assert_eq!(answer, Ok(Some((id, put_done()))));
     }
     assert_eq!(talk.admission.requests(), 0);

@@ -32,9 +32,9 @@ pub struct ConnectionUser {
     state: UserState,
     /// The protocol does not know `state` yet.
     has_changed: bool,
-    certified: Arc<Identity>,
-    /// The value of `Served::access_changes` for which `certified` holds.
-    certified_at: u64,
+    certificate_user: Arc<Identity>,
+    /// The value of `Served::access_changes` for which `certificate_user` holds.
+    seen_access_changes: u64,
     has_login: bool,
 }
 
@@ -73,29 +73,29 @@ impl ConnectionUser {
     }
 
     #[inline]
-    pub fn is_behind(&self, shared: &SharedState) -> bool {
-        self.certified_at != shared.served.access_changes()
+    pub fn is_outdated(&self, shared: &SharedState) -> bool {
+        self.seen_access_changes != shared.served.access_changes()
     }
 
     /// Follows a change of the cluster's users. A new user waits for a later call while the connection `has_requests`.
-    pub fn follow(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
+    pub fn refresh(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
         let changes = shared.served.access_changes();
         self.state.has_users = changes > 0;
         self.state.is_enforced = shared.served.access_mode() == AccessMode::On;
         self.state.redis_prefix = shared.served.access().redis_prefix().clone();
         self.state.has_certificate = certificate_name.is_some();
         self.has_changed = true;
-        let certified =
+        let certificate_user =
             certificate_name.and_then(|name| shared.served.access().identify_certificate(name)).unwrap_or_default();
-        if certified != *self.certified {
+        if certificate_user != *self.certificate_user {
             if has_requests && !self.has_login {
                 return;
             }
-            self.certified = Arc::new(certified);
+            self.certificate_user = Arc::new(certificate_user);
         }
-        self.certified_at = changes;
+        self.seen_access_changes = changes;
         if !self.has_login {
-            self.state.identity = Arc::clone(&self.certified);
+            self.state.identity = Arc::clone(&self.certificate_user);
         }
     }
 
@@ -110,7 +110,7 @@ impl ConnectionUser {
             _ => return,
         };
         self.has_login = identity.is_some();
-        self.state.identity = identity.unwrap_or_else(|| Arc::clone(&self.certified));
+        self.state.identity = identity.unwrap_or_else(|| Arc::clone(&self.certificate_user));
         self.has_changed = true;
     }
 }

@@ -9,15 +9,15 @@ use raftkv_wire::protocol::{AnswerLength, Next};
 use raftkv_wire::{CompoundRequest, Hello, input};
 
 use crate::dispatcher::scheduler::demand::is_keep_alive;
-use crate::{Admission, Conversation};
+use crate::{Admission, RequestPipeline};
 
-impl Conversation {
+impl RequestPipeline {
     /// Returns the hello if the other side is a peer.
     pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
         while self.ending.is_none() && self.may_decode() {
             if !self.input.is_empty() {
                 self.take_simple_requests(admission);
-                if !self.requests.has_room_for_request() {
+                if !self.requests.has_capacity_for_request() {
                     break;
                 }
                 if !self.input.is_empty() && self.take_compound_writes(admission) {
@@ -32,12 +32,12 @@ impl Conversation {
                     break;
                 }
                 Next::Request { request, if_not_leading, length } => {
-                    self.units += 1;
+                    self.decoded_requests += 1;
                     self.take_request(request, if_not_leading, length, admission);
                 }
                 Next::Answer(answer) => {
-                    self.units += 1;
-                    self.push_written(answer);
+                    self.decoded_requests += 1;
+                    self.push_encoded(answer);
                 }
                 Next::Speak(protocol) => {
                     (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
@@ -48,7 +48,7 @@ impl Conversation {
                 }
                 Next::Hello(hello) => return Ok(Some(hello)),
                 Next::Last { answer, reason } => {
-                    self.push_written(answer);
+                    self.push_encoded(answer);
                     self.end(reason);
                 }
                 Next::Close(reason) => return Err(reason),
@@ -94,14 +94,14 @@ impl Conversation {
         enter: impl for<'a> Fn(SimpleAction<'a>, &'a mut Vec<u8>) -> Result<SimpleAction<'a>, Error>,
     ) {
         let mut rest = &self.input[..];
-        while self.requests.has_room_for_request()
+        while self.requests.has_capacity_for_request()
             && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = self.protocol.simple(rest)
         {
             rest = &rest[input_bytes..];
             self.protocol.open_simple(id);
-            self.units += 1;
+            self.decoded_requests += 1;
             match enter(action, &mut self.whole_key) {
-                Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_room() => {
+                Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_capacity() => {
                     self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
                 }
                 Err(refusal) => self.requests.push_refusal(refusal, AnswerLength::Whole),
@@ -121,13 +121,13 @@ impl Conversation {
             return false;
         }
         let mut rest = &self.input[..];
-        while self.requests.has_room_for_request()
-            && admission.has_room()
+        while self.requests.has_capacity_for_request()
+            && admission.has_capacity()
             && let Some(CompoundRequest { write, if_not_leading, id, input_bytes }) = &self.protocol.compound(rest)
         {
             rest = &rest[*input_bytes..];
             self.protocol.open_simple(*id);
-            self.units += 1;
+            self.decoded_requests += 1;
             self.requests.join_simple(write, *if_not_leading, admission, || rest.len() / input_bytes);
         }
         self.finish_borrowing(rest.len())
@@ -152,7 +152,7 @@ impl Conversation {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        if !self.joins_writes || !admission.has_room() || is_keep_alive(&request) {
+        if !self.joins_writes || !admission.has_capacity() || is_keep_alive(&request) {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)
@@ -161,13 +161,13 @@ impl Conversation {
     #[cold]
     fn refuse_as_removed(&mut self) {
         let answer = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
-        self.push_written(answer.freeze());
+        self.push_encoded(answer.freeze());
         self.end(CloseReason::Dismissed);
     }
 
-    fn push_written(&mut self, answer: Bytes) {
+    fn push_encoded(&mut self, answer: Bytes) {
         if !answer.is_empty() {
-            self.requests.push_written(answer);
+            self.requests.push_encoded(answer);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::clients::budget::TurnBudget;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 use crate::limits::TURN_READ_COST_BYTES;
-use crate::{Memory, OrderedClient};
+use crate::{MemoryPressure, OrderedClient};
 
 /// The notices that wait because the publishers are faster than this thread.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -31,28 +31,28 @@ const MATCHED_BYTE_COST: usize = 8;
 const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
 
 #[derive(Debug, Default)]
-pub struct Notices {
+pub struct NotificationQueue {
     waiting: VecDeque<Notice>,
     bytes: usize,
 }
 
-impl Notices {
+impl NotificationQueue {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub fn add(&mut self, mut notices: Vec<Notice>) {
+    pub fn add(&mut self, mut notifications: Vec<Notice>) {
         if self.bytes > WAITING_BYTES_MAX {
-            *self = Notices::default();
-            notices = vec![Notice::Gap];
+            *self = NotificationQueue::default();
+            notifications = vec![Notice::Gap];
         }
-        self.bytes += notices.iter().map(Notice::held_bytes).sum::<usize>();
-        self.waiting.extend(notices);
+        self.bytes += notifications.iter().map(Notice::held_bytes).sum::<usize>();
+        self.waiting.extend(notifications);
     }
 
     pub fn take(&mut self) -> Option<Notice> {
-        self.waiting.pop_front().inspect(|notice| self.bytes -= notice.held_bytes())
+        self.waiting.pop_front().inspect(|notification| self.bytes -= notification.held_bytes())
     }
 }
 
@@ -72,29 +72,29 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
     (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
 }
 
-/// Writes `notice` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
+/// Writes `notification` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
 /// a subscription needs the lock that this function holds.
-pub fn deliver_notice(
+pub fn deliver_notification(
     table: &mut ConnectionTable,
     loop_id: LoopId,
     shared: &SharedState,
     redis: &SharedRedis,
-    notice: &Notice,
+    notification: &Notice,
     budget: &mut TurnBudget,
 ) -> Vec<(ConnectionId, CloseReason)> {
     let (channels, mut lost) = (redis.channels(), Vec::new());
-    if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notice {
+    if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notification {
         budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
     }
-    channels.deliver(notice, &mut |number, delivery| {
+    channels.deliver(notification, &mut |number, delivery| {
         if let Some(id) = connection_of(number, loop_id) {
             budget.spend(TURN_READ_COST_BYTES + delivery.message.len());
-            lost.extend(push(table, shared, id, notice, delivery).err().map(|reason| (id, reason)));
+            lost.extend(push(table, shared, id, notification, delivery).err().map(|reason| (id, reason)));
         } else {
             budget.spend(SKIPPED_SUBSCRIBER_COST_BYTES);
         }
     });
-    let missing = channels.lost_by(notice).into_iter().filter_map(|number| connection_of(number, loop_id));
+    let missing = channels.lost_by(notification).into_iter().filter_map(|number| connection_of(number, loop_id));
     lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
     lost
 }
@@ -104,26 +104,27 @@ fn push(
     table: &mut ConnectionTable,
     shared: &SharedState,
     id: ConnectionId,
-    notice: &Notice,
+    notification: &Notice,
     delivery: &Delivery<'_>,
 ) -> Result<(), CloseReason> {
-    let bytes_max = if table.memory_level() == Memory::Short { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
-    let Some(OrderedClient { conversation, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
+    let bytes_max =
+        if table.memory_pressure() == MemoryPressure::Critical { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
+    let Some(OrderedClient { pipeline, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
         return Ok(());
     };
-    if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notice
+    if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notification
         && shared.served.access_changes() > 0
-        && shared.served.enforce(conversation.caller(), &Need::get(key)).is_err()
+        && shared.served.enforce(pipeline.caller(), &Need::get(key)).is_err()
     {
-        let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(conversation.caller());
+        let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(pipeline.caller());
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }
 
-    if conversation.requests().pending_bytes() + delivery.message.len() > bytes_max {
+    if pipeline.requests().pending_bytes() + delivery.message.len() > bytes_max {
         return Err(CloseReason::TooMuchUnread);
     }
-    conversation.push(delivery);
-    table.account(id);
-    table.touch(id);
+    pipeline.push(delivery);
+    table.recount_memory(id);
+    table.schedule_write(id);
     Ok(())
 }

@@ -10,7 +10,7 @@ use raftkv_interthread::reads::{CallerView, ReadSamples};
 use raftkv_wire::input;
 use raftkv_wire::protocol::Protocol;
 
-use crate::Conversation;
+use crate::RequestPipeline;
 use crate::dispatcher::local_reads::BATCH_KEYS_MAX;
 
 /// The gets whose answers are in the output.
@@ -36,7 +36,7 @@ struct GetCodec<'a> {
     bytes_target: usize,
 }
 
-impl Conversation {
+impl RequestPipeline {
     /// Whether the oldest open request is still in the input.
     #[inline]
     pub(crate) fn may_have_simple_gets(&self) -> bool {
@@ -49,7 +49,7 @@ impl Conversation {
         if self.ending.is_some() || !self.requests.is_idle() {
             return None;
         }
-        let Conversation { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
+        let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
         let first = protocol.simple_get(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
         let (out, user) = requests.output_and_user();
         let codec =
@@ -62,7 +62,7 @@ impl Conversation {
     pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
         self.unconfirmed_from = None;
         input::consume(&mut self.input, gets.input_bytes);
-        self.units += gets.count as u64;
+        self.decoded_requests += gets.count as u64;
     }
 
     /// The answers may be out of date. Their gets will get slots like other requests.
@@ -124,8 +124,8 @@ impl GetCodec<'_> {
             if batch.count == 1 {
                 // The next requests and answers are probably like the first. The output would otherwise move many times.
                 let gets_ahead = (input.len() - input_bytes) / input_bytes;
-                let room_bytes = bytes_target.saturating_sub(out.len());
-                out.reserve(room_bytes.min(gets_ahead * (out.len() - output_start)));
+                let free_bytes = bytes_target.saturating_sub(out.len());
+                out.reserve(free_bytes.min(gets_ahead * (out.len() - output_start)));
             }
             next = protocol.simple_get(&input[batch.input_bytes..]);
         }

@@ -20,13 +20,13 @@ use crate::{Admission, CallTag, Recipients};
 pub(super) type CallAddress = (ConnectionId, CallTag);
 type Calls = SmallVec<[CallAddress; 1]>;
 
-struct Ticket {
+struct SentRequest {
     calls: Calls,
-    kind: TicketKind,
+    kind: RequestKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum TicketKind {
+enum RequestKind {
     Read,
     Poll,
     Write,
@@ -34,9 +34,9 @@ enum TicketKind {
     Run,
 }
 
-pub(super) struct Tickets {
+pub(super) struct PendingCalls {
     loop_id: LoopId,
-    open: Slots<TicketId, Ticket>,
+    open: Slots<TicketId, SentRequest>,
     /// The ticket of the waiting poll of each call.
     polls: BTreeMap<(ConnectionId, u32), TicketId>,
     /// The get and the run that further calls of this batch may join.
@@ -49,9 +49,9 @@ pub(super) struct Tickets {
     requester: Requester,
 }
 
-impl Tickets {
-    pub fn new(loop_id: LoopId) -> Tickets {
-        Tickets {
+impl PendingCalls {
+    pub fn new(loop_id: LoopId) -> PendingCalls {
+        PendingCalls {
             loop_id,
             open: Slots::new(0),
             polls: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl Tickets {
                 self.run_queued_at = outgoing.queued_at();
             }
             Err(write) => {
-                self.issue(write, smallvec![call], TicketKind::Write, charge, outgoing);
+                self.issue(write, smallvec![call], RequestKind::Write, charge, outgoing);
             }
         }
     }
@@ -117,18 +117,18 @@ impl Tickets {
     }
 
     pub fn add_read(&mut self, read: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
-        self.issue(read, smallvec![call], TicketKind::Read, charge, outgoing);
+        self.issue(read, smallvec![call], RequestKind::Read, charge, outgoing);
     }
 
     pub fn add_poll(&mut self, poll: Request, (connection, tag): CallAddress, outgoing: &mut OutgoingQueue) {
-        let ticket = self.issue(poll, smallvec![(connection, tag)], TicketKind::Poll, Charge::NONE, outgoing);
-        self.polls.insert((connection, tag.call), ticket);
+        let request_id = self.issue(poll, smallvec![(connection, tag)], RequestKind::Poll, Charge::NONE, outgoing);
+        self.polls.insert((connection, tag.call), request_id);
     }
 
     /// Asks for the answer to the waiting poll of this call, if it has one.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
-        if let Some(ticket) = self.polls.remove(&(connection, call)) {
-            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, ticket));
+        if let Some(request_id) = self.polls.remove(&(connection, call)) {
+            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, request_id));
         }
     }
 
@@ -149,7 +149,7 @@ impl Tickets {
     fn issue_get(&mut self, outgoing: &mut OutgoingQueue) {
         if let Some((get, calls, charge)) = self.get.take() {
             outgoing.with_queued_at(self.get_queued_at, |outgoing| {
-                self.issue(get, calls, TicketKind::Read, charge, outgoing)
+                self.issue(get, calls, RequestKind::Read, charge, outgoing)
             });
         }
     }
@@ -157,7 +157,7 @@ impl Tickets {
     fn issue_run(&mut self, outgoing: &mut OutgoingQueue) {
         if let Some((run, calls, charge)) = self.run.take() {
             outgoing.with_queued_at(self.run_queued_at, |outgoing| {
-                self.issue(Request::Run(run), calls, TicketKind::Run, charge, outgoing)
+                self.issue(Request::Run(run), calls, RequestKind::Run, charge, outgoing)
             });
         }
     }
@@ -166,28 +166,30 @@ impl Tickets {
         &mut self,
         request: Request,
         calls: Calls,
-        kind: TicketKind,
+        kind: RequestKind,
         charge: Charge,
         outgoing: &mut OutgoingQueue,
     ) -> TicketId {
         let requests = calls.len() as u32;
         let (client, _) = calls[0];
-        let ticket = self.open.insert(Ticket { calls, kind });
-        let address = ReplyAddress::Ticket(self.loop_id, ticket);
+        let request_id = self.open.insert(SentRequest { calls, kind });
+        let address = ReplyAddress::Ticket(self.loop_id, request_id);
         let origin =
             Origin { requests, admitted: requests, requester: self.requester, charge, ..Origin::new(address, 0) };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         outgoing.push_request(client, origin, request, if_not_leading);
-        ticket
+        request_id
     }
 
     /// The calls that wait for the answer. `None`: they have it already.
-    pub fn calls(&self, ticket: TicketId) -> Option<&[CallAddress]> {
-        self.open.get(ticket).map(|ticket| &ticket.calls[..])
+    pub fn calls(&self, request_id: TicketId) -> Option<&[CallAddress]> {
+        self.open.get(request_id).map(|request_id| &request_id.calls[..])
     }
 
-    pub fn is_write(&self, ticket: TicketId) -> bool {
-        self.open.get(ticket).is_some_and(|ticket| matches!(ticket.kind, TicketKind::Write | TicketKind::Run))
+    pub fn is_write(&self, request_id: TicketId) -> bool {
+        self.open
+            .get(request_id)
+            .is_some_and(|request_id| matches!(request_id.kind, RequestKind::Write | RequestKind::Run))
     }
 
     pub fn ids(&self) -> Vec<TicketId> {
@@ -197,13 +199,13 @@ impl Tickets {
     /// Passes the answer to each call of the ticket.
     pub fn answer(
         &mut self,
-        ticket: TicketId,
+        request_id: TicketId,
         mut answer: Answer,
         admission: &mut Admission,
         recipients: &mut impl Recipients,
     ) {
-        let Some(Ticket { mut calls, kind }) = self.open.remove(ticket) else { return };
-        if kind == TicketKind::Run
+        let Some(SentRequest { mut calls, kind }) = self.open.remove(request_id) else { return };
+        if kind == RequestKind::Run
             && let Some(results) = runs::split(&mut answer, calls.len())
         {
             return calls
@@ -212,9 +214,9 @@ impl Tickets {
                 .for_each(|((id, tag), result)| recipients.on_answer(id, tag, result));
         }
         let (last_id, last_tag) = calls.pop().expect("a ticket has a call");
-        if kind == TicketKind::Poll {
+        if kind == RequestKind::Poll {
             admission.end_wait();
-            if self.polls.get(&(last_id, last_tag.call)) == Some(&ticket) {
+            if self.polls.get(&(last_id, last_tag.call)) == Some(&request_id) {
                 self.polls.remove(&(last_id, last_tag.call));
             }
         }

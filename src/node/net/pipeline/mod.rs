@@ -3,7 +3,7 @@
 //!
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
 //! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
-//! ([`Conversation::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes.
+//! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes.
 //!
 //! | file | content |
 //! |---|---|
@@ -32,8 +32,8 @@ use raftkv_redis::{Delivery, RespHost};
 use raftkv_wire::protocol::{Pacing, Protocol};
 use raftkv_wire::{Hello, input};
 
-use crate::conversation::detection::Detection;
 use crate::dispatcher::runs;
+use crate::pipeline::detection::Detection;
 use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
 
 /// The kind of the other side.
@@ -41,25 +41,25 @@ use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
 pub enum OtherSide {
     /// A client, or a side that has not shown its kind yet.
     Client,
-    /// A peer, which has sent this hello. The conversation is over. [`Conversation::take_rest`] returns the bytes after
+    /// A peer, which has sent this hello. The conversation is over. [`RequestPipeline::take_rest`] returns the bytes after
     /// the hello.
     Peer(Box<Hello>),
 }
 
 #[derive(Debug)]
-pub struct Conversation {
+pub struct RequestPipeline {
     limits: Arc<NetLimits>,
     protocol: Box<dyn Protocol>,
     input: BytesMut,
     /// The number of complete requests so far.
-    units: u64,
+    decoded_requests: u64,
     requests: RequestQueue,
     /// The other side has ended its output.
     input_ended: bool,
     /// The conversation takes no more input. It closes for this reason after the last answer.
     ending: Option<CloseReason>,
     /// The conversation ends as soon as no request is open or begun.
-    is_dismissed: bool,
+    is_draining: bool,
     /// Requests of this connection wait for the scheduler.
     is_input_paused: bool,
     admits_redis: bool,
@@ -72,21 +72,21 @@ pub struct Conversation {
     whole_key: Vec<u8>,
 }
 
-impl Conversation {
+impl RequestPipeline {
     /// `answering`: the id of this node. Answers in frames contain it. `connection` names the conversation in its subscriptions.
     pub fn new(
         answering: NodeId,
         limits: Arc<NetLimits>,
         resp_host: Arc<dyn RespHost>,
         connection: u64,
-    ) -> Conversation {
-        Conversation {
+    ) -> RequestPipeline {
+        RequestPipeline {
             protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host, connection)),
             input: BytesMut::new(),
-            units: 0,
+            decoded_requests: 0,
             input_ended: false,
             ending: None,
-            is_dismissed: false,
+            is_draining: false,
             is_input_paused: false,
             admits_redis: true,
             joins_writes: false,
@@ -98,7 +98,7 @@ impl Conversation {
         }
     }
 
-    /// Takes the bytes of one read. [`Conversation::advance`] decodes them.
+    /// Takes the bytes of one read. [`RequestPipeline::advance`] decodes them.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
         if self.ending.is_none() {
             let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
@@ -113,19 +113,19 @@ impl Conversation {
     }
 
     /// All members of the cluster can read this feature level.
-    pub fn on_level(&mut self, level: u32) {
+    pub fn set_feature_level(&mut self, level: u32) {
         self.joins_writes = level >= runs::ORDERED_LEVEL;
     }
 
     /// Follows the changes of the cluster's users. `certificate_name` gives the common name of the client's verified certificate.
     /// Returns the caller if the certificate has just logged it in.
     #[inline(always)]
-    pub fn follow_access(
+    pub fn refresh_user(
         &mut self,
         shared: &SharedState,
         certificate_name: impl FnOnce() -> Option<String>,
     ) -> Option<Caller> {
-        if !self.requests.user.is_behind(shared) {
+        if !self.requests.user.is_outdated(shared) {
             return None;
         }
         self.on_access_changed(shared, certificate_name)
@@ -138,7 +138,7 @@ impl Conversation {
         certificate_name: impl FnOnce() -> Option<String>,
     ) -> Option<Caller> {
         let (before, has_requests) = (self.caller(), !self.requests.is_idle());
-        self.requests.user.follow(shared, certificate_name().as_deref(), has_requests);
+        self.requests.user.refresh(shared, certificate_name().as_deref(), has_requests);
         self.update_protocol_user();
         Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
     }
@@ -174,7 +174,7 @@ impl Conversation {
         }
         let mut written = BytesMut::new();
         self.protocol.write_delivery(delivery.pattern, delivery.channel, delivery.message, &mut written);
-        self.requests.push_written(written.freeze());
+        self.requests.push_encoded(written.freeze());
     }
 
     /// See [`Protocol::awaits_detection`].
@@ -192,8 +192,8 @@ impl Conversation {
     }
 
     /// Ends the conversation between two requests, so that the client has nothing to repeat.
-    pub fn dismiss(&mut self) {
-        self.is_dismissed = true;
+    pub fn begin_drain(&mut self) {
+        self.is_draining = true;
     }
 
     /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for an intact node.
@@ -227,7 +227,7 @@ impl Conversation {
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
             self.update_protocol_user();
-            if self.requests.is_cut() {
+            if self.requests.is_aborted() {
                 self.end(CloseReason::Stopping);
                 break;
             }
@@ -242,11 +242,11 @@ impl Conversation {
     pub fn wants_input(&self) -> bool {
         let bytes_max = self.limits.connection_buffered_bytes_max;
         // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
-        let has_room = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
+        let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
         // Otherwise both sides would wait until the other one reads.
         let reads_ahead =
             || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
-        !self.input_ended && self.ending.is_none() && ((has_room && !self.is_input_paused) || reads_ahead())
+        !self.input_ended && self.ending.is_none() && ((has_capacity && !self.is_input_paused) || reads_ahead())
     }
 
     /// Whether a further request has begun to arrive.
@@ -264,14 +264,14 @@ impl Conversation {
     }
 
     fn may_decode(&self) -> bool {
-        self.requests.has_room_for_request() && !self.protocol.is_paused()
+        self.requests.has_capacity_for_request() && !self.protocol.is_paused()
     }
 
     /// The number of the request whose first bytes have come, if the client owes the rest.
-    pub fn unit_begun(&self) -> Option<u64> {
+    pub fn incomplete_request(&self) -> Option<u64> {
         (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
             // Each further byte begins the wait for the detection of the protocol anew.
-            self.units + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
+            self.decoded_requests + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
         })
     }
 
@@ -315,10 +315,10 @@ impl Conversation {
 
     /// The reason to close, once all answers are written and no more input counts.
     pub fn finished(&self) -> Option<CloseReason> {
-        if self.is_dismissed && self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused() {
+        if self.is_draining && self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused() {
             return Some(CloseReason::Dismissed);
         }
-        self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_cut() && !self.has_output()))
+        self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_aborted() && !self.has_output()))
     }
 
     /// Requests that `Admission` counts, but that consensus never got.
@@ -355,9 +355,9 @@ impl Conversation {
     }
 
     /// Releases memory that an idle connection does not need. Call it after output was taken.
-    pub fn release_drained(&mut self) {
+    pub fn shrink_buffers(&mut self) {
         input::release_drained(&mut self.input);
         self.protocol.release_drained();
-        self.requests.release_drained();
+        self.requests.shrink_buffers();
     }
 }
