@@ -4,6 +4,40 @@ use crate::clients::NextStep;
 use crate::clients::budget::TurnBudget;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
+/// Which directions of a lingering connection are still open.
+///
+/// | state | the loop has written all output, and shuts down its side | the client ends its input |
+/// |---|---|---|
+/// | `BothOpen` | `InputOpen` | `OutputOpen` |
+/// | `OutputOpen` | `BothEnded` | |
+/// | `InputOpen` | | `BothEnded` |
+///
+/// The loop closes the socket at `BothEnded`, after an error, or at the deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LingerState {
+    BothOpen,
+    OutputOpen,
+    InputOpen,
+    BothEnded,
+}
+
+impl LingerState {
+    fn is_output_open(self) -> bool {
+        matches!(self, LingerState::BothOpen | LingerState::OutputOpen)
+    }
+
+    fn end_input(&mut self) {
+        *self = if self.is_output_open() { LingerState::OutputOpen } else { LingerState::BothEnded };
+    }
+
+    fn end_output(&mut self) {
+        *self = match self {
+            LingerState::BothOpen | LingerState::InputOpen => LingerState::InputOpen,
+            LingerState::OutputOpen | LingerState::BothEnded => LingerState::BothEnded,
+        };
+    }
+}
+
 /// Reads `reads_max` times at most. Returns whether more input may wait.
 pub fn drop_input(
     connection: &mut OpenConnection,
@@ -18,8 +52,8 @@ pub fn drop_input(
         match connection.read(chunk) {
             Ok(Some(0)) | Err(_) => {
                 connection.readable = false;
-                if let ConnectionRole::Lingering { ended_input, .. } = &mut connection.role {
-                    *ended_input = true;
+                if let ConnectionRole::Lingering { state, .. } = &mut connection.role {
+                    state.end_input();
                 }
             }
             Ok(read) => budget.spend(read.unwrap_or(0)),
@@ -31,14 +65,14 @@ pub fn drop_input(
 pub fn write_output(connection: &mut OpenConnection, bytes_max: usize, budget: &mut TurnBudget) -> NextStep {
     let mut result = connection.flush(bytes_max).map(|bytes| budget.spend(bytes));
     let may_write_more = connection.may_write_more();
-    let ConnectionRole::Lingering { output, reason, ended_output, ended_input, .. } = &mut connection.role else {
+    let ConnectionRole::Lingering { output, reason, state, .. } = &mut connection.role else {
         return NextStep::Wait;
     };
-    let is_written = output.is_empty();
-    if result.is_ok() && is_written && !std::mem::replace(ended_output, true) {
+    if result.is_ok() && output.is_empty() && state.is_output_open() {
+        state.end_output();
         result = connection.transport.end_output();
     }
-    if result.is_err() || (is_written && *ended_input) {
+    if result.is_err() || *state == LingerState::BothEnded {
         NextStep::Close(*reason)
     } else if may_write_more {
         NextStep::Continue

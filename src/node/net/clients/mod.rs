@@ -19,7 +19,7 @@ mod closing;
 mod cost_sampler;
 pub(crate) mod in_flight;
 mod latency_sampler;
-mod lingering;
+pub(crate) mod lingering;
 mod meter;
 pub(crate) mod multiplexed;
 mod notifications;

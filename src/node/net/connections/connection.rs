@@ -14,6 +14,7 @@ use raftkv_interthread::events::Requester;
 use raftkv_metrics::Unwritten;
 use raftkv_wire::input;
 
+use crate::clients::lingering::LingerState;
 use crate::clients::multiplexed::MultiplexedClient;
 use crate::connections::earliest;
 use crate::connections::transport::Transport;
@@ -81,7 +82,7 @@ pub enum ConnectionRole {
     Dialed { peer: NodeId, input: BytesMut },
     /// The connection is about to close. The loop writes the remaining output and drops all input, until the other side
     /// ends its output too.
-    Lingering { output: BytesMut, reason: CloseReason, ended_output: bool, ended_input: bool, until: Instant },
+    Lingering { output: BytesMut, reason: CloseReason, state: LingerState, until: Instant },
 }
 
 #[derive(Debug)]

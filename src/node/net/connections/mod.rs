@@ -36,6 +36,7 @@ use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::fair_queue::Flow;
 use raftkv_metrics::NetCounters;
 
+use crate::clients::lingering::LingerState;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::memory_budget::MemoryBudget;
 use crate::connections::pauses::{SLEEP_MAX, pause_in};
@@ -256,7 +257,7 @@ impl ConnectionTable {
             _ => limits.linger_deadline,
         };
         let until = self.now + wait;
-        connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
+        connection.role = ConnectionRole::Lingering { output, reason, state: LingerState::BothOpen, until };
         self.schedule_write(id);
         self.make_ready(id);
     }

@@ -28,10 +28,28 @@ pub struct OrderedClient {
     waiting_poll: Option<u64>,
     /// The node may keep a set of watches for this connection.
     has_watch_set: bool,
-    /// The number of its batches in read rounds.
-    held_batches: u32,
-    /// A request of an earlier held batch has gone to consensus.
-    is_diverted: bool,
+    read_order: ReadOrder,
+}
+
+/// Where the connection's next reads must go, so that none of them overtakes a read in a read round. The number counts the
+/// connection's batches that are in rounds.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `Direct` | a short read for any node joins a round | `InRounds(1)` |
+/// | `InRounds(n)`, `ViaConsensus(n)` | the connection submits any further requests, which join a round too | the same, with `n + 1` |
+/// | `InRounds(n)` | a round ends, and the loop has answered the whole batch | `InRounds(n - 1)` |
+/// | `InRounds(n)` | a round ends, and a request of the batch goes to consensus | `ViaConsensus(n - 1)` |
+/// | `ViaConsensus(n)` | a round ends | `ViaConsensus(n - 1)` |
+/// | `InRounds(1)`, `ViaConsensus(1)` | the last round ends | `Direct` |
+#[derive(Clone, Copy, Debug)]
+enum ReadOrder {
+    /// No request of the connection is in a round.
+    Direct,
+    /// The loop may answer each batch itself when its round ends.
+    InRounds(u32),
+    /// Each batch goes to consensus when its round ends, because an earlier request has gone there.
+    ViaConsensus(u32),
 }
 
 fn may_join_round(read: &PendingRequest) -> bool {
@@ -49,8 +67,7 @@ impl OrderedClient {
             remote,
             waiting_poll: None,
             has_watch_set: false,
-            held_batches: 0,
-            is_diverted: false,
+            read_order: ReadOrder::Direct,
         }
     }
 
@@ -141,28 +158,36 @@ impl OrderedClient {
 
     /// Whether the batch that begins with `first` waits in a read round. A traced request needs its way through consensus.
     pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
-        if self.held_batches == 0 {
-            let may_begin = self.trace.is_none()
-                && first.may_read_locally
-                && may_join_round(first)
-                && shared.served.may_read_unseen(self.pipeline.caller(), &first.request);
-            if !may_begin {
-                return false;
+        match &mut self.read_order {
+            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => *batches += 1,
+            ReadOrder::Direct => {
+                let may_begin = self.trace.is_none()
+                    && first.may_read_locally
+                    && may_join_round(first)
+                    && shared.served.may_read_unseen(self.pipeline.caller(), &first.request);
+                if !may_begin {
+                    return false;
+                }
+                self.read_order = ReadOrder::InRounds(1);
             }
-            self.is_diverted = false;
         }
-        self.held_batches += 1;
         true
     }
 
     /// How many requests at the front of a held batch the loop may answer itself.
     pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
-        if self.is_diverted { 0 } else { held.iter().take_while(|read| may_join_round(read)).count() }
+        match self.read_order {
+            ReadOrder::ViaConsensus(_) => 0,
+            ReadOrder::Direct | ReadOrder::InRounds(_) => held.iter().take_while(|read| may_join_round(read)).count(),
+        }
     }
 
     /// The round of a batch is over, and the requests in `rest` go to consensus.
     pub(super) fn end_hold(&mut self, rest: &[PendingRequest]) {
-        self.held_batches -= 1;
-        self.is_diverted |= !rest.is_empty();
+        self.read_order = match self.read_order {
+            ReadOrder::Direct | ReadOrder::InRounds(1) | ReadOrder::ViaConsensus(1) => ReadOrder::Direct,
+            ReadOrder::InRounds(batches) if rest.is_empty() => ReadOrder::InRounds(batches - 1),
+            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => ReadOrder::ViaConsensus(batches - 1),
+        };
     }
 }

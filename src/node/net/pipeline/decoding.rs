@@ -14,7 +14,7 @@ use crate::{Admission, RequestPipeline};
 impl RequestPipeline {
     /// Returns the hello if the other side is a peer.
     pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
-        while self.ending.is_none() && self.may_decode() {
+        while !self.phase.is_closing() && self.may_decode() {
             if !self.input.is_empty() {
                 self.take_simple_requests(admission);
                 if !self.requests.has_capacity_for_request() {
@@ -24,10 +24,11 @@ impl RequestPipeline {
                     continue;
                 }
             }
-            match self.protocol.next(&mut self.input, self.input_ended) {
+            let input_ended = self.input_ended();
+            match self.protocol.next(&mut self.input, input_ended) {
                 Next::Incomplete => {
-                    if self.input_ended {
-                        self.end(CloseReason::Finished);
+                    if self.input_ended() {
+                        self.begin_close(CloseReason::Finished);
                     }
                     break;
                 }
@@ -49,7 +50,7 @@ impl RequestPipeline {
                 Next::Hello(hello) => return Ok(Some(hello)),
                 Next::Last { answer, reason } => {
                     self.push_encoded(answer);
-                    self.end(reason);
+                    self.begin_close(reason);
                 }
                 Next::Close(reason) => return Err(reason),
             }
@@ -162,7 +163,7 @@ impl RequestPipeline {
     fn refuse_as_removed(&mut self) {
         let answer = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
         self.push_encoded(answer.freeze());
-        self.end(CloseReason::Dismissed);
+        self.begin_close(CloseReason::Dismissed);
     }
 
     fn push_encoded(&mut self, answer: Bytes) {

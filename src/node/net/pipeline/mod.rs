@@ -19,6 +19,7 @@ mod decoding;
 mod detection;
 pub(crate) mod request_queue;
 pub(crate) mod simple_gets;
+mod state;
 pub(crate) mod user;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use raftkv_wire::{Hello, input};
 
 use crate::dispatcher::runs;
 use crate::pipeline::detection::Detection;
+use crate::pipeline::state::{InputState, Phase};
 use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
 
 /// The kind of the other side.
@@ -54,14 +56,8 @@ pub struct RequestPipeline {
     /// The number of complete requests so far.
     decoded_requests: u64,
     requests: RequestQueue,
-    /// The other side has ended its output.
-    input_ended: bool,
-    /// The conversation takes no more input. It closes for this reason after the last answer.
-    ending: Option<CloseReason>,
-    /// The conversation ends as soon as no request is open or begun.
-    is_draining: bool,
-    /// Requests of this connection wait for the scheduler.
-    is_input_paused: bool,
+    input_state: InputState,
+    phase: Phase,
     admits_redis: bool,
     /// Every leader knows runs, so consecutive writes become one.
     joins_writes: bool,
@@ -84,10 +80,8 @@ impl RequestPipeline {
             protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host, connection)),
             input: BytesMut::new(),
             decoded_requests: 0,
-            input_ended: false,
-            ending: None,
-            is_draining: false,
-            is_input_paused: false,
+            input_state: InputState::Open,
+            phase: Phase::Serving,
             admits_redis: true,
             joins_writes: false,
             unconfirmed_from: None,
@@ -100,7 +94,7 @@ impl RequestPipeline {
 
     /// Takes the bytes of one read. [`RequestPipeline::advance`] decodes them.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
-        if self.ending.is_none() {
+        if !self.phase.is_closing() {
             let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
             input::append(&mut self.input, bytes, announced);
         }
@@ -109,7 +103,7 @@ impl RequestPipeline {
     /// The other side has ended its output. It still gets its answers. A last line without an LF runs, too, unless it
     /// is a write.
     pub fn on_end(&mut self) {
-        self.input_ended = true;
+        self.input_state = InputState::Ended;
     }
 
     /// All members of the cluster can read this feature level.
@@ -161,7 +155,7 @@ impl RequestPipeline {
 
     /// Writes a message for a subscriber, after the answers to all earlier requests.
     pub fn push(&mut self, delivery: &Delivery<'_>) {
-        if self.ending.is_some() {
+        if self.phase.is_closing() {
             return;
         }
         if self.requests.is_idle() {
@@ -193,7 +187,7 @@ impl RequestPipeline {
 
     /// Ends the conversation between two requests, so that the client has nothing to repeat.
     pub fn begin_drain(&mut self) {
-        self.is_draining = true;
+        self.phase.begin_drain();
     }
 
     /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for an intact node.
@@ -228,7 +222,7 @@ impl RequestPipeline {
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
             self.update_protocol_user();
             if self.requests.is_aborted() {
-                self.end(CloseReason::Stopping);
+                self.begin_close(CloseReason::Stopping);
                 break;
             }
             if could_decode || !self.may_decode() {
@@ -246,7 +240,11 @@ impl RequestPipeline {
         // Otherwise both sides would wait until the other one reads.
         let reads_ahead =
             || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
-        !self.input_ended && self.ending.is_none() && ((has_capacity && !self.is_input_paused) || reads_ahead())
+        match self.input_state {
+            InputState::Open => !self.phase.is_closing() && (has_capacity || reads_ahead()),
+            InputState::Paused => !self.phase.is_closing() && reads_ahead(),
+            InputState::Ended => false,
+        }
     }
 
     /// Whether a further request has begun to arrive.
@@ -256,11 +254,11 @@ impl RequestPipeline {
 
     /// Leaves further requests in the socket.
     pub(crate) fn pause_input(&mut self) {
-        self.is_input_paused = true;
+        self.input_state.pause();
     }
 
     pub(crate) fn resume_input(&mut self) {
-        self.is_input_paused = false;
+        self.input_state.resume();
     }
 
     fn may_decode(&self) -> bool {
@@ -297,7 +295,7 @@ impl RequestPipeline {
 
     /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
     pub fn may_wait(&self, sequence: u64) -> bool {
-        self.requests.is_last(sequence) && (self.ending.is_none() || self.is_watching())
+        self.requests.is_last(sequence) && (!self.phase.is_closing() || self.is_watching())
     }
 
     pub fn requests(&mut self) -> &mut RequestQueue {
@@ -315,10 +313,15 @@ impl RequestPipeline {
 
     /// The reason to close, once all answers are written and no more input counts.
     pub fn finished(&self) -> Option<CloseReason> {
-        if self.is_draining && self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused() {
-            return Some(CloseReason::Dismissed);
+        let is_between_requests = || self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused();
+        match self.phase {
+            Phase::Draining | Phase::DrainingAndClosing(_) if is_between_requests() => Some(CloseReason::Dismissed),
+            Phase::Serving | Phase::Draining => None,
+            Phase::Closing(reason) | Phase::DrainingAndClosing(reason) => {
+                let has_written_all = self.requests.is_drained() || (self.requests.is_aborted() && !self.has_output());
+                has_written_all.then_some(reason)
+            }
         }
-        self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_aborted() && !self.has_output()))
     }
 
     /// Requests that `Admission` counts, but that consensus never got.
@@ -336,7 +339,7 @@ impl RequestPipeline {
     }
 
     pub fn input_ended(&self) -> bool {
-        self.input_ended
+        self.input_state == InputState::Ended
     }
 
     /// The answer to a client that did not complete its first request in time, if the input shows the cause.
@@ -349,8 +352,8 @@ impl RequestPipeline {
         std::mem::take(&mut self.input)
     }
 
-    fn end(&mut self, reason: CloseReason) {
-        self.ending.get_or_insert(reason);
+    fn begin_close(&mut self, reason: CloseReason) {
+        self.phase.begin_close(reason);
         self.input = BytesMut::new();
     }
 

@@ -46,7 +46,7 @@ impl RequestPipeline {
     /// `None`: the oldest open request is no simple get in the input.
     #[inline(always)]
     pub(crate) fn simple_gets(&mut self) -> Option<SimpleGets<'_>> {
-        if self.ending.is_some() || !self.requests.is_idle() {
+        if self.phase.is_closing() || !self.requests.is_idle() {
             return None;
         }
         let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;

@@ -59,10 +59,22 @@ pub struct MultiplexedPort {
     turn_began: Instant,
     /// See [`PortState::paused`].
     paused: Duration,
-    is_draining: bool,
-    drains_until: Option<Instant>,
+    drain: Drain,
     /// Each loop of the port calls it once.
     after_drain: Arc<dyn Fn() + Send + Sync>,
+}
+
+/// How far one loop of the HTTP port is in a clean stop.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `NotBegun` | the node is about to stop, or consensus has ended | `Until`; each protocol gets a step to tell its client |
+/// | `Until` | no protocol delays the drain any more, or the time is over | `Over`; the loop calls `after_drain` |
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Drain {
+    NotBegun,
+    Until(Instant),
+    Over,
 }
 
 pub struct MultiplexedClient {
@@ -169,14 +181,13 @@ impl MultiplexedPort {
             now: (port.clock)(),
             turn_began: Instant::now(),
             paused: Duration::ZERO,
-            is_draining: false,
-            drains_until: None,
+            drain: Drain::NotBegun,
             after_drain,
         }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.drains_until
+        if let Drain::Until(until) = self.drain { Some(until) } else { None }
     }
 
     pub fn open(&self, listener: usize) -> MultiplexedClient {
@@ -204,10 +215,10 @@ impl MultiplexedPort {
     }
 
     pub fn begin_drain(&mut self, table: &mut ConnectionTable) {
-        if std::mem::replace(&mut self.is_draining, true) {
+        if self.drain != Drain::NotBegun {
             return;
         }
-        self.drains_until = Some(table.now() + DRAIN_MAX);
+        self.drain = Drain::Until(table.now() + DRAIN_MAX);
         for id in table.ids() {
             if let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) {
                 client.wake();
@@ -217,11 +228,13 @@ impl MultiplexedPort {
     }
 
     pub fn maybe_end_drain(&mut self, table: &ConnectionTable) {
+        let Drain::Until(until) = self.drain else { return };
         let delays = |(_, connection): (_, &OpenConnection)| match &connection.role {
             ConnectionRole::Multiplexed(client) => client.protocol.delays_drain(),
             _ => false,
         };
-        if self.drains_until.take_if(|until| *until <= table.now() || !table.iter().any(delays)).is_some() {
+        if until <= table.now() || !table.iter().any(delays) {
+            self.drain = Drain::Over;
             (self.after_drain)();
         }
     }
@@ -269,7 +282,7 @@ impl MultiplexedPort {
             lacks_certificate: connection.transport.lacks_certificate(),
             buffered_bytes,
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
-            is_draining: self.is_draining,
+            is_draining: self.drain != Drain::NotBegun,
         };
         let certificate_name = || connection.transport.certificate_name();
         let remote = Remote { address: connection.remote.ip(), certificate_name: &certificate_name };

@@ -64,6 +64,21 @@ enum Timer {
     Stopped(Moment),
 }
 
+/// The situation in which the timed request was admitted. It decides what the request's delay is used for.
+///
+/// | kind | the delay | a later request takes over the timer |
+/// |---|---|---|
+/// | `ShortQueue` | resizes the window | yes, unless it is of this kind too |
+/// | `FullWindow` | resizes the window | no |
+/// | `Calibration` | only updates the base delay | no |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SampleKind {
+    /// The window was at most three quarters full.
+    ShortQueue,
+    FullWindow,
+    Calibration,
+}
+
 #[derive(Debug)]
 pub struct DelayControl {
     window: u64,
@@ -71,10 +86,7 @@ pub struct DelayControl {
     /// The window has lacked room since its last resize. Only then may it grow.
     was_full: bool,
     timer: Timer,
-    /// The timed request was admitted in a calibration.
-    times_calibration: bool,
-    /// It has nearly filled the window, so no later request takes the timer over.
-    times_queue: bool,
+    sample_kind: SampleKind,
     /// The unanswered requests that have had the timer: at most two.
     timed_requests: u8,
     last_sample_at: Moment,
@@ -92,8 +104,7 @@ impl Default for DelayControl {
             objective: Objective::default(),
             was_full: false,
             timer: Timer::Idle,
-            times_calibration: false,
-            times_queue: false,
+            sample_kind: SampleKind::ShortQueue,
             timed_requests: 0,
             last_sample_at: Moment::ZERO,
             least_delays: [None; 2],
@@ -127,15 +138,22 @@ impl DelayControl {
         if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
             return false;
         }
-        // The first request of a burst meets an empty queue. Its delay would let the window grow too far.
-        let meets_queue = self.is_calibrating() || in_flight > self.window / 4 * 3;
-        if self.is_timing() && (self.times_queue || !meets_queue) {
+        let kind = if self.is_calibrating() {
+            SampleKind::Calibration
+        } else if in_flight > self.window / 4 * 3 {
+            SampleKind::FullWindow
+        } else {
+            SampleKind::ShortQueue
+        };
+        // The first request of a burst meets an empty queue, and its short delay would let the window grow too far. So a
+        // later request that meets a queue takes over the timer.
+        let takes_over = self.sample_kind == SampleKind::ShortQueue && kind != SampleKind::ShortQueue;
+        if self.is_timing() && !takes_over {
             return false;
         }
         self.timer = Timer::Started;
         self.timed_requests += 1;
-        self.times_calibration = self.is_calibrating();
-        self.times_queue = meets_queue;
+        self.sample_kind = kind;
         true
     }
 
@@ -200,7 +218,7 @@ impl DelayControl {
 
     fn on_sample(&mut self, delay: Duration) {
         self.least_delays[0] = Some(self.least_delays[0].map_or(delay, |least| least.min(delay)));
-        if self.times_calibration {
+        if self.sample_kind == SampleKind::Calibration {
             self.calibration_samples_left -= 1;
             return;
         }

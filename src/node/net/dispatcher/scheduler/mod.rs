@@ -52,11 +52,23 @@ pub struct Scheduler<W> {
 struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
-    /// The kinds of answers since the last tick.
-    has_served: bool,
-    has_failed: bool,
+    recent_answers: RecentAnswers,
     served_at: Moment,
     is_stalled: bool,
+}
+
+/// The answers that a request class has got since the last tick. They show whether the class has stalled.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | any | a request succeeds | `Served` |
+/// | `Nothing` | a request fails with `no_leader`, `timeout` or `outcome_unknown` | `OnlyFailures` |
+/// | any | a tick | `Nothing` |
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RecentAnswers {
+    Nothing,
+    OnlyFailures,
+    Served,
 }
 
 impl<W> Default for Scheduler<W> {
@@ -64,8 +76,7 @@ impl<W> Default for Scheduler<W> {
         let classes = Lane::ALL.map(|class| ClassState {
             window: AdmissionWindow::new(class),
             queue: FairQueue::with_quantum(CALLS_QUANTUM),
-            has_served: false,
-            has_failed: false,
+            recent_answers: RecentAnswers::Nothing,
             served_at: Moment::ZERO,
             is_stalled: false,
         });
@@ -108,10 +119,13 @@ impl<W> Scheduler<W> {
         let class = &mut self.classes[charge.lane as usize];
         class.window.give_back(charge, answer.is_ok());
         match answer {
-            Ok(_) => class.has_served = true,
+            Ok(_) => class.recent_answers = RecentAnswers::Served,
             Err(error) => {
-                class.has_failed |=
-                    matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown)
+                let shows_stall =
+                    matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown);
+                if shows_stall && class.recent_answers == RecentAnswers::Nothing {
+                    class.recent_answers = RecentAnswers::OnlyFailures;
+                }
             }
         }
     }
@@ -128,10 +142,11 @@ impl<W> Scheduler<W> {
         self.cluster_second.take_if(|(second, _)| *second != cluster_second);
         let (_, seen_at) = *self.cluster_second.get_or_insert((cluster_second, now));
         for class in &mut self.classes {
-            if std::mem::take(&mut class.has_served) {
+            let answers = std::mem::replace(&mut class.recent_answers, RecentAnswers::Nothing);
+            if answers == RecentAnswers::Served {
                 class.served_at = now;
             }
-            class.is_stalled = std::mem::take(&mut class.has_failed) && now.since(class.served_at) >= STALL_TIME;
+            class.is_stalled = answers == RecentAnswers::OnlyFailures && now.since(class.served_at) >= STALL_TIME;
             class.is_stalled |= now.since(seen_at) >= HANG_TIME;
             self.needs_tick |= class.window.tick(now, cluster_second, objective) || !class.queue.is_empty();
         }

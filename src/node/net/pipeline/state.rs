@@ -1,0 +1,77 @@
+//! The two state machines of a [`RequestPipeline`](crate::RequestPipeline). Pure; the connection's event loop runs them.
+//!
+//! They are independent: a client can end its input in any phase, and still gets its answers.
+
+use raftkv_api::CloseReason;
+
+/// Whether the loop may read more bytes from the client.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `Open` | a request must wait in the fair queue | `Paused` |
+/// | `Paused` | the scheduler has admitted or refused all waiting requests | `Open` |
+/// | any | the client shuts down its sending side | `Ended`, for ever |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InputState {
+    Open,
+    /// Further requests stay in the socket. This is the scheduler's backpressure on the client.
+    Paused,
+    Ended,
+}
+
+impl InputState {
+    pub fn pause(&mut self) {
+        if *self == InputState::Open {
+            *self = InputState::Paused;
+        }
+    }
+
+    pub fn resume(&mut self) {
+        if *self == InputState::Paused {
+            *self = InputState::Open;
+        }
+    }
+}
+
+/// How far the connection is on the way to its close.
+///
+/// The node begins a *drain* when it can't serve, for example after its removal. A *close* begins after the last request: `QUIT`,
+/// a fatal error of the protocol, or the end of the input.
+///
+/// | phase | decodes requests | after a drain begins | after a close begins | the connection is finished |
+/// |---|---|---|---|---|
+/// | `Serving` | yes | `Draining` | `Closing` | never |
+/// | `Draining` | yes | the same | `DrainingAndClosing` | as soon as it is between two requests |
+/// | `Closing` | no | `DrainingAndClosing` | the same | after its last answer |
+/// | `DrainingAndClosing` | no | the same | the same | by either rule; if both apply, the drain gives the reason |
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Phase {
+    Serving,
+    Draining,
+    Closing(CloseReason),
+    DrainingAndClosing(CloseReason),
+}
+
+impl Phase {
+    #[inline]
+    pub fn is_closing(self) -> bool {
+        matches!(self, Phase::Closing(_) | Phase::DrainingAndClosing(_))
+    }
+
+    pub fn begin_drain(&mut self) {
+        match *self {
+            Phase::Serving => *self = Phase::Draining,
+            Phase::Closing(reason) => *self = Phase::DrainingAndClosing(reason),
+            Phase::Draining | Phase::DrainingAndClosing(_) => {}
+        }
+    }
+
+    /// A connection that is closing already keeps its first reason.
+    pub fn begin_close(&mut self, reason: CloseReason) {
+        match *self {
+            Phase::Serving => *self = Phase::Closing(reason),
+            Phase::Draining => *self = Phase::DrainingAndClosing(reason),
+            Phase::Closing(_) | Phase::DrainingAndClosing(_) => {}
+        }
+    }
+}
