@@ -34,6 +34,7 @@
 pub(crate) mod admission;
 pub(crate) mod context;
 pub(crate) mod local_reads;
+mod multiplexed_requests;
 pub(crate) mod ordered_client;
 mod ordered_requests;
 pub(crate) mod outgoing;
@@ -53,17 +54,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Error, ErrorCode, Reply, Request, Subject};
-use raftkv_base::Moment;
+use raftkv_api::{Reply, Request};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::events::{Charge, ConnectionId, FromNet, LoopId, Requester};
+use raftkv_interthread::events::{ConnectionId, LoopId, Requester};
 use raftkv_metrics::NetCounters;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::pending_calls::{CallAddress, PendingCalls};
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
-use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
+use crate::dispatcher::waiting::{QueuedWork, WaitingRequests};
 use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
@@ -87,8 +87,8 @@ pub struct Dispatcher {
     work_bytes_min: usize,
     /// See [`Dispatcher::take_work_bytes`].
     work_bytes: usize,
-    /// `None`: consensus answers all reads without a lease.
-    rounds: Option<ReadRounds<HeldReads>>,
+    uses_read_rounds: bool,
+    rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
     /// The last user that the certificate of each multiplexed connection has logged in.
     certificate_users: BTreeMap<ConnectionId, Caller>,
@@ -113,7 +113,8 @@ impl Dispatcher {
             awaits_input: false,
             work_bytes_min: 0,
             work_bytes: 0,
-            rounds: None,
+            uses_read_rounds: false,
+            rounds: ReadRounds::new(loop_id),
             pending_calls: PendingCalls::new(loop_id),
             certificate_users: BTreeMap::new(),
             outgoing: OutgoingQueue::default(),
@@ -124,7 +125,7 @@ impl Dispatcher {
     /// The loop becomes one of several. It shares the limit on requests, and answers short reads also without a lease.
     pub fn join_group(&mut self, requests: BudgetShare) {
         self.admission.share_budget(requests);
-        self.rounds = Some(ReadRounds::new(self.loop_id));
+        self.uses_read_rounds = true;
     }
 
     pub fn loop_id(&self) -> LoopId {
@@ -164,86 +165,11 @@ impl Dispatcher {
         self.admission.give_back(admitted as usize);
     }
 
-    // ---- requests of multiplexed connections, which come through a `RequestContext` ------------------------
-
-    fn on_certificate_login(&mut self, connection: ConnectionId, requester: Requester) {
-        if self.certificate_users.insert(connection, requester.caller) != Some(requester.caller) {
-            self.outgoing.push(FromNet::Certified(requester));
-        }
-    }
-
-    #[inline]
-    fn read_by_lease(&mut self, caller: Caller, request: &Request, clock: &dyn Fn() -> Moment) -> Option<Reply> {
-        if self.has_stopped {
-            return None;
-        }
-        let reply = local_reads::read_one(&self.shared, caller, request, clock)?;
-        self.count_request(request);
-        self.counters.count_reply(&reply, 1);
-        self.work_bytes += local_reads::work_bytes(request, &reply);
-        Some(reply)
-    }
-
-    /// Starts a call that the scheduler has admitted with `charge`.
-    #[inline]
-    fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
-        let CallRequest { address, requester, request } = call;
-        if let Err(error) = self.count_call(&request) {
-            self.scheduler.on_answer(charge, &Err(error.clone()));
-            return Err(error);
-        }
-        self.pending_calls.set_requester(self.sharing_requester(requester), &mut self.outgoing);
-        let description = request.describe();
-        if description.is_write() {
-            self.pending_calls.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
-        } else if let Subject::Value(_) = description.subject {
-            self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
-        } else if description.wait().is_some() {
-            self.admission.begin_wait();
-            // The watch engine shares its work by address, also without users.
-            self.pending_calls.set_requester(requester, &mut self.outgoing);
-            self.pending_calls.add_poll(request, address, &mut self.outgoing);
-        } else {
-            self.pending_calls.add_read(request, address, charge, &mut self.outgoing);
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn count_call(&mut self, request: &Request) -> Result<(), Error> {
-        if !self.admission.try_take(request) {
-            let message = format!("{} requests are in progress; try again later", self.admission.requests_max());
-            return Err(Error::new(ErrorCode::Busy, message));
-        }
-        self.count_request(request);
-        Ok(())
-    }
-
-    /// While the cluster has no users, all clients count as one. So they all share their tickets.
-    #[inline]
-    fn sharing_requester(&self, requester: Requester) -> Requester {
-        if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
-    }
-
-    fn end_wait_of_call(&mut self, connection: ConnectionId, call: u32) {
-        self.pending_calls.end_wait(connection, call, &mut self.outgoing);
-    }
-
-    /// The connection ends, and so do the waits of its polls.
-    pub fn close_multiplexed(&mut self, connection: ConnectionId) {
-        self.certificate_users.remove(&connection);
-        self.pending_calls.end_all_waits(connection, &mut self.outgoing);
-    }
-
-    // ---- the way out ---------------------------------------------------------------------------------------
-
     /// Closes the requests that several connections share, so that they can leave: the get, the run and the confirmation.
     #[inline(always)]
     pub fn end_batch(&mut self) {
         self.pending_calls.end_batch(&mut self.outgoing);
-        if let Some(rounds) = &mut self.rounds
-            && let Some(confirmation) = rounds.close_round()
-        {
+        if let Some(confirmation) = self.rounds.close_round() {
             self.outgoing.push(confirmation);
         }
     }

@@ -86,10 +86,8 @@ impl Dispatcher {
         clock: &dyn Fn() -> Moment,
     ) {
         if let Some(first) = pending.first() {
-            if let Some(rounds) = &mut self.rounds
-                && client.try_hold(first, &self.shared)
-            {
-                rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
+            if self.uses_read_rounds && client.try_hold(first, &self.shared) {
+                self.rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
             } else {
                 self.send(client, pending, clock);
             }

@@ -7,7 +7,7 @@ use raftkv_interthread::users::UnmatchedCertificate;
 
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
 use crate::clients::in_flight::is_large;
-use crate::dispatcher::read_rounds::{Confirmation, ReadRounds};
+use crate::dispatcher::read_rounds::Confirmation;
 use crate::{PendingRequest, Recipients, UnreadAnswer};
 
 impl Dispatcher {
@@ -63,9 +63,8 @@ impl Dispatcher {
 
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
-        let Some(rounds) = &mut self.rounds else { return };
-        rounds.on_reply(origin, reply);
-        while let Some((round, confirmation)) = self.rounds.as_mut().and_then(ReadRounds::take_answered) {
+        self.rounds.on_reply(origin, reply);
+        while let Some((round, confirmation)) = self.rounds.take_answered() {
             self.end_round(round, &confirmation, recipients);
         }
     }
@@ -144,7 +143,7 @@ impl Dispatcher {
         self.outgoing.drain();
         self.has_stopped = true;
         self.refuse_waiting(recipients);
-        let held = self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default();
+        let held = self.rounds.take_all();
         self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
         for request_id in self.pending_calls.ids() {
             let code = if self.pending_calls.is_write(request_id) {

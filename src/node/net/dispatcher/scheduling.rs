@@ -2,16 +2,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request};
+use raftkv_api::{Error, ErrorCode, Reply, Request};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, ConnectionId, Lane, Requester};
 use raftkv_interthread::fair_queue::Flow;
 
+use super::STOPPED;
 use super::scheduler::demand::Demand;
 use super::scheduler::{Objective, WindowPart};
-use super::waiting::{CallRequest, QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
-use super::write_pattern::{LIGHT_BYTES_MAX, StepWrites, WritePattern};
-use super::{HeldReads, STOPPED};
+use super::waiting::{QueuedCall, QueuedRequest, QueuedWork, WaitingRequests};
+use super::write_pattern::LIGHT_BYTES_MAX;
 use crate::{Dispatcher, OrderedClient, PendingRequest, Recipients};
 
 impl Dispatcher {
@@ -48,26 +48,15 @@ impl Dispatcher {
     }
 
     #[inline]
-    fn assess(&mut self, request: &Request) -> Option<Demand> {
+    pub(super) fn assess(&mut self, request: &Request) -> Option<Demand> {
         let demand = Demand::of(request)?;
         self.work_bytes += demand.work_bytes;
         Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
     }
 
     #[inline]
-    fn note_light_write(&self) {
+    pub(super) fn note_light_write(&self) {
         self.shared.light_writers.note_own(self.shared.status.cluster_second());
-    }
-
-    /// A multiplexed connection has submitted `writes` in one step.
-    #[inline]
-    pub(crate) fn note_step_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
-        if writes.count > 0
-            && pattern.on_step(writes, self.shared.status.cluster_second())
-            && !self.waiting.has_backlog(id)
-        {
-            self.note_light_write();
-        }
     }
 
     /// `None`: the request must wait.
@@ -109,62 +98,6 @@ impl Dispatcher {
         let flow = self.flow_of(client.requester(), id);
         client.queue.schedule(id, flow, &mut self.scheduler);
         client.pipeline.pause_input();
-    }
-
-    /// A call that still waits at its `deadline` gets `timeout`.
-    #[inline]
-    pub(super) fn submit_call(
-        &mut self,
-        call: CallRequest,
-        deadline: Option<Moment>,
-        writes: &mut StepWrites,
-        clock: &dyn Fn() -> Moment,
-    ) -> Result<(), Error> {
-        if self.has_stopped {
-            return Err(Error::new(ErrorCode::ShuttingDown, STOPPED));
-        }
-        let Some(demand) = self.assess(&call.request) else { return self.start_call(call, Charge::NONE) };
-        if self.rounds.is_some()
-            && call.request.describe().is_short_read()
-            && self.shared.served.may_read_unseen(call.requester.caller, &call.request)
-        {
-            self.count_call(&call.request)?;
-            let held = HeldReads::Multiplexed(call.address, self.sharing_requester(call.requester), call.request);
-            self.rounds.as_mut().expect("it was checked above").add(held);
-            return Ok(());
-        }
-        if demand.class == Lane::Writes {
-            writes.count += 1;
-            writes.cost_bytes += demand.cost() as usize;
-        }
-        match self.scheduler.try_admit(demand) {
-            Some(charge) => self.start_call(call, charge),
-            None => self.queue_call(QueuedCall { call, demand, since: clock(), deadline }),
-        }
-    }
-
-    fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
-        if !self.waiting.accepts(&queued) {
-            self.shared.refusals.count(CapacityLimit::Queues);
-            let message =
-                format!("{} MiB of requests wait for their turn; try again later", self.waiting.bytes() >> 20);
-            return Err(Error::new(ErrorCode::Busy, message));
-        }
-        let flow = self.flow_of(queued.call.requester, queued.call.address.0);
-        self.waiting.push_call(flow, queued, &mut self.scheduler);
-        Ok(())
-    }
-
-    /// Drops the waiting requests of a call, which then get no answer. Returns their number.
-    pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
-        let mut withdrawn = 0;
-        while let Some(position) = self.waiting.find_call(id, call)
-            && let Some(QueuedWork::Call(queued)) = self.scheduler.remove(position)
-        {
-            self.waiting.forget_call(&queued);
-            withdrawn += 1;
-        }
-        withdrawn
     }
 
     /// Only one read of a connection waits here. After its admission, the rest of the room waits for the next turn, which reads the

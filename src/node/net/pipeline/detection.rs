@@ -90,8 +90,9 @@ impl Protocol for Detection {
         }
     }
 
+    /// The detection yields no request, so it is never asked for an answer. It has no encoding for one either.
     fn answer(&mut self, _: &Reply, _: &mut BytesMut) -> AnswerRemainder {
-        unreachable!("no request comes before the protocol is known")
+        AnswerRemainder::Close
     }
 
     fn announced_bytes(&self, input: &[u8]) -> usize {

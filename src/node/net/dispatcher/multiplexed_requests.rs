@@ -1,0 +1,177 @@
+//! Takes the requests of multiplexed connections. Pure.
+
+use raftkv_api::access::Caller;
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
+use raftkv_base::Moment;
+use raftkv_interthread::events::{Charge, ConnectionId, FromNet, Lane, Requester};
+
+use super::scheduler::demand::Demand;
+use super::waiting::{CallRequest, QueuedCall, QueuedWork};
+use super::write_pattern::{StepWrites, WritePattern};
+use super::{Dispatcher, HeldReads, STOPPED, local_reads};
+
+/// The way of a request that the lease has not answered.
+enum CallRoute {
+    /// The request goes out at once, because it has bounds of its own. Logins and polls are examples.
+    Unscheduled,
+    /// The loop answers this short read itself, after consensus has confirmed the state.
+    ReadRound,
+    /// The request needs this much of an admission window, and may have to wait in the fair queue.
+    Scheduled(Demand),
+}
+
+impl Dispatcher {
+    /// A call that still waits at its `deadline` gets `timeout`.
+    #[inline]
+    pub(super) fn submit_call(
+        &mut self,
+        call: CallRequest,
+        deadline: Option<Moment>,
+        writes: &mut StepWrites,
+        clock: &dyn Fn() -> Moment,
+    ) -> Result<(), Error> {
+        if self.has_stopped {
+            return Err(Error::new(ErrorCode::ShuttingDown, STOPPED));
+        }
+        match self.choose_route(&call) {
+            CallRoute::Unscheduled => self.start_call(call, Charge::NONE),
+            CallRoute::ReadRound => self.hold_call(call),
+            CallRoute::Scheduled(demand) => {
+                if demand.class == Lane::Writes {
+                    writes.count += 1;
+                    writes.cost_bytes += demand.cost() as usize;
+                }
+                match self.scheduler.try_admit(demand) {
+                    Some(charge) => self.start_call(call, charge),
+                    None => self.queue_call(QueuedCall { call, demand, since: clock(), deadline }),
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn choose_route(&mut self, call: &CallRequest) -> CallRoute {
+        let Some(demand) = self.assess(&call.request) else { return CallRoute::Unscheduled };
+        let may_join_round = self.uses_read_rounds
+            && call.request.describe().is_short_read()
+            && self.shared.served.may_read_unseen(call.requester.caller, &call.request);
+        if may_join_round { CallRoute::ReadRound } else { CallRoute::Scheduled(demand) }
+    }
+
+    #[inline]
+    fn hold_call(&mut self, call: CallRequest) -> Result<(), Error> {
+        self.count_call(&call.request)?;
+        let requester = self.sharing_requester(call.requester);
+        self.rounds.add(HeldReads::Multiplexed(call.address, requester, call.request));
+        Ok(())
+    }
+
+    fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
+        if !self.waiting.accepts(&queued) {
+            self.shared.refusals.count(CapacityLimit::Queues);
+            let message =
+                format!("{} MiB of requests wait for their turn; try again later", self.waiting.bytes() >> 20);
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        let flow = self.flow_of(queued.call.requester, queued.call.address.0);
+        self.waiting.push_call(flow, queued, &mut self.scheduler);
+        Ok(())
+    }
+
+    /// Drops the waiting requests of a call, which then get no answer. Returns their number.
+    pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
+        let mut withdrawn = 0;
+        while let Some(position) = self.waiting.find_call(id, call)
+            && let Some(QueuedWork::Call(queued)) = self.scheduler.remove(position)
+        {
+            self.waiting.forget_call(&queued);
+            withdrawn += 1;
+        }
+        withdrawn
+    }
+
+    pub(super) fn on_certificate_login(&mut self, connection: ConnectionId, requester: Requester) {
+        if self.certificate_users.insert(connection, requester.caller) != Some(requester.caller) {
+            self.outgoing.push(FromNet::Certified(requester));
+        }
+    }
+
+    #[inline]
+    pub(super) fn read_by_lease(
+        &mut self,
+        caller: Caller,
+        request: &Request,
+        clock: &dyn Fn() -> Moment,
+    ) -> Option<Reply> {
+        if self.has_stopped {
+            return None;
+        }
+        let reply = local_reads::read_one(&self.shared, caller, request, clock)?;
+        self.count_request(request);
+        self.counters.count_reply(&reply, 1);
+        self.work_bytes += local_reads::work_bytes(request, &reply);
+        Some(reply)
+    }
+
+    /// Starts a call that the scheduler has admitted with `charge`.
+    #[inline]
+    pub(super) fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
+        let CallRequest { address, requester, request } = call;
+        if let Err(error) = self.count_call(&request) {
+            self.scheduler.on_answer(charge, &Err(error.clone()));
+            return Err(error);
+        }
+        self.pending_calls.set_requester(self.sharing_requester(requester), &mut self.outgoing);
+        let description = request.describe();
+        if description.is_write() {
+            self.pending_calls.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
+        } else if let Subject::Value(_) = description.subject {
+            self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
+        } else if description.wait().is_some() {
+            self.admission.begin_wait();
+            // The watch engine shares its work by address, also without users.
+            self.pending_calls.set_requester(requester, &mut self.outgoing);
+            self.pending_calls.add_poll(request, address, &mut self.outgoing);
+        } else {
+            self.pending_calls.add_read(request, address, charge, &mut self.outgoing);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn count_call(&mut self, request: &Request) -> Result<(), Error> {
+        if !self.admission.try_take(request) {
+            let message = format!("{} requests are in progress; try again later", self.admission.requests_max());
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        self.count_request(request);
+        Ok(())
+    }
+
+    /// While the cluster has no users, all clients count as one. So they all share their tickets.
+    #[inline]
+    fn sharing_requester(&self, requester: Requester) -> Requester {
+        if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
+    }
+
+    pub(super) fn end_wait_of_call(&mut self, connection: ConnectionId, call: u32) {
+        self.pending_calls.end_wait(connection, call, &mut self.outgoing);
+    }
+
+    /// The connection ends, and so do the waits of its polls.
+    pub fn close_multiplexed(&mut self, connection: ConnectionId) {
+        self.certificate_users.remove(&connection);
+        self.pending_calls.end_all_waits(connection, &mut self.outgoing);
+    }
+
+    /// A multiplexed connection has submitted `writes` in one step.
+    #[inline]
+    pub(crate) fn note_step_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
+        if writes.count > 0
+            && pattern.on_step(writes, self.shared.status.cluster_second())
+            && !self.waiting.has_backlog(id)
+        {
+            self.note_light_write();
+        }
+    }
+}
