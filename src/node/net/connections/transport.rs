@@ -89,42 +89,24 @@ impl Transport {
         anonymous: Anonymous,
         unauthenticated: Option<UnauthenticatedSlot>,
     ) -> Transport {
-        let until = unauthenticated.is_some().then(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
-        let security = Security {
-            tls,
-            stage: TlsStage::Undecided { anonymous, for_peers },
-            unauthenticated,
-            until,
-            peer: None,
-            checked_with: None,
-            peer_rules: None,
-            refusal: None,
-        };
+        let security = Security::new(tls, TlsStage::Undecided { anonymous, for_peers }, unauthenticated);
         Transport { socket, security: Some(Box::new(security)) }
     }
 
     /// A connection to a peer URL with TLS. A client shakes hands under `tls`, and must then pass the rules of `peers` too.
     pub fn under_peer_rules(socket: Socket, tls: NodeTls, peers: NodeTls, slot: UnauthenticatedSlot) -> Transport {
-        let peer_rules = peers.certificates.clone();
-        let mut transport = Transport::undecided(socket, Some(tls), Some(peers), Anonymous::Refused, Some(slot));
-        transport.security.as_mut().expect("an undecided connection has this state").peer_rules = Some(peer_rules);
-        transport
+        let peer_rules = Some(peers.certificates.clone());
+        let stage = TlsStage::Undecided { anonymous: Anonymous::Refused, for_peers: Some(peers) };
+        let security = Security { peer_rules, ..Security::new(Some(tls), stage, Some(slot)) };
+        Transport { socket, security: Some(Box::new(security)) }
     }
 
     /// Begins TLS on a new connection to `peer`.
     pub fn encrypt(&mut self, tls: &NodeTls, peer: PeerName) -> io::Result<()> {
         let trust = tls.certificates.trust();
         let stage = TlsStage::Encrypted { session: Box::new(trust.dial_peer(&peer)?), begun_with: Some(trust) };
-        self.security = Some(Box::new(Security {
-            tls: Some(tls.clone()),
-            stage,
-            unauthenticated: None,
-            until: None,
-            peer: Some(peer),
-            checked_with: None,
-            peer_rules: None,
-            refusal: None,
-        }));
+        let security = Security { peer: Some(peer), ..Security::new(Some(tls.clone()), stage, None) };
+        self.security = Some(Box::new(security));
         Ok(())
     }
 
@@ -269,6 +251,12 @@ impl Drop for Transport {
 }
 
 impl Security {
+    /// A connection with a slot in `unauthenticated` gets a deadline for its certificate.
+    fn new(tls: Option<NodeTls>, stage: TlsStage, unauthenticated: Option<UnauthenticatedSlot>) -> Security {
+        let until = unauthenticated.is_some().then(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
+        Security { tls, stage, unauthenticated, until, peer: None, checked_with: None, peer_rules: None, refusal: None }
+    }
+
     fn session(&self) -> Option<&TlsSession> {
         if let TlsStage::Encrypted { session, .. } = &self.stage { Some(session) } else { None }
     }
