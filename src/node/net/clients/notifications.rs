@@ -15,6 +15,7 @@ use raftkv_interthread::subscribers::Notice;
 use raftkv_redis::Delivery;
 use raftkv_redis::SharedRedis;
 
+use crate::clients::Clients;
 use crate::clients::budget::TurnBudget;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
@@ -56,6 +57,34 @@ impl NotificationQueue {
     }
 }
 
+impl Clients {
+    pub fn add_notifications(&mut self, notifications: Vec<Notice>) {
+        self.notifications.add(notifications);
+    }
+
+    #[inline]
+    pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
+        if self.notifications.is_empty() {
+            return;
+        }
+        self.budget.renew();
+        while !self.budget.is_spent()
+            && let Some(notification) = self.notifications.take()
+        {
+            let lost = deliver_notification(
+                table,
+                self.dispatcher.loop_id(),
+                self.dispatcher.shared(),
+                &self.redis,
+                &notification,
+                &mut self.budget,
+            );
+            lost.into_iter().for_each(|(id, reason)| self.end_subscriber(table, id, reason));
+        }
+        self.update_memory_pressure(table);
+    }
+}
+
 /// Names a connection in the table of channels, which all loops share.
 ///
 /// ```text
@@ -74,7 +103,7 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
 
 /// Writes `notification` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
 /// a subscription needs the lock that this function holds.
-pub fn deliver_notification(
+fn deliver_notification(
     table: &mut ConnectionTable,
     loop_id: LoopId,
     shared: &SharedState,

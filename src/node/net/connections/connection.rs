@@ -3,12 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_api::access::Caller;
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, Moment, NodeId, Step};
 use raftkv_interthread::events::Requester;
 use raftkv_metrics::Unwritten;
@@ -16,14 +15,11 @@ use raftkv_wire::input;
 
 use crate::clients::lingering::LingerState;
 use crate::clients::multiplexed::MultiplexedClient;
-use crate::connections::earliest;
+use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
 use crate::peers::duplicates::ProcessIdentity;
-use crate::{NetLimits, OrderedClient, UnreadAnswer};
-
-/// How long a connection that begins with `SET` may take to show that it is `redis-cli --pipe`.
-const DETECTION_WAIT: Duration = Duration::from_millis(200);
+use crate::{OrderedClient, UnreadAnswer};
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -58,8 +54,8 @@ pub struct OpenConnection {
     pub reserve_deadline: Option<Instant>,
 
     /// The number of the incomplete frame or line, and the time at which the loop first saw it.
-    incomplete_request: Option<(u64, Instant)>,
-    output_deadline: OutputDeadline,
+    pub(super) incomplete_request: Option<(u64, Instant)>,
+    pub(super) output_deadline: OutputDeadline,
     pub unwritten: Unwritten,
     pub unread: Option<UnreadAnswer>,
 }
@@ -96,16 +92,6 @@ pub struct PeerInput {
     pub input: BytesMut,
     /// The answer to the peer's handshake.
     pub output: BytesMut,
-}
-
-/// Checks that the other side reads its answers. All output that is buffered at one moment must be written before a
-/// deadline. Without that rule, a client that reads one byte a minute could hold its answers for ever.
-#[derive(Debug, Default)]
-struct OutputDeadline {
-    /// Bytes written since the connection began.
-    written: u64,
-    /// The value that `written` must reach, and the deadline.
-    due: Option<(u64, Instant)>,
 }
 
 impl OpenConnection {
@@ -288,93 +274,5 @@ impl OpenConnection {
             }
         }
         Ok(total)
-    }
-
-    /// Notes which frame or line is incomplete and how much output is left, for [`OpenConnection::deadline`]. The loop
-    /// calls this once in each turn that touched the connection, after reading and writing.
-    #[inline(always)]
-    pub(super) fn note_progress(&mut self, now: Instant, limits: &NetLimits) {
-        let (incomplete_request, output_bytes) = match &mut self.role {
-            // A slow watcher holds one page. It must stay connected to learn where to resume.
-            ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
-                (client.pipeline.incomplete_request(), 0)
-            }
-            ConnectionRole::Ordered(client) => {
-                (client.pipeline.incomplete_request(), client.pipeline.requests().output().len())
-            }
-            ConnectionRole::Multiplexed(client) => (None, client.output.len()),
-            ConnectionRole::Peer(peer) => (None, peer.output.len()),
-            ConnectionRole::Lingering { output, .. } => (None, output.len()),
-            ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } | ConnectionRole::Dialed { .. } => {
-                (None, 0)
-            }
-        };
-        self.incomplete_request = match (incomplete_request, self.incomplete_request) {
-            (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
-            (Some(number), _) => Some((number, now)),
-            (None, _) => None,
-        };
-        let output_deadline = &mut self.output_deadline;
-        let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
-        if output_bytes == 0 || !holds(Guard::SlowReaderClosed) {
-            output_deadline.due = None;
-        } else if drained {
-            output_deadline.due = Some((output_deadline.written + output_bytes as u64, now + limits.write_deadline));
-        }
-    }
-
-    /// Gives the other side more time for its incomplete request, and for reading its answers.
-    pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
-        if let Some((_, since)) = &mut self.incomplete_request {
-            *since += pause;
-        }
-        if let Some((_, by)) = &mut self.output_deadline.due {
-            *by += pause;
-        }
-        if let ConnectionRole::Lingering { until, .. } = &mut self.role {
-            *until += pause;
-        }
-    }
-
-    /// False for the usual connection between two requests. [`OpenConnection::next_check`] then finds nothing.
-    #[inline]
-    pub(super) fn may_need_check(&self) -> bool {
-        matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })
-            || self.incomplete_request.is_some()
-            || self.output_deadline.due.is_some()
-            || self.reserve_deadline.is_some()
-            || self.transport.deadline().is_some()
-    }
-
-    /// The next time at which the loop must look at this connection, even if no event comes.
-    pub fn next_check(&self, limits: &NetLimits) -> Option<Instant> {
-        let wake = if let ConnectionRole::Multiplexed(client) = &self.role { client.wakes_at() } else { None };
-        earliest(self.deadline(limits).map(|(by, _)| by), wake)
-    }
-
-    /// The next deadline of this connection, and the reason for which the loop closes the connection then.
-    pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
-        let request_time = match &self.role {
-            ConnectionRole::Ordered(client) if client.pipeline.may_be_hello() => limits.hello_deadline,
-            ConnectionRole::Ordered(client) if client.pipeline.awaits_detection() => DETECTION_WAIT,
-            _ => limits.frame_deadline,
-        };
-        let lingering = match &self.role {
-            ConnectionRole::Lingering { until, reason, .. } => Some((*until, *reason)),
-            _ => None,
-        };
-        let due = |since: Instant, time: Duration, reason| (since + time, reason);
-        [
-            self.incomplete_request
-                .filter(|_| holds(Guard::SlowSenderClosed))
-                .map(|(_, since)| due(since, request_time, CloseReason::TooSlow)),
-            self.output_deadline.due.map(|(_, by)| (by, CloseReason::Unread)),
-            self.reserve_deadline.map(|by| (by, CloseReason::TooManyConnections)),
-            self.transport.deadline().map(|by| (by, CloseReason::Unauthenticated)),
-            lingering,
-        ]
-        .into_iter()
-        .flatten()
-        .min_by_key(|(by, _)| *by)
     }
 }

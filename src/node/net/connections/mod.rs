@@ -16,6 +16,7 @@
 //! A pause of the process postpones the deadlines (`pauses`).
 
 pub(crate) mod connection;
+mod deadlines;
 mod memory_budget;
 pub(crate) mod pauses;
 pub(crate) mod socket;
@@ -33,14 +34,13 @@ use bytes::BytesMut;
 use mio::{Events, Poll, Registry, Token};
 use raftkv_api::CloseReason;
 use raftkv_interthread::events::ConnectionId;
-use raftkv_interthread::fair_queue::Flow;
 use raftkv_metrics::NetCounters;
 
 use crate::clients::lingering::LingerState;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::memory_budget::MemoryBudget;
-use crate::connections::pauses::{SLEEP_MAX, pause_in};
-use crate::connections::work_queues::{QueueKind, WorkQueues};
+use crate::connections::pauses::pause_in;
+use crate::connections::work_queues::WorkQueues;
 use crate::listening::ConnectionPool;
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
@@ -48,11 +48,6 @@ use crate::{BudgetShare, MemoryPressure, NetLimits};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
-
-/// The system calls for one service of a connection take as long as this many bytes.
-const SERVICE_COST: u64 = 4096;
-/// The cost of a service is the estimate for the next one, up to this size. Too high an estimate is not refunded.
-const ESTIMATE_MAX: u64 = 64 * 1024;
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
@@ -125,18 +120,6 @@ impl ConnectionTable {
             self.postpone_deadlines(pause);
         }
         self.now = now;
-    }
-
-    /// The entries of the heap stay, as for any deadline that moves later.
-    #[cold]
-    fn postpone_deadlines(&mut self, pause: Duration) {
-        for Reverse((by, id)) in &self.deadlines {
-            if let Some(connection) =
-                self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
-            {
-                connection.postpone_deadlines(pause);
-            }
-        }
     }
 
     /// The start of this turn.
@@ -262,113 +245,6 @@ impl ConnectionTable {
         self.make_ready(id);
     }
 
-    // ---- work ----------------------------------------------------------------------------------------------
-
-    /// Puts the connection on the ready list. The loop serves it later in this turn or in the next one.
-    pub fn make_ready(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.slots.get_mut(id)
-            && !std::mem::replace(&mut connection.is_on_ready_list, true)
-        {
-            self.queues.of(connection).ready.push_back(id);
-        }
-    }
-
-    /// Puts the connection on the touched list. The loop then writes its output and sets its deadline, in this turn or
-    /// in the next one with enough budget.
-    pub fn schedule_write(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.slots.get_mut(id)
-            && !std::mem::replace(&mut connection.is_on_write_list, true)
-        {
-            self.queues.of(connection).to_write.push_back(id);
-        }
-    }
-
-    #[inline]
-    pub fn is_idle(&self) -> bool {
-        self.queues.are_idle()
-    }
-
-    #[inline]
-    pub fn ready_count(&self, kind: QueueKind) -> usize {
-        self.queues.get(kind).ready.len()
-    }
-
-    #[inline]
-    pub fn to_write_count(&self, kind: QueueKind) -> usize {
-        self.queues.get(kind).to_write.len()
-    }
-
-    /// Moves the first connection of the ready list to the touched list. `None`: it has closed.
-    #[inline]
-    pub fn next_ready(&mut self, kind: QueueKind) -> Option<ConnectionId> {
-        let id = self.queues.get_mut(kind).ready.pop_front()?;
-        let connection = self.slots.get_mut(id)?;
-        connection.is_on_ready_list = false;
-        if !std::mem::replace(&mut connection.is_on_write_list, true) {
-            self.queues.of(connection).to_write.push_back(id);
-        }
-        Some(id)
-    }
-
-    /// Takes the first connection off the touched list. `None`: it has closed.
-    #[inline]
-    pub fn next_to_write(&mut self, kind: QueueKind) -> Option<ConnectionId> {
-        let id = self.queues.get_mut(kind).to_write.pop_front()?;
-        let connection = self.slots.get_mut(id)?;
-        connection.is_on_write_list = false;
-        Some(id)
-    }
-
-    /// Takes the client at this place off the touched list, ahead of its turn.
-    pub fn take_client_to_write(&mut self, index: usize) -> Option<ConnectionId> {
-        let id = self.queues.get_mut(QueueKind::Clients).to_write.remove(index)?;
-        self.slots.get_mut(id)?.is_on_write_list = false;
-        Some(id)
-    }
-
-    #[inline]
-    pub fn has_deferred(&self) -> bool {
-        !self.queues.deferred.is_empty()
-    }
-
-    /// Moves the clients on the ready list to the fair queue.
-    pub fn defer_ready(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
-        while let Some(id) = self.queues.get_mut(QueueKind::Clients).ready.pop_front() {
-            let Some(connection) = self.slots.get_mut(id) else { continue };
-            connection.is_on_ready_list = false;
-            if !std::mem::replace(&mut connection.is_deferred, true) {
-                self.queues.deferred.push(flow_of(id, connection), SERVICE_COST + connection.service_cost, id);
-            }
-        }
-    }
-
-    /// The same for the clients on both lists.
-    pub fn defer_all(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
-        for _ in 0..self.to_write_count(QueueKind::Clients) {
-            if let Some(id) = self.next_to_write(QueueKind::Clients) {
-                self.make_ready(id);
-            }
-        }
-        self.defer_ready(flow_of);
-    }
-
-    /// The deferred client whose turn has come. It may have closed.
-    pub fn next_deferred(&mut self) -> Option<(Flow, ConnectionId)> {
-        self.queues.deferred.pop()
-    }
-
-    /// The service of a deferred client has had this `cost`.
-    pub fn on_deferred_served(&mut self, flow: Flow, id: ConnectionId, cost: u64) {
-        let mut estimate = 0;
-        if let Some(connection) = self.slots.get_mut(id) {
-            connection.is_deferred = false;
-            estimate = std::mem::replace(&mut connection.service_cost, cost.min(ESTIMATE_MAX));
-        }
-        if cost > estimate + SERVICE_COST {
-            self.queues.deferred.charge(flow, cost - estimate);
-        }
-    }
-
     // ---- memory --------------------------------------------------------------------------------------------
 
     pub fn memory(&self) -> &MemoryBudget {
@@ -426,59 +302,5 @@ impl ConnectionTable {
         self.iter()
             .filter(|(_, connection)| connection.counts_as_client())
             .map(|(id, client)| (client.counted_bytes, id))
-    }
-
-    // ---- deadlines -----------------------------------------------------------------------------------------
-
-    /// The next time at which the table has work without an event.
-    #[inline]
-    pub fn deadline(&self) -> Option<Instant> {
-        let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
-        earliest(of_connections, self.memory.deadline(self.now, &self.limits))
-    }
-
-    /// The next connection whose deadline has passed. Touches the multiplexed connections whose timers are due.
-    #[inline]
-    pub fn next_overdue(&mut self) -> Option<(ConnectionId, CloseReason)> {
-        while let Some(&Reverse((by, id))) = self.deadlines.peek()
-            && by <= self.now
-        {
-            self.deadlines.pop();
-            let Some(connection) = self.slots.get_mut(id) else { continue };
-            if connection.scheduled_check == Some(by) {
-                connection.scheduled_check = None;
-            }
-            let is_woken = connection.multiplexed().is_some_and(|client| client.wake_if_due(self.now));
-            match connection.deadline(&self.limits) {
-                Some((due, reason)) if due <= self.now => return Some((id, reason)),
-                _ if is_woken => self.schedule_write(id),
-                _ => self.schedule_check(id),
-            }
-        }
-        None
-    }
-
-    /// Updates the memory and the deadline of this connection, after the turn has read from it and written to it.
-    pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.slots.get_mut(id) {
-            self.memory.recount(connection);
-            connection.note_progress(self.now, &self.limits);
-            if connection.may_need_check() {
-                self.schedule_check(id);
-            } else {
-                debug_assert_eq!(connection.next_check(&self.limits), None);
-            }
-        }
-    }
-
-    /// Notes the next deadline of this connection, unless an earlier one is noted already.
-    fn schedule_check(&mut self, id: ConnectionId) {
-        let Some(connection) = self.slots.get_mut(id) else { return };
-        if let Some(by) = connection.next_check(&self.limits)
-            && connection.scheduled_check.is_none_or(|scheduled_check| by < scheduled_check)
-        {
-            connection.scheduled_check = Some(by);
-            self.deadlines.push(Reverse((by, id)));
-        }
     }
 }

@@ -21,6 +21,7 @@
 //! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
 //! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
 
+mod answers;
 mod ordering;
 mod run_slots;
 
@@ -30,16 +31,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{Error, ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Step;
-use raftkv_base::limits::{SMALL_CLIENT_BYTES, VALUE_BYTES_MAX};
+use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::input;
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
+use raftkv_wire::protocol::{AnswerLength, Pacing, Protocol};
 
 use crate::pipeline::user::ConnectionUser;
-use crate::{Admission, MemoryPressure, NetLimits};
-
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
+use crate::{Admission, NetLimits};
 
 /// A request for the node. Its answer comes back with the same sequence.
 #[derive(Debug, PartialEq, Eq)]
@@ -291,44 +289,6 @@ impl RequestQueue {
         self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
     }
 
-    /// The answer to the [`PendingRequest`] with this `sequence`.
-    pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
-        self.user.leave_home(&mut reply);
-        let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
-        let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
-            return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
-        };
-        let RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes } = slot.state else {
-            return log::error!(target: LOG_TARGET, "net: a second answer for sequence {sequence}");
-        };
-        self.reserved_answer_bytes -= reserved_answer_bytes;
-        self.copying_bytes -= copied_bytes;
-        let is_in_parts = slot.length == AnswerLength::Parts;
-        let others_bytes = self.held_bytes - cost_bytes;
-        let mut reply_bytes = reply_cost_bytes(&reply);
-        if !is_write {
-            self.expected_answer_bytes = reply_bytes.max(self.expected_answer_bytes / 2);
-            self.last_answer_bytes = reply_bytes;
-        }
-        // A write has taken effect. Answers in parts continue with small parts.
-        let may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
-        if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
-            admission.count_refused_answer();
-            let message = "unread answers take up all the memory for answers; try again";
-            reply = Reply::refused(ErrorCode::Busy, message, None);
-            reply_bytes = reply_cost_bytes(&reply);
-        }
-        self.held_bytes = others_bytes + reply_bytes;
-        slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
-        // An answer in parts stays in flight until its last part, so that no write comes between its parts.
-        if is_write {
-            self.writes_in_flight -= 1;
-            self.writing_bytes -= cost_bytes;
-        } else if !is_in_parts {
-            self.reads_in_flight -= 1;
-        }
-    }
-
     /// Whether an answer can be encoded or a request dispatched now, because the socket has taken output.
     pub fn has_work(&self, admission: &Admission) -> bool {
         let ready = |slot: &Slot| {
@@ -363,27 +323,6 @@ impl RequestQueue {
         requests
     }
 
-    /// Answers every open request with `refusal`, and returns all remaining output. Consensus must have none of these
-    /// requests. Don't use the queue afterwards.
-    pub fn refuse_all(&mut self, refusal: &Reply, protocol: &mut dyn Protocol) -> BytesMut {
-        for slot in &mut self.slots {
-            if matches!(
-                slot.state,
-                RequestState::Waiting { .. } | RequestState::Dispatched { .. } | RequestState::NextPart { .. }
-            ) {
-                let cost_bytes = reply_cost_bytes(refusal);
-                self.held_bytes += cost_bytes;
-                slot.state = RequestState::Answered { reply: refusal.clone(), cost_bytes };
-            }
-        }
-        let mut written = self.output.split();
-        while !self.slots.is_empty() && !self.is_aborted() {
-            self.write_answers(protocol);
-            written.unsplit(self.output.split());
-        }
-        written
-    }
-
     /// Encodes answers and dispatches requests as far as possible. Appends the requests to `pending`, which must hold no
     /// requests of other connections.
     pub fn answer_and_dispatch(
@@ -397,66 +336,5 @@ impl RequestQueue {
             self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);
         self.dispatch(may_read_locally, admission.memory_pressure(), pending);
-    }
-
-    /// Encodes the oldest answers while the output holds little.
-    fn write_answers(&mut self, protocol: &mut dyn Protocol) {
-        while self.output.len() < self.limits.encoded_bytes_target
-            && let Some(slot) = self.slots.front_mut()
-        {
-            match &mut slot.state {
-                RequestState::Waiting { .. }
-                | RequestState::Dispatched { .. }
-                | RequestState::NextPart { .. }
-                | RequestState::Aborted => break,
-                RequestState::Encoded(answer) => {
-                    self.held_bytes -= answer.len();
-                    self.output.extend_from_slice(answer);
-                }
-                RequestState::Answered { reply, cost_bytes } => {
-                    self.held_bytes -= *cost_bytes;
-                    let rest = match slot.run_writes {
-                        0 => protocol.answer(reply, &mut self.output),
-                        writes => run_slots::answer_each(writes, reply, protocol, &mut self.output),
-                    };
-                    match rest {
-                        AnswerRemainder::Nothing => {}
-                        AnswerRemainder::Part { request, if_not_leading } => {
-                            assert_eq!(
-                                slot.length,
-                                AnswerLength::Parts,
-                                "a protocol announces which answers have parts"
-                            );
-                            let request = match self.user.enter_home(request) {
-                                Ok(request) => request,
-                                Err(error) => {
-                                    (reply.result, *cost_bytes) = (Err(error), 0);
-                                    continue;
-                                }
-                            };
-                            self.held_bytes += request.describe().memory_bytes();
-                            slot.state = RequestState::NextPart { request, if_not_leading };
-                            break;
-                        }
-                        AnswerRemainder::Close => {
-                            slot.state = RequestState::Aborted;
-                            self.next_to_dispatch = self.slots.len();
-                            break;
-                        }
-                    }
-                    // A request that was refused as busy never was in flight.
-                    self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
-                    // An open login is the last request.
-                    if self.requests_max == 0 && self.requests == 1 {
-                        self.requests_max = self.depth_max;
-                        self.user.on_login(&reply.result);
-                    }
-                }
-            }
-            self.requests -= slot.run_writes.max(1) as usize;
-            self.slots.pop_front();
-            self.first_sequence += 1;
-            self.next_to_dispatch = self.next_to_dispatch.saturating_sub(1);
-        }
     }
 }

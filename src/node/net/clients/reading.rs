@@ -1,0 +1,135 @@
+//! Reads from clients.
+
+use std::io::{self, ErrorKind};
+
+use raftkv_api::CloseReason;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::{ConnectionId, Deliver};
+
+use crate::clients::ordered::Interruption;
+use crate::clients::{ClientPort, Clients, LOG_TARGET, lingering};
+use crate::connections::ConnectionTable;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+
+impl Clients {
+    /// Reads from a client, and passes its requests on. [`Clients::write_answers`] writes the answers of this turn.
+    pub fn read_requests(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let spent_before = self.budget.spent_bytes();
+        self.read(table, consensus, id);
+        self.count_cost(table, id, spent_before);
+    }
+
+    #[inline]
+    fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        for _ in 0..self.limits.turn_reads_max {
+            let Some(connection) = table.readable_client(id) else { return };
+            if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
+                self.budget.spend_handshake();
+            }
+            let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max());
+            match connection.read(&mut self.chunk[..bytes_max]) {
+                Ok(None) => return,
+                Ok(Some(length)) => {
+                    self.budget.spend(length);
+                    connection.on_client_input(&self.chunk[..length]);
+                }
+                Err(error) => return self.on_read_error(table, id, &error),
+            }
+            self.advance(table, consensus, id);
+            self.recount_memory(table, id);
+            if self.budget.is_spent() {
+                return; // the next turn reads the rest
+            }
+        }
+    }
+
+    #[cold]
+    fn on_read_error(&mut self, table: &mut ConnectionTable, id: ConnectionId, error: &io::Error) {
+        let Some(&OpenConnection { remote, .. }) = table.get(id) else { return };
+        if error.kind() == ErrorKind::PermissionDenied {
+            self.tls.report(remote, error);
+            return self.close(table, id, CloseReason::Unauthenticated);
+        }
+        log::debug!(target: LOG_TARGET, "net: {remote} can't be read: {error}");
+        self.close(table, id, CloseReason::Broken);
+    }
+
+    /// Goes on with the TLS handshake of a connection that is [`ConnectionRole::Arriving`]. Returns whether the handshake is complete.
+    #[inline(never)]
+    pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
+        let spent_before = self.budget.spent_bytes();
+        let is_complete = self.continue_handshake(table, id);
+        self.count_cost(table, id, spent_before);
+        is_complete
+    }
+
+    fn continue_handshake(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
+        let Some(connection) = table.get_mut(id).filter(|connection| connection.readable) else { return false };
+        self.budget.spend_handshake();
+        match connection.transport.go_on_with_handshake(&mut self.chunk) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => table.make_ready(id),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => self.on_read_error(table, id, &error),
+            _ if connection.transport.is_handshaking() => {
+                connection.readable = connection.transport.may_have_input() || connection.input_ended;
+                if connection.readable {
+                    table.make_ready(id);
+                }
+            }
+            _ => return true,
+        }
+        false
+    }
+
+    pub fn read_lingering(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
+        if let Some(connection) = table.get_mut(id)
+            && lingering::drop_input(connection, &mut self.chunk, self.limits.turn_reads_max, &mut self.budget)
+        {
+            table.make_ready(id);
+        }
+    }
+
+    /// Lets the protocol of a connection work. Returns whether an answer may have made room for more requests.
+    pub(super) fn advance(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+    ) -> bool {
+        match &mut self.port {
+            ClientPort::Ordered(port) => {
+                let now = table.now();
+                let Some(connection) = table.get_mut(id) else { return false };
+                match port.advance(connection, &mut self.dispatcher, &mut self.budget, now) {
+                    Ok(has_answered) => {
+                        return (self.dispatcher.has_outgoing() && self.deliver(table, consensus)) || has_answered;
+                    }
+                    Err(interruption) => self.interrupt(table, id, interruption),
+                }
+            }
+            ClientPort::Multiplexed(port) => {
+                self.budget.spend(port.advance(table, id, &mut self.dispatcher));
+                table.recount_memory(id);
+                while table.memory().exceeds(self.limits.buffered_bytes_max, 0) {
+                    self.close_largest(table);
+                }
+            }
+        }
+        false
+    }
+
+    #[cold]
+    fn interrupt(&mut self, table: &mut ConnectionTable, id: ConnectionId, interruption: Interruption) {
+        match interruption {
+            Interruption::Close(reason) => self.close(table, id, reason),
+            Interruption::Refused(output, reason) => self.linger(table, id, output, reason),
+            Interruption::Hello(hello) => {
+                if let Some(connection) = table.get_mut(id)
+                    && let Some(client) = connection.ordered()
+                {
+                    connection.role = ConnectionRole::Introduced { input: client.pipeline.take_rest() };
+                    self.hellos.push_back((id, hello));
+                }
+            }
+        }
+    }
+}

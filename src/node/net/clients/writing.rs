@@ -1,0 +1,79 @@
+//! Writes to clients.
+
+use bytes::BytesMut;
+use raftkv_api::{CloseReason, ErrorCode, Reply};
+use raftkv_base::Moment;
+use raftkv_interthread::events::{ConnectionId, Deliver};
+
+use crate::clients::multiplexed::MultiplexedPort;
+use crate::clients::{ClientPort, Clients, LOG_TARGET, LoopPhase, NextStep, lingering};
+use crate::connections::ConnectionTable;
+use crate::connections::connection::ConnectionRole;
+
+impl Clients {
+    /// Encodes and writes the answers of a connection, and decides its next step.
+    pub fn write_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let spent_before = self.budget.spent_bytes();
+        self.encode_answers(table, consensus, id);
+        let next = self.write(table, id);
+        self.count_cost(table, id, spent_before);
+        match next {
+            NextStep::Wait => {}
+            NextStep::Continue => table.make_ready(id),
+            NextStep::Read => {
+                // The memory that the client holds now decides. The last count may be older.
+                table.recount_memory(id);
+                if table.readable_client(id).is_some() {
+                    table.make_ready(id);
+                }
+            }
+            NextStep::Linger(reason) => self.linger(table, id, BytesMut::new(), reason),
+            NextStep::Close(reason) => self.close(table, id, reason),
+        }
+        table.update_memory_and_deadline(id);
+        self.update_memory_pressure(table);
+    }
+
+    #[inline]
+    fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
+            Some(ConnectionRole::Ordered(client)) => client.pipeline.requests().has_work(self.dispatcher.admission()),
+            role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
+        };
+        if has_work {
+            while self.advance(table, consensus, id) && !self.budget.is_spent() {}
+        }
+        // The refusal tells a watcher on a line where to resume.
+        if self.phase == LoopPhase::Stopping
+            && let Some(origin) = table.get_mut(id).and_then(|connection| connection.ordered()?.waiting_poll())
+        {
+            let why = format!("node {} is stopping; ask another one", self.node);
+            self.pass_reply(table, &origin, Reply::refused(ErrorCode::ShuttingDown, why, None), Moment::ZERO);
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
+        let port_bytes = table.memory().total_bytes();
+        let bytes_max = self.limits.turn_connection_bytes_max;
+        let Some(connection) = table.get_mut(id) else { return NextStep::Wait };
+        if let ConnectionRole::Lingering { .. } = connection.role {
+            return lingering::write_output(connection, bytes_max, &mut self.budget);
+        }
+        let written_bytes = match connection.flush(bytes_max) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                log::debug!(target: LOG_TARGET, "net: {} can't be written: {error}", connection.remote);
+                #[cfg(feature = "mutants")]
+                crate::mutants::on_broken_write(&error);
+                return NextStep::Close(CloseReason::Broken);
+            }
+        };
+        self.budget.spend(written_bytes);
+        self.meter.on_written(connection, written_bytes);
+        match &self.port {
+            ClientPort::Ordered(port) => port.next_step(connection, self.dispatcher.admission(), self.phase),
+            ClientPort::Multiplexed(_) => MultiplexedPort::next_step(connection, written_bytes, port_bytes, self.phase),
+        }
+    }
+}

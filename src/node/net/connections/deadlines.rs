@@ -1,0 +1,182 @@
+//! The deadlines of connections.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use raftkv_api::CloseReason;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::events::ConnectionId;
+
+use crate::NetLimits;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::pauses::SLEEP_MAX;
+use crate::connections::{ConnectionTable, earliest};
+
+/// How long a connection that begins with `SET` may take to show that it is `redis-cli --pipe`.
+const DETECTION_WAIT: Duration = Duration::from_millis(200);
+
+/// Checks that the other side reads its answers. All output that is buffered at one moment must be written before a
+/// deadline. Without that rule, a client that reads one byte a minute could hold its answers for ever.
+#[derive(Debug, Default)]
+pub(super) struct OutputDeadline {
+    /// Bytes written since the connection began.
+    pub written: u64,
+    /// The value that `written` must reach, and the deadline.
+    due: Option<(u64, Instant)>,
+}
+
+impl ConnectionTable {
+    /// The next time at which the table has work without an event.
+    #[inline]
+    pub fn deadline(&self) -> Option<Instant> {
+        let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
+        earliest(of_connections, self.memory.deadline(self.now, &self.limits))
+    }
+
+    /// The next connection whose deadline has passed. Touches the multiplexed connections whose timers are due.
+    #[inline]
+    pub fn next_overdue(&mut self) -> Option<(ConnectionId, CloseReason)> {
+        while let Some(&Reverse((by, id))) = self.deadlines.peek()
+            && by <= self.now
+        {
+            self.deadlines.pop();
+            let Some(connection) = self.slots.get_mut(id) else { continue };
+            if connection.scheduled_check == Some(by) {
+                connection.scheduled_check = None;
+            }
+            let is_woken = connection.multiplexed().is_some_and(|client| client.wake_if_due(self.now));
+            match connection.deadline(&self.limits) {
+                Some((due, reason)) if due <= self.now => return Some((id, reason)),
+                _ if is_woken => self.schedule_write(id),
+                _ => self.schedule_check(id),
+            }
+        }
+        None
+    }
+
+    /// Updates the memory and the deadline of this connection, after the turn has read from it and written to it.
+    pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.slots.get_mut(id) {
+            self.memory.recount(connection);
+            connection.note_progress(self.now, &self.limits);
+            if connection.may_need_check() {
+                self.schedule_check(id);
+            } else {
+                debug_assert_eq!(connection.next_check(&self.limits), None);
+            }
+        }
+    }
+
+    /// Notes the next deadline of this connection, unless an earlier one is noted already.
+    fn schedule_check(&mut self, id: ConnectionId) {
+        let Some(connection) = self.slots.get_mut(id) else { return };
+        if let Some(by) = connection.next_check(&self.limits)
+            && connection.scheduled_check.is_none_or(|scheduled_check| by < scheduled_check)
+        {
+            connection.scheduled_check = Some(by);
+            self.deadlines.push(Reverse((by, id)));
+        }
+    }
+
+    /// The entries of the heap stay, as for any deadline that moves later.
+    #[cold]
+    pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
+        for Reverse((by, id)) in &self.deadlines {
+            if let Some(connection) =
+                self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
+            {
+                connection.postpone_deadlines(pause);
+            }
+        }
+    }
+}
+
+impl OpenConnection {
+    /// Notes which frame or line is incomplete and how much output is left, for [`OpenConnection::deadline`]. The loop
+    /// calls this once in each turn that touched the connection, after reading and writing.
+    #[inline(always)]
+    fn note_progress(&mut self, now: Instant, limits: &NetLimits) {
+        let (incomplete_request, output_bytes) = match &mut self.role {
+            // A slow watcher holds one page. It must stay connected to learn where to resume.
+            ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
+                (client.pipeline.incomplete_request(), 0)
+            }
+            ConnectionRole::Ordered(client) => {
+                (client.pipeline.incomplete_request(), client.pipeline.requests().output().len())
+            }
+            ConnectionRole::Multiplexed(client) => (None, client.output.len()),
+            ConnectionRole::Peer(peer) => (None, peer.output.len()),
+            ConnectionRole::Lingering { output, .. } => (None, output.len()),
+            ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } | ConnectionRole::Dialed { .. } => {
+                (None, 0)
+            }
+        };
+        self.incomplete_request = match (incomplete_request, self.incomplete_request) {
+            (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
+            (Some(number), _) => Some((number, now)),
+            (None, _) => None,
+        };
+        let output_deadline = &mut self.output_deadline;
+        let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
+        if output_bytes == 0 || !holds(Guard::SlowReaderClosed) {
+            output_deadline.due = None;
+        } else if drained {
+            output_deadline.due = Some((output_deadline.written + output_bytes as u64, now + limits.write_deadline));
+        }
+    }
+
+    /// Gives the other side more time for its incomplete request, and for reading its answers.
+    fn postpone_deadlines(&mut self, pause: Duration) {
+        if let Some((_, since)) = &mut self.incomplete_request {
+            *since += pause;
+        }
+        if let Some((_, by)) = &mut self.output_deadline.due {
+            *by += pause;
+        }
+        if let ConnectionRole::Lingering { until, .. } = &mut self.role {
+            *until += pause;
+        }
+    }
+
+    /// False for the usual connection between two requests. [`OpenConnection::next_check`] then finds nothing.
+    #[inline]
+    fn may_need_check(&self) -> bool {
+        matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })
+            || self.incomplete_request.is_some()
+            || self.output_deadline.due.is_some()
+            || self.reserve_deadline.is_some()
+            || self.transport.deadline().is_some()
+    }
+
+    /// The next time at which the loop must look at this connection, even if no event comes.
+    pub fn next_check(&self, limits: &NetLimits) -> Option<Instant> {
+        let wake = if let ConnectionRole::Multiplexed(client) = &self.role { client.wakes_at() } else { None };
+        earliest(self.deadline(limits).map(|(by, _)| by), wake)
+    }
+
+    /// The next deadline of this connection, and the reason for which the loop closes the connection then.
+    pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
+        let request_time = match &self.role {
+            ConnectionRole::Ordered(client) if client.pipeline.may_be_hello() => limits.hello_deadline,
+            ConnectionRole::Ordered(client) if client.pipeline.awaits_detection() => DETECTION_WAIT,
+            _ => limits.frame_deadline,
+        };
+        let lingering = match &self.role {
+            ConnectionRole::Lingering { until, reason, .. } => Some((*until, *reason)),
+            _ => None,
+        };
+        let due = |since: Instant, time: Duration, reason| (since + time, reason);
+        [
+            self.incomplete_request
+                .filter(|_| holds(Guard::SlowSenderClosed))
+                .map(|(_, since)| due(since, request_time, CloseReason::TooSlow)),
+            self.output_deadline.due.map(|(_, by)| (by, CloseReason::Unread)),
+            self.reserve_deadline.map(|by| (by, CloseReason::TooManyConnections)),
+            self.transport.deadline().map(|by| (by, CloseReason::Unauthenticated)),
+            lingering,
+        ]
+        .into_iter()
+        .flatten()
+        .min_by_key(|(by, _)| *by)
+    }
+}
