@@ -64,9 +64,10 @@ impl fmt::Display for SpinDecision {
             SpinDecision::Busy => write!(f, "this machine is too busy to measure how long a wake takes")?,
         }
         let spin = self.spin();
-        match spin.is_off() {
-            true => write!(f, ": threads sleep as soon as there is nothing to do"),
-            false => write!(f, ": threads stay awake for {} us after an event", spin.at_most().as_micros()),
+        if spin.is_off() {
+            write!(f, ": threads sleep as soon as there is nothing to do")
+        } else {
+            write!(f, ": threads stay awake for {} us after an event", spin.at_most().as_micros())
         }
     }
 }

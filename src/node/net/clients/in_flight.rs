@@ -196,7 +196,8 @@ impl InFlightRequests {
         let timing = &self.table[slot as usize % REQUESTS_MAX].timing;
         let RequestTiming { began, handed_on, ready, .. } = *timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
-        let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(slot).unwrap_or_default());
+        let now = stages.now();
+        let mut timeline = stages.recorder.take_timeline(slot).unwrap_or_default();
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
         if timeline.spans.is_empty() {
             timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));

@@ -56,11 +56,12 @@ impl LatencySampler {
                     counts.add_reads(turn_began.elapsed(), weight * (reads - before));
                 }
                 for timing in in_flight.answered() {
+                    let delay = now.since(timing.began);
                     let requests = weight * u64::from(timing.requests);
                     if timing.summary.is_write {
-                        counts.add_writes(now.since(timing.began), requests);
+                        counts.add_writes(delay, requests);
                     } else {
-                        counts.add_reads(now.since(timing.began), requests);
+                        counts.add_reads(delay, requests);
                     }
                 }
             }

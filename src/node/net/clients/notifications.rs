@@ -111,7 +111,8 @@ fn deliver_notification(
     notification: &Notice,
     budget: &mut TurnBudget,
 ) -> Vec<(ConnectionId, CloseReason)> {
-    let (channels, mut lost) = (redis.channels(), Vec::new());
+    let channels = redis.channels();
+    let mut lost = Vec::new();
     if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notification {
         budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
     }

@@ -176,31 +176,27 @@ impl OrderedPort {
     ) -> Result<(), Interruption> {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(()) };
         let is_client = client.pipeline.is_client();
-        if connection.transport.lacks_certificate() && (is_client || !self.pending.is_empty()) {
+        let (code, message, reason) = if connection.transport.lacks_certificate()
+            && (is_client || !self.pending.is_empty())
+        {
             if self.pending.iter().any(|pending| has_secret(&pending.request)) {
                 self.tls.note_secret(connection.remote, &connection.transport);
             }
-            dispatcher.close_ordered(client, &mut self.pending);
             let message = self.tls.refuse_client(connection.remote, &connection.transport);
-            return Err(Interruption::Refused(
-                client.pipeline.refuse(ErrorCode::TlsRequired, &message),
-                CloseReason::Unauthenticated,
-            ));
-        }
-        if connection.reserve_deadline.is_some() && is_client {
-            if self.counts.is_overfull() {
-                dispatcher.close_ordered(client, &mut self.pending);
-                let connections = self.limits.connections_max;
-                let message =
-                    format!("all {connections} connections for clients are taken; try again later, or elsewhere");
-                return Err(Interruption::Refused(
-                    client.pipeline.refuse(ErrorCode::Busy, &message),
-                    CloseReason::TooManyConnections,
-                ));
-            }
+            (ErrorCode::TlsRequired, message, CloseReason::Unauthenticated)
+        } else if connection.reserve_deadline.is_none() || !is_client {
+            return Ok(());
+        } else if self.counts.is_overfull() {
+            let connections = self.limits.connections_max;
+            let message = format!("all {connections} connections for clients are taken; try again later, or elsewhere");
+            (ErrorCode::Busy, message, CloseReason::TooManyConnections)
+        } else {
+            // Another client has left meanwhile, so this client no longer needs the reserve.
             connection.reserve_deadline = None;
-        }
-        Ok(())
+            return Ok(());
+        };
+        dispatcher.close_ordered(client, &mut self.pending);
+        Err(Interruption::Refused(client.pipeline.refuse(code, &message), reason))
     }
 
     /// The socket has taken as much output as it can in this turn.

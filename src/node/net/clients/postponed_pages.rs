@@ -37,13 +37,17 @@ impl Clients {
     fn space_for_pages_bytes(&mut self, table: &ConnectionTable) -> usize {
         let buffered_bytes = table.memory().total_bytes();
         let space = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
-        self.postponed.full_since = (space == 0).then(|| self.postponed.full_since.unwrap_or(table.now()));
-        match self.postponed.full_since {
-            _ if self.phase == LoopPhase::Stopping => usize::MAX,
-            Some(since) if since + SPACE_WAIT_MAX <= table.now() => {
-                self.limits.scarce_from_bytes().saturating_sub(buffered_bytes)
-            }
-            _ => space,
+        if space > 0 {
+            self.postponed.full_since = None;
+        } else {
+            self.postponed.full_since.get_or_insert(table.now());
+        }
+        if self.phase == LoopPhase::Stopping {
+            usize::MAX
+        } else if self.postponed.full_since.is_some_and(|since| since + SPACE_WAIT_MAX <= table.now()) {
+            self.limits.scarce_from_bytes().saturating_sub(buffered_bytes)
+        } else {
+            space
         }
     }
 

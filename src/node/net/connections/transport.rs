@@ -211,15 +211,18 @@ impl Transport {
         let Some(security) = &mut self.security else { return Ok(()) };
         security.decide(&mut self.socket)?;
         let TlsStage::Encrypted { session, .. } = &mut security.stage else { return Ok(()) };
-        let (received, received_bytes) = (session.receive(&mut self.socket, buffer), session.received_bytes());
+        let received = session.receive(&mut self.socket, buffer);
+        let received_bytes = session.received_bytes();
         security.after_read(received, received_bytes)
     }
 
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(security) = &mut self.security else { return self.socket.read(into) };
         let read = security.read(&mut self.socket, into);
-        self.security
-            .take_if(|security| matches!(security.stage, TlsStage::Plain { .. }) && security.unauthenticated.is_none());
+        // The client has chosen plain TCP, and may do so. Later reads then go straight to the socket.
+        if matches!(security.stage, TlsStage::Plain { .. }) && security.unauthenticated.is_none() {
+            self.security = None;
+        }
         read
     }
 
@@ -289,7 +292,8 @@ impl Security {
                 return self.decide(socket).and_then(|()| self.read(socket, into));
             }
             TlsStage::Plain { received_bytes } => {
-                (socket.read(into).inspect(|length| *received_bytes += length), *received_bytes)
+                let read = socket.read(into).inspect(|length| *received_bytes += length);
+                (read, *received_bytes)
             }
             TlsStage::Encrypted { session, .. } => (session.read(socket, into), session.received_bytes()),
         };

@@ -56,14 +56,14 @@ use std::sync::Arc;
 use raftkv_api::access::Caller;
 use raftkv_api::{Reply, Request};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::events::{ConnectionId, LoopId, Requester};
+use raftkv_interthread::events::{ConnectionId, LoopId};
 use raftkv_metrics::NetCounters;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
-use crate::dispatcher::pending_calls::{CallAddress, PendingCalls};
+use crate::dispatcher::pending_calls::PendingCalls;
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
-use crate::dispatcher::waiting::{QueuedWork, WaitingRequests};
+use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
 use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
@@ -71,7 +71,7 @@ const STOPPED: &str = "this node is stopping; ask another one";
 /// The part of a read round that belongs to one connection.
 enum HeldReads {
     Ordered(ConnectionId, Vec<PendingRequest>),
-    Multiplexed(CallAddress, Requester, Request),
+    Multiplexed(CallRequest),
 }
 
 pub struct Dispatcher {

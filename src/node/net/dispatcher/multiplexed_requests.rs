@@ -62,7 +62,7 @@ impl Dispatcher {
     fn hold_call(&mut self, call: CallRequest) -> Result<(), Error> {
         self.count_call(&call.request)?;
         let requester = self.sharing_requester(call.requester);
-        self.rounds.add(HeldReads::Multiplexed(call.address, requester, call.request));
+        self.rounds.add(HeldReads::Multiplexed(CallRequest { requester, ..call }));
         Ok(())
     }
 

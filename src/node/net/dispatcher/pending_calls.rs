@@ -25,6 +25,29 @@ struct SentRequest {
     kind: RequestKind,
 }
 
+/// A get or a run that has not left yet, so that further calls of this batch may join it.
+struct JoinableRequest<R> {
+    request: R,
+    calls: Calls,
+    /// The sum of the charges of all calls.
+    charge: Charge,
+    /// The time since which the first call has waited in the fair queue. It is zero if that call has not waited.
+    queued_at: Moment,
+}
+
+impl<R> JoinableRequest<R> {
+    #[inline]
+    fn new(request: R, call: CallAddress, charge: Charge, outgoing: &OutgoingQueue) -> JoinableRequest<R> {
+        JoinableRequest { request, calls: smallvec![call], charge, queued_at: outgoing.queued_at() }
+    }
+
+    #[inline]
+    fn add_call(&mut self, call: CallAddress, charge: Charge) {
+        self.calls.push(call);
+        self.charge.merge(charge);
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestKind {
     Read,
@@ -36,15 +59,11 @@ enum RequestKind {
 
 pub(super) struct PendingCalls {
     loop_id: LoopId,
-    open: Slots<TicketId, SentRequest>,
+    sent: Slots<TicketId, SentRequest>,
     /// The ticket of the waiting poll of each call.
     polls: BTreeMap<(ConnectionId, u32), TicketId>,
-    /// The get and the run that further calls of this batch may join.
-    get: Option<(Request, Calls, Charge)>,
-    run: Option<(Box<WriteRun>, Calls, Charge)>,
-    /// The times since which the first calls of `get` and `run` have waited for the scheduler, or zero.
-    get_queued_at: Moment,
-    run_queued_at: Moment,
+    get: Option<JoinableRequest<Request>>,
+    run: Option<JoinableRequest<Box<WriteRun>>>,
     /// The client of `get` and `run`. Only its own requests join them.
     requester: Requester,
 }
@@ -53,12 +72,10 @@ impl PendingCalls {
     pub fn new(loop_id: LoopId) -> PendingCalls {
         PendingCalls {
             loop_id,
-            open: Slots::new(0),
+            sent: Slots::new(0),
             polls: BTreeMap::new(),
             get: None,
             run: None,
-            get_queued_at: Moment::ZERO,
-            run_queued_at: Moment::ZERO,
             requester: Requester::ANONYMOUS,
         }
     }
@@ -82,18 +99,13 @@ impl PendingCalls {
         level: u32,
         outgoing: &mut OutgoingQueue,
     ) {
-        let open_run = self.run.as_mut().filter(|(.., shared)| shared.lane == charge.lane).map(|(run, ..)| &mut **run);
+        let open_run = self.run.as_mut().filter(|run| run.charge.lane == charge.lane).map(|run| &mut *run.request);
         let joined = if level >= runs::MULTIPLEXED_LEVEL { runs::join(open_run, write) } else { Err(write) };
         match joined {
-            Ok(Joined::Open { .. }) => {
-                let (_, calls, shared) = self.run.as_mut().expect("the write has joined it");
-                calls.push(call);
-                shared.merge(charge);
-            }
+            Ok(Joined::Open { .. }) => self.run.as_mut().expect("the write has joined this run").add_call(call, charge),
             Ok(Joined::New(run)) => {
                 self.issue_run(outgoing);
-                self.run = Some((run, smallvec![call], charge));
-                self.run_queued_at = outgoing.queued_at();
+                self.run = Some(JoinableRequest::new(run, call, charge, outgoing));
             }
             Err(write) => {
                 self.issue(write, smallvec![call], RequestKind::Write, charge, outgoing);
@@ -104,14 +116,10 @@ impl PendingCalls {
     /// All calls have arrived before consensus gets their shared request, so its answer is new enough for each of them.
     pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
-            Some((open, calls, shared)) if *open == get => {
-                calls.push(call);
-                shared.merge(charge);
-            }
+            Some(open) if open.request == get => open.add_call(call, charge),
             _ => {
                 self.issue_get(outgoing);
-                self.get = Some((get, smallvec![call], charge));
-                self.get_queued_at = outgoing.queued_at();
+                self.get = Some(JoinableRequest::new(get, call, charge, outgoing));
             }
         }
     }
@@ -121,14 +129,14 @@ impl PendingCalls {
     }
 
     pub fn add_poll(&mut self, poll: Request, (connection, tag): CallAddress, outgoing: &mut OutgoingQueue) {
-        let request_id = self.issue(poll, smallvec![(connection, tag)], RequestKind::Poll, Charge::NONE, outgoing);
-        self.polls.insert((connection, tag.call), request_id);
+        let handle = self.issue(poll, smallvec![(connection, tag)], RequestKind::Poll, Charge::NONE, outgoing);
+        self.polls.insert((connection, tag.call), handle);
     }
 
     /// Asks for the answer to the waiting poll of this call, if it has one.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
-        if let Some(request_id) = self.polls.remove(&(connection, call)) {
-            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, request_id));
+        if let Some(handle) = self.polls.remove(&(connection, call)) {
+            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, handle));
         }
     }
 
@@ -147,16 +155,14 @@ impl PendingCalls {
     }
 
     fn issue_get(&mut self, outgoing: &mut OutgoingQueue) {
-        if let Some((get, calls, charge)) = self.get.take() {
-            outgoing.with_queued_at(self.get_queued_at, |outgoing| {
-                self.issue(get, calls, RequestKind::Read, charge, outgoing)
-            });
+        if let Some(JoinableRequest { request: get, calls, charge, queued_at }) = self.get.take() {
+            outgoing.with_queued_at(queued_at, |outgoing| self.issue(get, calls, RequestKind::Read, charge, outgoing));
         }
     }
 
     fn issue_run(&mut self, outgoing: &mut OutgoingQueue) {
-        if let Some((run, calls, charge)) = self.run.take() {
-            outgoing.with_queued_at(self.run_queued_at, |outgoing| {
+        if let Some(JoinableRequest { request: run, calls, charge, queued_at }) = self.run.take() {
+            outgoing.with_queued_at(queued_at, |outgoing| {
                 self.issue(Request::Run(run), calls, RequestKind::Run, charge, outgoing)
             });
         }
@@ -172,51 +178,49 @@ impl PendingCalls {
     ) -> TicketId {
         let requests = calls.len() as u32;
         let (client, _) = calls[0];
-        let request_id = self.open.insert(SentRequest { calls, kind });
-        let address = ReplyAddress::Ticket(self.loop_id, request_id);
+        let handle = self.sent.insert(SentRequest { calls, kind });
+        let address = ReplyAddress::Ticket(self.loop_id, handle);
         let origin =
             Origin { requests, admitted: requests, requester: self.requester, charge, ..Origin::new(address, 0) };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         outgoing.push_request(client, origin, request, if_not_leading);
-        request_id
+        handle
     }
 
     /// The calls that wait for the answer. `None`: they have it already.
-    pub fn calls(&self, request_id: TicketId) -> Option<&[CallAddress]> {
-        self.open.get(request_id).map(|request_id| &request_id.calls[..])
+    pub fn calls(&self, handle: TicketId) -> Option<&[CallAddress]> {
+        self.sent.get(handle).map(|sent| &sent.calls[..])
     }
 
-    pub fn is_write(&self, request_id: TicketId) -> bool {
-        self.open
-            .get(request_id)
-            .is_some_and(|request_id| matches!(request_id.kind, RequestKind::Write | RequestKind::Run))
+    pub fn is_write(&self, handle: TicketId) -> bool {
+        self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::Run))
     }
 
     pub fn ids(&self) -> Vec<TicketId> {
-        self.open.ids()
+        self.sent.ids()
     }
 
     /// Passes the answer to each call of the ticket.
     pub fn answer(
         &mut self,
-        request_id: TicketId,
+        handle: TicketId,
         mut answer: Answer,
         admission: &mut Admission,
         recipients: &mut impl Recipients,
     ) {
-        let Some(SentRequest { mut calls, kind }) = self.open.remove(request_id) else { return };
+        let Some(SentRequest { mut calls, kind }) = self.sent.remove(handle) else { return };
         if kind == RequestKind::Run
             && let Some(results) = runs::split(&mut answer, calls.len())
         {
-            return calls
-                .into_iter()
-                .zip(results)
-                .for_each(|((id, tag), result)| recipients.on_answer(id, tag, result));
+            for ((id, tag), result) in calls.into_iter().zip(results) {
+                recipients.on_answer(id, tag, result);
+            }
+            return;
         }
-        let (last_id, last_tag) = calls.pop().expect("a ticket has a call");
+        let (last_id, last_tag) = calls.pop().expect("each request has at least one call");
         if kind == RequestKind::Poll {
             admission.end_wait();
-            if self.polls.get(&(last_id, last_tag.call)) == Some(&request_id) {
+            if self.polls.get(&(last_id, last_tag.call)) == Some(&handle) {
                 self.polls.remove(&(last_id, last_tag.call));
             }
         }

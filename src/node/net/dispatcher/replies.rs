@@ -8,13 +8,14 @@ use raftkv_interthread::users::UnmatchedCertificate;
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::read_rounds::Confirmation;
+use crate::dispatcher::waiting::CallRequest;
 use crate::{PendingRequest, Recipients, UnreadAnswer};
 
 impl Dispatcher {
     /// The connection that waits for the answer to `address`; the first one, if several share it.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
-        let ReplyAddress::Ticket(_, request_id) = address else { return address.connection() };
-        self.pending_calls.calls(request_id)?.first().map(|(connection, _)| *connection)
+        let ReplyAddress::Ticket(_, handle) = address else { return address.connection() };
+        self.pending_calls.calls(handle)?.first().map(|(connection, _)| *connection)
     }
 
     /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
@@ -23,7 +24,7 @@ impl Dispatcher {
         self.scheduler.on_answer(origin.charge, &reply.result);
         match origin.address {
             ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
-            ReplyAddress::Ticket(_, request_id) => self.answer_calls(request_id, reply, recipients),
+            ReplyAddress::Ticket(_, handle) => self.answer_calls(handle, reply, recipients),
             ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
         }
     }
@@ -55,10 +56,10 @@ impl Dispatcher {
         }
     }
 
-    fn answer_calls(&mut self, request_id: TicketId, reply: Reply, recipients: &mut impl Recipients) {
-        let Some(calls) = self.pending_calls.calls(request_id).map(|calls| calls.len() as u32) else { return };
+    fn answer_calls(&mut self, handle: TicketId, reply: Reply, recipients: &mut impl Recipients) {
+        let Some(calls) = self.pending_calls.calls(handle).map(|calls| calls.len() as u32) else { return };
         self.count_reply(&reply, calls, calls);
-        self.pending_calls.answer(request_id, reply.result, &mut self.admission, recipients);
+        self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);
     }
 
     #[inline(never)]
@@ -75,24 +76,27 @@ impl Dispatcher {
         for held in round {
             match held {
                 HeldReads::Ordered(id, batch) => self.end_held_batch(id, batch, confirmation, &mut replies, recipients),
-                HeldReads::Multiplexed((id, tag), requester, read) => {
-                    local_reads::read_confirmed(
-                        &self.shared,
-                        requester.caller,
-                        confirmation,
-                        None,
-                        [&read],
-                        &mut replies,
-                    );
-                    if let Some(reply) = replies.pop() {
-                        self.count_reply(&reply, 1, 1);
-                        recipients.on_answer(id, tag, reply.result);
-                    } else {
-                        self.pending_calls.set_requester(requester, &mut self.outgoing);
-                        self.pending_calls.add_read(read, (id, tag), Charge::NONE, &mut self.outgoing);
-                    }
-                }
+                HeldReads::Multiplexed(call) => self.end_held_call(call, confirmation, &mut replies, recipients),
             }
+        }
+    }
+
+    /// `replies` is empty scratch space.
+    fn end_held_call(
+        &mut self,
+        call: CallRequest,
+        confirmation: &Confirmation,
+        replies: &mut Vec<Reply>,
+        recipients: &mut impl Recipients,
+    ) {
+        let CallRequest { address: (id, tag), requester, request } = call;
+        local_reads::read_confirmed(&self.shared, requester.caller, confirmation, None, [&request], replies);
+        if let Some(reply) = replies.pop() {
+            self.count_reply(&reply, 1, 1);
+            recipients.on_answer(id, tag, reply.result);
+        } else {
+            self.pending_calls.set_requester(requester, &mut self.outgoing);
+            self.pending_calls.add_read(request, (id, tag), Charge::NONE, &mut self.outgoing);
         }
     }
 
@@ -145,13 +149,10 @@ impl Dispatcher {
         self.refuse_waiting(recipients);
         let held = self.rounds.take_all();
         self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
-        for request_id in self.pending_calls.ids() {
-            let code = if self.pending_calls.is_write(request_id) {
-                ErrorCode::OutcomeUnknown
-            } else {
-                ErrorCode::ShuttingDown
-            };
-            self.answer_calls(request_id, Reply::refused(code, STOPPED, None), recipients);
+        for handle in self.pending_calls.ids() {
+            let code =
+                if self.pending_calls.is_write(handle) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };
+            self.answer_calls(handle, Reply::refused(code, STOPPED, None), recipients);
         }
     }
 }

@@ -126,7 +126,8 @@ impl Net {
         }
         let for_handshakes = self.port.tls.settings().is_some().then_some(LoopRole::Handshakes);
         let roles = for_handshakes.into_iter().chain(std::iter::repeat_n(LoopRole::Clients, client_loops));
-        let (mut members, mut further) = (vec![self.as_member(LoopRole::First)], Vec::new());
+        let mut members = vec![self.as_member(LoopRole::First)];
+        let mut further = Vec::new();
         for (id, role) in (self.id.0 + 1..).map(LoopId).zip(roles) {
             let (net, mailbox) = self.further_loop(id, role, to_consensus())?;
             members.push(net.as_member(role));

@@ -130,7 +130,8 @@ impl DuplicateDetector {
         if is_return && is_in_time {
             self.returns += 1;
         } else {
-            (self.returns, self.counted_since) = (0, Some(now));
+            self.returns = 0;
+            self.counted_since = Some(now);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! until its first frame is a peer's hello. This node sends on connections of its own: see
 //! [`crate::peers::links`].
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -38,8 +39,6 @@ impl Peers {
         id: ConnectionId,
         hello: &Hello,
     ) {
-        let now = table.now();
-        let peers: Vec<NodeId> = self.links.keys().copied().collect();
         let Some(connection) = table.get_mut(id) else { return };
         // In this order, a node that catches up between the two checks still refuses.
         let too_early = self.why_too_early(connection);
@@ -55,6 +54,7 @@ impl Peers {
         if hello.asks_members {
             return self.report_members(table, id);
         }
+        let peers: Vec<NodeId> = self.links.keys().copied().collect();
         if let Err(mut why) = self.me.check_hello(hello, &peers) {
             if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
                 consensus.deliver(FromNet::OtherCluster(Box::new(other)));
@@ -63,19 +63,35 @@ impl Peers {
                     self.me.id
                 );
             }
-            if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
-                log::warn!(target: LOG_TARGET, "net: a peer's handshake from {remote} is refused: {why}");
-            }
-            let reply = self.me.refusal_of(hello, why);
-            return self.refuse_hello(table, id, &reply);
+            self.log_refusal_once(remote, &why);
+            return self.refuse_hello(table, id, &self.me.refusal_of(hello, why));
         }
         // The signs of another cluster count even now, because a single member waits for them before it leads.
         if let Some(why) = too_early {
             return self.refuse_hello(table, id, &self.me.refusal(why));
         }
+        let Identity { instance, address, .. } = &hello.from;
+        let process =
+            ProcessIdentity { instance: *instance, address: address.clone(), host: remote.ip().to_canonical() };
+        self.accept_hello(table, consensus, id, hello, process);
+    }
+
+    fn log_refusal_once(&mut self, remote: SocketAddr, why: &str) {
+        if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.to_string()) {
+            log::warn!(target: LOG_TARGET, "net: a peer's handshake from {remote} is refused: {why}");
+        }
+    }
+
+    /// Makes the connection the peer's inbound link, unless another connection of the same peer has the better claim.
+    fn accept_hello(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        hello: &Hello,
+        process: ProcessIdentity,
+    ) {
         let from = hello.from.id;
-        let (instance, address) = (hello.from.instance, hello.from.address.clone());
-        let process = ProcessIdentity { instance, address, host: remote.ip().to_canonical() };
         let older = match self.arbitrate(table, consensus, hello, &process) {
             Ok(older) => older,
             Err(why) => return self.refuse_hello(table, id, &self.me.refusal(why)),
@@ -83,10 +99,19 @@ impl Peers {
         self.note_address(table, consensus, &hello.from);
         let Some(connection) = table.get_mut(id) else { return };
         let ConnectionRole::Introduced { input } = &mut connection.role else { return };
-        let (input, mut output) = (std::mem::take(input), BytesMut::new());
+        let input = std::mem::take(input);
+        let mut output = BytesMut::new();
         raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);
-        let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, now);
-        table.make_peer(id, PeerInput { from, cluster, process, attempt, heard_at, input, output });
+        let peer = PeerInput {
+            from,
+            cluster: hello.from.cluster,
+            process,
+            attempt: hello.attempt,
+            heard_at: table.now(),
+            input,
+            output,
+        };
+        table.make_peer(id, peer);
         self.inbound.insert(from, id);
         self.note_process(hello);
         self.redis.change_channels(&self.shared.subscribers, |channels| channels.peers_mut().forget(from));

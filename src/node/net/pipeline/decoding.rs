@@ -41,7 +41,8 @@ impl RequestPipeline {
                     self.push_encoded(answer);
                 }
                 Next::Speak(protocol) => {
-                    (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
+                    self.requests.pacing = protocol.pacing();
+                    self.protocol = protocol;
                     self.protocol.on_user_state(self.requests.user.state());
                     if !self.admits_redis && self.closes_at_stop() {
                         self.refuse_as_removed();
@@ -66,15 +67,12 @@ impl RequestPipeline {
         length: AnswerLength,
         admission: &mut Admission,
     ) {
-        match self
-            .requests
-            .user
-            .enter_home(request)
-            .map(|request| self.join_if_small(request, if_not_leading, admission))
-        {
-            Ok(Ok(())) => {}
-            Ok(Err(request)) => self.requests.push_request(request, if_not_leading, length, admission),
-            Err(refusal) => self.requests.push_refusal(refusal, length),
+        let request = match self.requests.user.enter_home(request) {
+            Ok(request) => request,
+            Err(refusal) => return self.requests.push_refusal(refusal, length),
+        };
+        if let Err(request) = self.join_if_small(request, if_not_leading, admission) {
+            self.requests.push_request(request, if_not_leading, length, admission);
         }
     }
 

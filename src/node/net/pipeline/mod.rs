@@ -131,7 +131,8 @@ impl RequestPipeline {
         shared: &SharedState,
         certificate_name: impl FnOnce() -> Option<String>,
     ) -> Option<Caller> {
-        let (before, has_requests) = (self.caller(), !self.requests.is_idle());
+        let before = self.caller();
+        let has_requests = !self.requests.is_idle();
         self.requests.user.refresh(shared, certificate_name().as_deref(), has_requests);
         self.update_protocol_user();
         Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())

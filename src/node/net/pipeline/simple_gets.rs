@@ -110,8 +110,11 @@ impl GetCodec<'_> {
         mut find: impl FnMut(&[u8]) -> Option<Option<&'r Record>>,
     ) -> Option<AnsweredGets> {
         let GetCodec { protocol, input, first, out, bytes_target } = self;
-        let (output_start, revision, leader) = (out.len(), view.revision(), view.leader);
-        let (mut next, mut batch) = (Some(first), AnsweredGets::default());
+        let output_start = out.len();
+        let revision = view.revision();
+        let leader = view.leader;
+        let mut next = Some(first);
+        let mut batch = AnsweredGets::default();
         while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
             && batch.count < BATCH_KEYS_MAX
             && out.len() < bytes_target

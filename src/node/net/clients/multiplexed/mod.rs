@@ -162,11 +162,11 @@ impl MultiplexedClient {
 
     fn on_written(&mut self, bytes: usize, port_bytes: usize) {
         self.written_bytes += bytes;
-        if self.output.is_empty()
-            && (std::mem::take(&mut self.written_bytes) + self.output.capacity() > KEPT_OUTPUT_BYTES
-                || port_bytes > KEEPING_BYTES_MAX)
-        {
-            self.output = BytesMut::new();
+        if self.output.is_empty() {
+            let allocated_bytes = std::mem::take(&mut self.written_bytes) + self.output.capacity();
+            if allocated_bytes > KEPT_OUTPUT_BYTES || port_bytes > KEEPING_BYTES_MAX {
+                self.output = BytesMut::new();
+            }
         }
     }
 }
@@ -297,15 +297,21 @@ impl MultiplexedPort {
         }
         let writes = context.writes;
         dispatcher.note_step_writes(id, &mut client.write_pattern, writes);
-        let is_long_lived = client.protocol.phase() == ConnectionPhase::LongLived;
-        match (std::mem::replace(&mut client.is_long_lived, is_long_lived), is_long_lived) {
-            (false, true) => self.counts.add_long_lived(),
-            (true, false) => self.counts.remove_long_lived(),
-            _ => {}
-        }
+        self.update_long_lived_count(client);
         let wakes_at = client.protocol.wakes_at();
         if wakes_at != client.wake.map(|(at, _)| at) {
             client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(state.running_time())));
+        }
+    }
+
+    #[inline(always)]
+    fn update_long_lived_count(&self, client: &mut MultiplexedClient) {
+        let is_long_lived = client.protocol.phase() == ConnectionPhase::LongLived;
+        let was_long_lived = std::mem::replace(&mut client.is_long_lived, is_long_lived);
+        if is_long_lived && !was_long_lived {
+            self.counts.add_long_lived();
+        } else if was_long_lived && !is_long_lived {
+            self.counts.remove_long_lived();
         }
     }
 

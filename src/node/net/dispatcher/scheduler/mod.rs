@@ -161,10 +161,9 @@ impl<W> Scheduler<W> {
     /// The next waiters whose window has room. They belong to one connection.
     pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
         self.classes.iter_mut().find_map(|class| {
-            let part = class
-                .window
-                .find_capacity(class.queue.next_cost()?)
-                .or(class.is_stalled.then_some(WindowPart::Regular))?;
+            let free_part = class.window.find_capacity(class.queue.next_cost()?);
+            // A stalled class overdraws its window.
+            let part = free_part.or(class.is_stalled.then_some(WindowPart::Regular))?;
             Some((class.queue.pop_batch(), part))
         })
     }

@@ -232,7 +232,10 @@ impl Peers {
         let now = table.now();
         let Some(connection) = table.get_mut(id) else { return };
         match connection.transport.socket.connected(self.limits.link_write_deadline) {
-            Ok(false) => (connection.readable, connection.writable) = (false, false),
+            Ok(false) => {
+                connection.readable = false;
+                connection.writable = false;
+            }
             Ok(true) => {
                 connection.writable = true;
                 if let Err(error) = self.maybe_encrypt(&mut connection.transport, peer) {

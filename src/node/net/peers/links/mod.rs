@@ -158,7 +158,8 @@ impl Link {
     }
 
     fn on_up(&mut self, up: Up) {
-        (self.state, self.has_tried_tls) = (LinkState::Up(up), false);
+        self.state = LinkState::Up(up);
+        self.has_tried_tls = false;
         self.counts = CountCursor::default();
         if self.flaps < LINK_FLAPS_MAX {
             self.backoff.reset();

@@ -39,8 +39,20 @@ impl Peers {
         forward: ForwardedRequest,
     ) {
         let ForwardedRequest { id, term, caller, request } = forward;
-        let up = self.links.get(&to).filter(|link| link.is_up());
-        let refusal = match up {
+        match self.why_not_forwarded(to, &request) {
+            Some((code, message)) => {
+                let reply = Reply::refused(code, message, None);
+                consensus.deliver(FromNet::Unsent { to, id, reply });
+            }
+            None => {
+                self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request })
+            }
+        }
+    }
+
+    #[inline]
+    fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
+        match self.links.get(&to).filter(|link| link.is_up()) {
             None => Some(no_link_to_leader(to)),
             Some(link) if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 => {
                 self.shared.refusals.count(CapacityLimit::Queues);
@@ -62,15 +74,6 @@ impl Peers {
                 Some((ErrorCode::UpgradeNeeded, message))
             }
             Some(_) => None,
-        };
-        match refusal {
-            Some((code, message)) => {
-                let reply = Reply::refused(code, message, None);
-                consensus.deliver(FromNet::Unsent { to, id, reply });
-            }
-            None => {
-                self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request })
-            }
         }
     }
 

@@ -82,7 +82,8 @@ impl RequestQueue {
                             let request = match self.user.enter_home(request) {
                                 Ok(request) => request,
                                 Err(error) => {
-                                    (reply.result, *cost_bytes) = (Err(error), 0);
+                                    reply.result = Err(error);
+                                    *cost_bytes = 0;
                                     continue;
                                 }
                             };

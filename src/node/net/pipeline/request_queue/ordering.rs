@@ -40,13 +40,14 @@ impl RequestQueue {
     pub(super) fn dispatch(
         &mut self,
         may_read_locally: bool,
-        memory_pressure: MemoryPressure,
+        pressure: MemoryPressure,
         pending: &mut Vec<PendingRequest>,
     ) {
         while let Some(slot) = self.slots.get(self.next_to_dispatch) {
             if let RequestState::Waiting { request, if_not_leading } = &slot.state {
-                let (is_write, cost_bytes) = (request.is_write(), request.describe().memory_bytes());
-                if !self.may_dispatch(request, *if_not_leading, memory_pressure) {
+                let is_write = request.is_write();
+                let cost_bytes = request.describe().memory_bytes();
+                if !self.may_dispatch(request, *if_not_leading, pressure) {
                     return;
                 }
                 let reserved_answer_bytes = request.describe().answer_bytes_max();
@@ -54,9 +55,11 @@ impl RequestQueue {
                 self.reserved_answer_bytes += reserved_answer_bytes;
                 self.copying_bytes += copied_bytes;
                 if is_write {
+                    self.writes_in_flight += 1;
                     self.writing_bytes += cost_bytes;
                     self.is_revoking_lease = request.ends_lease();
                 } else {
+                    self.reads_in_flight += 1;
                     self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
                 }
                 let dispatched = RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes };
@@ -66,20 +69,17 @@ impl RequestQueue {
                 {
                     if slot.length == AnswerLength::Parts {
                         slot.has_parts_in_flight = true;
-                        limit_part(&mut request, memory_pressure);
+                        limit_part(&mut request, pressure);
                     }
-                    let sequence = self.first_sequence + self.next_to_dispatch as u64;
-                    let (requests, admitted) = (slot.run_writes.max(1), slot.admitted);
                     pending.push(PendingRequest {
-                        sequence,
+                        sequence: self.first_sequence + self.next_to_dispatch as u64,
                         request,
                         if_not_leading,
-                        requests,
-                        admitted,
+                        requests: slot.run_writes.max(1),
+                        admitted: slot.admitted,
                         may_read_locally,
                     });
                 }
-                *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
             }
             self.next_to_dispatch += 1;
         }
@@ -89,20 +89,39 @@ impl RequestQueue {
         &self,
         request: &Request,
         if_not_leading: IfNotLeading,
-        memory_pressure: MemoryPressure,
+        pressure: MemoryPressure,
     ) -> bool {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
         let largest_bytes = self.reserved_answer_bytes + request.describe().answer_bytes_max();
         if request.is_write() {
-            // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
-            return self.reads_in_flight == 0
-                && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
-                && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
-                && (largest_bytes == self.reserved_answer_bytes || self.answers_fit(largest_bytes, memory_pressure))
-                && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
+            self.may_dispatch_write(request, largest_bytes, pressure)
+        } else {
+            self.may_dispatch_read(request, if_not_leading, largest_bytes, pressure)
         }
+    }
+
+    #[inline(always)]
+    fn may_dispatch_write(&self, request: &Request, largest_bytes: usize, pressure: MemoryPressure) -> bool {
+        // A write has taken effect when its answer arrives, so the queue can't refuse that answer. A write that returns data,
+        // such as a transaction with reads, therefore needs buffer space for its largest answer in advance.
+        let returns_no_data = largest_bytes == self.reserved_answer_bytes;
+        self.reads_in_flight == 0
+            && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
+            && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
+            && (returns_no_data || self.answers_fit(largest_bytes, pressure))
+            && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX)
+    }
+
+    #[inline(always)]
+    fn may_dispatch_read(
+        &self,
+        request: &Request,
+        if_not_leading: IfNotLeading,
+        largest_bytes: usize,
+        pressure: MemoryPressure,
+    ) -> bool {
         if let Request::Login(_) = request {
             return self.next_to_dispatch == 0;
         }
@@ -118,7 +137,7 @@ impl RequestQueue {
             Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.expected_answer_bytes),
             Pacing::Strict => largest_bytes,
         };
-        self.writes_in_flight == 0 && self.answers_fit(answers_bytes, memory_pressure)
+        self.writes_in_flight == 0 && self.answers_fit(answers_bytes, pressure)
     }
 
     fn may_follow_open_writes(&self, write: &Request) -> bool {
@@ -131,8 +150,8 @@ impl RequestQueue {
     }
 
     /// Whether answers of this total size fit the connection's bound.
-    fn answers_fit(&self, answers_bytes: usize, memory_pressure: MemoryPressure) -> bool {
-        let bytes_max = match memory_pressure {
+    fn answers_fit(&self, answers_bytes: usize, pressure: MemoryPressure) -> bool {
+        let bytes_max = match pressure {
             MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
             MemoryPressure::High | MemoryPressure::Critical => SMALL_CLIENT_BYTES,
         };
@@ -144,8 +163,8 @@ impl RequestQueue {
 }
 
 /// Makes the next part of an answer small while memory is scarce, whatever the length of its keys.
-fn limit_part(request: &mut Request, memory_pressure: MemoryPressure) {
-    if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, memory_pressure) {
+fn limit_part(request: &mut Request, pressure: MemoryPressure) {
+    if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, pressure) {
         *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);
     }
 }

@@ -55,7 +55,7 @@ impl RequestQueue {
         let last = self.slots.back().map(|slot| &slot.state);
         let is_free =
             self.free_puts_left > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
-        self.free_puts_left = if is_free { self.free_puts_left } else { RESP_MERGED_SETS_MAX } - 1;
+        self.free_puts_left = if is_free { self.free_puts_left - 1 } else { RESP_MERGED_SETS_MAX - 1 };
         is_free
     }
 
