@@ -1,46 +1,53 @@
-//! The sockets of a port and all limits on its connections, on one thread.
+//! The event loops of a node: they own all sockets of clients and peers, and enforce all limits on connections.
 //!
-//! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
-//! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback
-//! ([`Deliver`](raftkv_interthread::events::Deliver)). Answers come back through the inbox of this thread ([`Mailbox`]). While this node holds a lease, this
-//! thread answers reads itself from the applied state ([`raftkv_interthread::reads`]). Consensus and wal never see a socket. This
-//! thread never sees a disk, a name server or the state of consensus.
+//! A node has up to two ports. Its *own port* serves peers, and clients that speak frames, lines or Redis's RESP. The
+//! first byte of a connection shows the protocol; a peer sends frames too, and begins with a hello. The *HTTP port*
+//! serves HTTP and gRPC. Each port has one event loop ([`Net`]) on its own thread, or several if the operator asks for
+//! them.
 //!
-//! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small writes reach
-//! consensus as one run, but each write counts against the limits on requests.
+//! A loop passes the requests of clients to the consensus thread through one callback
+//! ([`Deliver`](raftkv_interthread::events::Deliver)). The answers come back through the loop's inbox ([`Mailbox`]).
+//! While the node holds the leader lease, the loop answers short reads itself from the applied state
+//! ([`raftkv_interthread::reads`]). Consensus and the wal never see a socket. A loop never sees a disk, a name server
+//! or the state of consensus.
+//!
+//! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small
+//! writes reach consensus as one *run*, but each write counts against the limits on requests.
+//!
+//! A request passes the first five folders in this order:
 //!
 //! | folder or file | content |
 //! |---|---|
-//! | `event_loop` | [`Net`]: the order of a turn, accepting connections, and several loops for one port |
+//! | `event_loop` | [`Net`]: the steps of a turn, accepting connections, and several loops for one port |
 //! | `connections` | the table of connections, with their sockets, deadlines and memory |
+//! | `clients` | reads from clients and writes to them, on both ports |
+//! | `pipeline` | decodes the requests of one ordered connection, keeps their order, and encodes the answers. Pure |
+//! | `dispatcher` | for all protocols: fair admission, local reads, runs, and the way to consensus and back. Pure |
 //! | `peers` | the links to peers, and the messages from them |
-//! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
-//! | `pipeline` | the decoding, order and encoding of one ordered connection. Pure |
-//! | `dispatcher` | admission in fair shares, local reads, runs, and the way to consensus and back, for all protocols. Pure |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
 //! | `mailbox` | the inbox of a loop |
-//! | `split_tls` | admission at the node's own port, if peers and clients have separate rules |
+//! | `split_tls` | the TLS rules of the node's own port, if peers and clients have separate rules |
 //! | `traffic` | the count of the bytes on all sockets |
-//! | `local`, `roster` | the handles for other threads; the members for them |
-//! | `settings` | the limits of a loop, so that tests can lower them |
+//! | `local`, `roster` | the handles for other threads; the list of members for them |
+//! | `limits`, `settings` | the constants of this crate; the limits that a node or a test can change |
 //! | `slots`, `warning_limit` | a table with reusable ids; a limit on repeated warnings |
 //!
-//! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
-//! first, and leaves the rest on lists. So clients delay a heartbeat by the budget of one turn at most.
+//! **Limits.** No connection can make a loop wait. A turn does a limited amount of each kind of work, and serves the
+//! peers first. So clients delay a heartbeat by at most the budget of one turn.
 //!
-//! The thread stops reading from a client that has too many requests in progress or too many unread answers. The same
-//! holds while the client's requests wait for admission (`dispatcher/waiting.rs`). The thread closes
-//! a connection that does not read its answers, or does not finish a frame or line, before a deadline.
+//! A loop stops reading from a client that has too many requests in progress, or too many unread answers. It also stops
+//! while the client's requests wait for admission (`dispatcher/waiting.rs`). It closes a connection that does not read
+//! its answers in time, or does not complete a request in time.
 //!
-//! All connections share one budget for buffers. When the budget is nearly used up, the thread reads only from clients
-//! with small buffers. If that lasts, it closes the clients with the largest buffers. Peers have limits of their own: a
-//! queue with a maximum size for each link, and a credit for received messages. So peers never wait for clients.
+//! All connections of a port share one budget for buffers. When the budget is nearly used up, a loop reads only from
+//! clients with small buffers. If that lasts, it closes the clients with the largest buffers. Peers have limits of
+//! their own: a bounded queue for each link, and a credit for received messages. So peers never wait for clients.
 //!
-//! **Not done here.** This thread repeats no request. It drops the answer to a closed connection. Without TLS, it does not
-//! authenticate: every program that reaches the port can be a client or a peer. With TLS, it checks certificates.
-//! It decides no rights: the rules of the cluster's users do, while authentication is on.
-//! A listing in the line protocol consists of pages, and only each page is atomic.
+//! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. It checks certificates,
+//! but without TLS, every program that reaches the port can be a client or a peer. It decides no rights: while
+//! authentication is on, the rules of the cluster's users do. A listing in the line protocol consists of pages, and
+//! only each single page is atomic.
 
 mod clients;
 mod connections;
@@ -109,12 +116,13 @@ pub use tls::NodeTls;
 #[derive(Debug)]
 pub struct NetConfig {
     pub me: Me,
-    /// The addresses of peers in the options. They count more than the addresses in the log, so that a peer can move.
+    /// The addresses of peers from the node's options. They are tried before the addresses in the log, so that a peer
+    /// can move.
     pub optional_addresses: Vec<(NodeId, Arc<str>)>,
-    /// The sockets are bound already, so that a port in use keeps the node from starting.
+    /// The caller has bound these sockets already, so that a port in use keeps the node from starting.
     pub listeners: Vec<TcpListener>,
     pub tls: Option<NodeTls>,
-    /// Replaces `tls` at the node's own port.
+    /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port.
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
     /// How long the thread polls for the next event before it sleeps.
@@ -127,7 +135,7 @@ pub struct NetConfig {
     pub redis: Arc<SharedRedis>,
     /// The node's clock, which counts suspended time.
     pub clock: fn() -> Moment,
-    /// The histograms for the stages of requests. `None`: this node does not measure.
+    /// The histograms for the stages of requests. It is `None` if this node does not measure.
     pub stages: Option<Arc<Stages>>,
 }
 

@@ -5,23 +5,26 @@ use std::time::Duration;
 /// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
 pub const UNAUTHENTICATED_DEADLINE: Duration = Duration::from_secs(5);
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
-/// While such connections take half of a port's slots, one address may have this fraction of the slots. Reached: the node
-/// closes further ones.
+/// Once unauthenticated connections take half of a port's slots, one address may have only one in this many slots.
+/// Reached: the node closes further connections from that address.
 pub const UNAUTHENTICATED_SHARES: usize = 8;
-/// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
+/// Most steps of TLS handshakes, and most rechecks of certificates, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;
-/// Without a change of the files, a node checks open connections this often for expired certificates.
+/// A node checks its open connections this often for expired certificates. It also checks them after each change of the
+/// certificate files.
 pub const TLS_RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
 pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The scripts that a node keeps for `EVALSHA`. It forgets the oldest ones.
+/// Memory for the scripts that a node keeps for `EVALSHA`. Reached: the node forgets the oldest scripts.
 pub const RESP_SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// This many pipelined writes of a Redis client count as one request of the node.
 pub const RESP_MERGED_SETS_MAX: usize = 64;
-/// Bytes of one connection's writes in flight. Reached: its further writes wait, so a bulk load does not get `busy`.
+/// Most bytes of writes that one Redis client has in flight. Reached: its further writes wait, so a bulk load does not
+/// get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How long the buffers of all connections may stay above three quarters of `BUFFERED_BYTES_MAX`, where some clients
-/// are not read. Reached: the node closes the connections that hold the most, until a quarter of that amount is free.
+/// How long the buffers of all connections may stay above three quarters of `BUFFERED_BYTES_MAX`. Above that mark, the
+/// node does not read from clients with large buffers. Reached: the node closes the connections with the largest
+/// buffers, until the total is a quarter below the mark.
 pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
 /// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -39,7 +42,7 @@ pub const READ_CHUNK_BYTES: usize = 64 * 1024;
 /// after the others.
 pub const TURN_READS_MAX: usize = 4;
 /// Most client connections that one turn of the loop reads, and most that it writes. Reached: the others come first in
-/// the next turn. With 16 connections in a turn, writes have 0.93 times the rate and reads 0.96 times.
+/// the next turn. A limit of 16 gives 0.93 times the rate of writes, and 0.96 times the rate of reads.
 pub const TURN_CONNECTIONS_MAX: usize = 256;
 /// Most bytes of all clients that one turn of the loop reads, and most that it encodes and writes. This work can delay
 /// a heartbeat by about a millisecond. Reached: the other clients wait for the next turn, after the peers, and keep
@@ -92,10 +95,10 @@ pub const RIVAL_RETURNS_TIME: Duration = Duration::from_secs(5);
 /// silence. Links between followers are often silent, so a shorter time would let two live processes take the link from
 /// each other again.
 pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The net thread polls only while it has at most this many requests in progress, and gets at most this much from
-/// peers. Under more load it sleeps: events gather meanwhile, and one turn handles them together. If it always polls,
-/// one client gets 1.2 to 1.4 times the rate, but 64 clients get 0.9 times. Limits of 128 requests or 64 KiB gain
-/// nothing.
+/// The net thread spins before it sleeps only under light load. It must have at most this many requests in progress,
+/// and have read at most [`SPIN_PEER_BYTES_MAX`] from peers in the last turn. Under more load it sleeps at once: events
+/// gather meanwhile, and one turn handles them together. Spinning gives one client 1.2 to 1.4 times the rate, but would
+/// give 64 clients only 0.9 times.
 pub const SPIN_EVENTS_MAX: usize = 4;
 pub const SPIN_PEER_BYTES_MAX: usize = 2 * 1024;
 

@@ -1,4 +1,7 @@
 //! The sockets on which a port listens, and the settings in which they differ.
+//!
+//! The node binds these sockets while it starts, and hands them to the port's first event loop, which accepts the
+//! connections.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,13 +15,13 @@ use crate::connections::socket::Socket;
 pub const LISTENERS_MAX: usize = 64;
 /// Most connections of [`ConnectionPool::Monitoring`]. Reached: the oldest idle one closes, or else the oldest one.
 pub const MONITORING_CONNECTIONS_MAX: usize = 32;
-/// Most buffers of one such connection. Reached: it closes.
+/// Most bytes in the buffers of one monitoring connection. Reached: the node closes it.
 pub const MONITORING_BUFFERED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The limit against which the connections of a listener count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionPool {
-    /// [`crate::NetLimits::connections_max`].
+    /// The port's limit, [`crate::NetLimits::connections_max`].
     Clients,
     /// A small pool for probes and metrics. Anyone may reach such a listener, so it must not displace clients. Clients must not
     /// block it either, because a supervisor restarts a node whose probe fails.
@@ -29,12 +32,12 @@ pub enum ConnectionPool {
 #[derive(Debug)]
 pub struct ListenerSettings {
     pub socket: ListeningSocket,
-    /// All listeners with TLS have the same certificates, and may differ in their mode.
+    /// All listeners with TLS have the same certificates, but their modes may differ.
     pub tls: Option<NodeTls>,
     pub pool: ConnectionPool,
 }
 
-/// A bound socket that does not block. A drop removes the file of a Unix domain socket.
+/// A bound socket that does not block. Dropping a Unix domain socket removes its file.
 #[derive(Debug)]
 pub enum ListeningSocket {
     Tcp(mio::net::TcpListener),
@@ -51,7 +54,7 @@ impl ListeningSocket {
         Ok(ListeningSocket::Unix(mio::net::UnixListener::bind(path)?, path.to_path_buf()))
     }
 
-    /// `None` for a Unix domain socket.
+    /// The bound address. Returns `None` for a Unix domain socket.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             ListeningSocket::Tcp(listener) => listener.local_addr().ok(),
@@ -59,12 +62,13 @@ impl ListeningSocket {
         }
     }
 
-    /// The client of a Unix domain socket is on this machine, so it gets the loopback address and port 0.
+    /// Accepts a connection, and returns it with the client's address. The client of a Unix domain socket is on this
+    /// machine, so it gets the loopback address and port 0.
     pub(crate) fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             ListeningSocket::Tcp(listener) => {
                 let (stream, remote) = listener.accept()?;
-                // Some systems refuse the options of a connection that has ended already.
+                // On some systems, setting the options fails if the connection has ended already.
                 let socket = Socket::accepted(stream).map_err(|_| io::ErrorKind::ConnectionAborted)?;
                 Ok((socket, remote))
             }
@@ -88,7 +92,7 @@ impl AsFd for ListeningSocket {
 impl Drop for ListeningSocket {
     fn drop(&mut self) {
         if let ListeningSocket::Unix(_, path) = self {
-            // The next start replaces a file that stays.
+            // If the file can't be removed, the next start replaces it.
             let _ = std::fs::remove_file(path);
         }
     }

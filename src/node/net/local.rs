@@ -1,4 +1,7 @@
-//! The handles through which a node's other threads see its network.
+//! The handles through which the other parts of a node see its network and its state.
+//!
+//! The node builds one [`LocalAccess`] while it starts. The HTTP port and the start as etcd use clones of it on their
+//! own threads.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! The inbox of an event loop.
+//! The inbox of an event loop: the only way in which other threads reach the loop.
+//!
+//! Consensus and the wal send answers and messages for peers. The other loops of the port send connections.
 
 use raftkv_interthread::events::ToNet;
 use raftkv_threads::InboxSender;
@@ -6,23 +8,24 @@ use raftkv_threads::InboxSender;
 use crate::event_loop::group::GroupMessage;
 use crate::peers::dial::Resolved;
 
-/// An item in the net thread's inbox.
+/// An item in the inbox of an event loop.
 #[derive(Debug)]
 pub enum LoopMessage {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
-    /// The node is about to stop. The module `clients::multiplexed` describes the steps.
+    /// The node is about to stop, so the HTTP port must drain. The module `clients::multiplexed` describes the steps.
     Drain,
     /// From another loop of the same port.
     FromGroup(GroupMessage),
 }
 
-/// The sending end of the net thread's inbox. Its waker ends the thread's poll.
+/// The sending end of a loop's inbox. Its waker ends the loop's sleep in the poll.
 pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
-/// Takes all `events`, in their order, and wakes the loop once at most.
-// The calling crate is optimised for size.
+/// Moves all `events` into the inbox, in their order, and wakes the loop at most once.
+///
+/// It is never inlined, because the calling crate is optimised for size, and would make this code slower.
 #[inline(never)]
 pub fn send_all(mailbox: &Mailbox, events: &mut Vec<ToNet>) {
     if events.is_empty() {

@@ -1,4 +1,7 @@
-//! The settings and the counts that all loops of one port share.
+//! The settings and the counts that all event loops of one port share.
+//!
+//! The first loop of a port creates one [`PortHandles`], and each further loop gets a clone. The counts are atomic,
+//! because each loop changes them on its own thread.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,7 +25,7 @@ pub enum PortKind {
     Multiplexed,
 }
 
-/// The constructor of each component of a loop clones the handles that the component needs.
+/// The shared handles of a port. Each component of a loop clones the handles that it needs.
 #[derive(Clone)]
 pub struct PortHandles {
     pub node: NodeId,
@@ -62,7 +65,8 @@ impl PortHandles {
     }
 }
 
-/// The connections of all loops of a port. The counts change only when a connection begins, ends or changes its kind.
+/// Counts the connections of all loops of a port. A count changes only when a connection begins, ends or changes its
+/// kind, never for a request.
 pub struct PortCounts {
     kind: PortKind,
     /// The accepted connections that have not identified themselves as peers.
@@ -92,7 +96,8 @@ impl PortCounts {
         self.clients.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection has closed, or has turned out to be a peer's.
+    /// Subtracts a connection that has closed, or has turned out to be a peer's. If the port was full, wakes the loop
+    /// that accepts connections.
     pub fn remove_client(&self) {
         let was_full = self.clients.fetch_sub(1, Ordering::Relaxed) >= self.clients_max;
         if was_full && let Some(acceptor) = self.acceptor.get() {
@@ -112,7 +117,7 @@ impl PortCounts {
         self.long_lived.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Counts the end of a connection as a refusal, if a limit of the port is its reason.
+    /// Counts a closed connection as a refusal, if a limit of the port is the `reason` for the close.
     pub fn count_refusal(&self, reason: CloseReason) {
         self.refusals.count(match reason {
             CloseReason::TooManyConnections if self.kind == PortKind::Multiplexed => CapacityLimit::HttpConnections,

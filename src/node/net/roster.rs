@@ -1,6 +1,7 @@
-//! The members and their HTTP ports, as this node knows them. The net thread writes the roster, and the HTTP thread reads it.
+//! The members of the cluster and the URLs of their HTTP ports, as this node knows them.
 //!
-//! Peers name their port in each handshake. So the roster needs no leader, but lacks the port of a peer that has been down since
+//! The first loop of the node's own port writes the roster, and the loops of the HTTP port read it. Each peer names its
+//! HTTP port in its handshake. So the roster needs no leader, but it lacks the port of a peer that has been down since
 //! this node started.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,8 @@ pub struct Roster {
     pub peer_counters: BTreeMap<NodeId, Arc<PeerCounters>>,
 }
 
-/// A reader holds the lock only to clone the pointer.
+/// Shares the roster between threads. A reader holds the lock only to clone the pointer, and a change copies the roster
+/// if a reader still has it.
 #[derive(Clone, Debug, Default)]
 pub struct SharedRoster {
     roster: Arc<Mutex<Arc<Roster>>>,
@@ -50,7 +52,8 @@ impl SharedRoster {
         self.own
     }
 
-    /// The low 64 bits of the cluster's id. Each answer in etcd's protocols has them, so they need no lock.
+    /// The low 64 bits of the cluster's id. Each answer in etcd's protocols contains them, so they are stored outside
+    /// the lock.
     pub fn short_cluster_id(&self) -> u64 {
         self.cluster.load(Ordering::Relaxed)
     }

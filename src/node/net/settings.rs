@@ -1,5 +1,7 @@
-//! The limits of the net thread. [`raftkv_base::limits`] has their defaults, and explains what happens at each limit.
-//! Tests set lower limits.
+//! The limits of the event loops that a node or a test can change.
+//!
+//! Each field has a constant in capitals as its default. [`raftkv_base::limits`] and this crate's `limits` explain what
+//! happens at each limit. Tests set lower limits, so that they reach them quickly.
 
 use std::time::Duration;
 
@@ -44,13 +46,15 @@ pub struct NetLimits {
     pub dial_backoff_max: Duration,
 }
 
-/// How full the shared budget for the buffers of all connections is. Clients with small buffers are served longest.
+/// How full the shared budget for the buffers of all connections is. As it fills, clients with large buffers are slowed
+/// down first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPressure {
+    /// Less than three quarters are full.
     Low,
     /// At least three quarters are full. The loop reads only from clients that hold at most
-    /// [`limits::SMALL_CLIENT_BYTES`]. An answer that may exceed this size is requested only after the earlier ones
-    /// were written.
+    /// [`limits::SMALL_CLIENT_BYTES`]. A request whose answer may exceed this size waits until the earlier answers are
+    /// written.
     High,
     /// At least seven eighths are full. In addition, a read gets `busy` if its answer would take the connection above
     /// [`limits::SMALL_CLIENT_BYTES`].
@@ -67,6 +71,7 @@ impl MemoryPressure {
 }
 
 impl NetLimits {
+    /// The memory pressure while the buffers of all connections hold `buffered_bytes`.
     pub fn memory(&self, buffered_bytes: usize) -> MemoryPressure {
         match buffered_bytes {
             bytes if bytes < self.scarce_from_bytes() => MemoryPressure::Low,
@@ -75,6 +80,7 @@ impl NetLimits {
         }
     }
 
+    /// The size of all buffers from which the memory pressure is high.
     pub fn scarce_from_bytes(&self) -> usize {
         self.buffered_bytes_max / 4 * 3
     }

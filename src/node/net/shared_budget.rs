@@ -1,20 +1,23 @@
-//! A budget that the loops of a port share, without a shared write for each request. Pure.
+//! A budget that the event loops of a port share, without a write to shared memory for each request.
 //!
-//! Each loop *claims* a little more than it uses, and changes its claim only when its use has left that margin. So under a steady
-//! load, all loops only read the sum. A loop stops when its own use and the other loops' claims fill the budget. Two loops can
-//! see the same room, so each loop can exceed the budget by what one read of a socket adds.
+//! Each loop *claims* a little more than it uses. It changes its claim only when its use has left that margin. So under
+//! a steady load, the loops only read the sum of the claims.
+//!
+//! A loop stops when its own use and the claims of the other loops fill the budget. Two loops can see the same free
+//! capacity at the same time. So each loop can exceed the budget by the requests of one socket read. The code is pure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The margins of all loops together are this fraction of the budget.
+/// The margins of all loops together are the budget divided by this number.
 const MARGINS_IN_BUDGET: usize = 64;
 
+/// The sum of the claims of all loops. It has a cache line to itself.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Claims(AtomicUsize);
 
-/// One loop's part of the budget. A clone has the same budget, and must be made before the first claim.
+/// One loop's part of the budget. A clone shares the same budget, and must be made before the first claim.
 #[derive(Clone, Debug)]
 pub struct BudgetShare {
     all: Arc<Claims>,
@@ -27,7 +30,7 @@ impl BudgetShare {
         BudgetShare { all: Arc::default(), own: 0, margin: budget / MARGINS_IN_BUDGET / loops }
     }
 
-    /// This loop uses `used` now. Returns the claims of the other loops.
+    /// Adjusts this loop's claim to the amount `used`, and returns the sum of the other loops' claims.
     pub fn exchange_claims(&mut self, used: usize) -> usize {
         if used > self.own || used + 2 * self.margin < self.own {
             let claim = used + self.margin;

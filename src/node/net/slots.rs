@@ -1,7 +1,8 @@
-//! A table of connections or tickets. Its slots are reused, and each use of a slot has a new generation.
+//! A table whose slots are reused. An event loop keeps its connections and its pending calls in such tables.
 //!
-//! Events and answers name the slot and the generation. So an answer to a closed connection never reaches the next
-//! connection in the same slot, not even if one batch of events concerns both. Pure; the net thread uses it.
+//! An id consists of a slot and a *generation*, which grows with each use of the slot. Events and answers carry the
+//! whole id. So an answer for a closed connection never reaches the next connection in the same slot, not even if one
+//! batch of events concerns both. The code is pure.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -65,7 +66,7 @@ pub struct Slots<Id, T> {
 }
 
 impl<Id: SlotId, T> Slots<Id, T> {
-    /// Reserves room for `usual` slots, so that the table copies nothing while it grows up to that size. Reserved
+    /// Reserves capacity for `usual` slots, so that the table copies nothing while it grows up to that size. Reserved
     /// memory costs nothing before its first use.
     pub fn new(usual: usize) -> Self {
         Slots { id: PhantomData, slots: Vec::with_capacity(usual), free: Vec::with_capacity(usual) }

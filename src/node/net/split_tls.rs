@@ -1,6 +1,8 @@
-//! Admission at the own port of a node that has separate rules for peers and for clients. Net thread.
+//! Decides who may use the node's own port, if peers and clients have separate TLS rules, as under etcd's flags. The
+//! first event loop asks for each accepted connection.
 //!
-//! The port admits no client that the listeners for clients would refuse. The local IP address of a connection decides:
+//! The own port must admit no client that the listeners for clients would refuse. So it applies the rules of the client
+//! listener at the connection's local IP address:
 //!
 //! | listener for clients at that address | the own port serves |
 //! |---|---|
@@ -8,8 +10,8 @@
 //! | only with TLS | a client that completes a handshake under the clients' rules |
 //! | none | only peers |
 //!
-//! A peer URL with TLS adds the peers' rules for each client: TLS, and a certificate that passes their authority, allowed names and
-//! revocation list. [`PeerUrlRules::OfClients`] drops this addition.
+//! If the peer URL has TLS, each client must also pass the peers' rules. It then needs TLS, and a certificate that
+//! passes the peers' authority, allowed names and revocation list. [`PeerUrlRules::OfClients`] turns this addition off.
 
 use std::fmt::Display;
 use std::io;
@@ -32,7 +34,8 @@ pub const CLIENT_RULES_VARIABLE: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
 pub enum PeerUrlRules {
     #[default]
     OfClientsAndPeers,
-    /// With separate authorities, no certificate passes both rules, and raftkv's commands need this choice.
+    /// With separate authorities for peers and clients, no certificate passes both rules. raftkv's own commands then
+    /// need this choice.
     OfClients,
 }
 
@@ -65,12 +68,13 @@ impl SplitTls {
         self.clients.as_ref().is_some_and(|tls| tls.certificates.counterpart() == Some(Counterpart::Users))
     }
 
-    /// Whether the cluster's certificates name node ids. Such certificates may share their hosts, so only the id counts.
+    /// Whether the cluster's certificates name node ids. Several such certificates may have the same host, so only the
+    /// id identifies a peer.
     pub fn has_node_names(&self, own: NodeId) -> bool {
         self.peers.as_ref().is_some_and(|tls| tls.certificates.trust().names(&node_name(own)))
     }
 
-    /// For the log and the node's facts.
+    /// Says in words where TLS is on, for the log and the node's facts.
     pub fn describe(&self) -> String {
         let describe = |tls: Option<&NodeTls>| match tls.and_then(|tls| tls.certificates.counterpart()) {
             None => "off",
@@ -83,7 +87,9 @@ impl SplitTls {
         format!("{peers} for peers, and {clients} for {}", if is_mixed { "some client URLs" } else { "clients" })
     }
 
-    /// A connection with a slot runs no request. Only the clients' handshake or a peer's hello frees the slot.
+    /// Chooses the TLS rules for an accepted connection. `take_slot` marks the connection as unauthenticated. Such a
+    /// connection runs no request, until it completes a handshake under the clients' rules or sends a valid peer's
+    /// hello.
     pub(crate) fn admit(
         &self,
         socket: Socket,
@@ -91,7 +97,8 @@ impl SplitTls {
     ) -> io::Result<Transport> {
         let local = socket.local_ip();
         if let Some(peers) = self.peer_rules_for_clients(local) {
-            // A handshake under the rules of anonymous clients would ask for no certificate.
+            // If clients may be anonymous, their handshake asks for no certificate. The peers' rules could then never
+            // be met, so the peers' handshake is used.
             let needs_peer_handshake =
                 |clients: &NodeTls| clients.mode == TlsMode::Login && peers.certificates.trust().asks_for_certificate();
             let tls = self.tls_of_clients(local).filter(|clients| !needs_peer_handshake(clients)).unwrap_or(peers);
@@ -108,7 +115,7 @@ impl SplitTls {
         Ok(Transport::undecided(socket, tls, for_peers, Anonymous::Refused, slot))
     }
 
-    /// The answer for a plain client, or for a client at an address without a client URL.
+    /// The message for a client that has connected without TLS, or at an address without a client URL.
     pub(crate) fn why_refused(&self, local: Option<IpAddr>) -> String {
         if covers(&self.plain_addresses, local) && self.peer_rules_for_clients(local).is_some() {
             about_peer_rules("it has connected without TLS; name the folder of its files with --certs DIR")
@@ -119,7 +126,8 @@ impl SplitTls {
         }
     }
 
-    /// `None` also at an address that serves no clients.
+    /// The peers' rules, if a client at this address must pass them too. Returns `None` at an address that serves no
+    /// clients.
     fn peer_rules_for_clients(&self, local: Option<IpAddr>) -> Option<&NodeTls> {
         let serves_clients = covers(&self.plain_addresses, local) || covers(&self.tls_addresses, local);
         let applies = self.peer_url_rules == PeerUrlRules::OfClientsAndPeers && self.encrypts_peers() && serves_clients;

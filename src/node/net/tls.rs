@@ -1,7 +1,11 @@
-//! The TLS rules of one port: which connections it takes, when it checks the open ones again, and what the status says about the
-//! own certificate. Consensus knows nothing about TLS.
+//! The TLS policy of one port: which connections it accepts, and when it checks the certificates of open connections
+//! again.
 //!
-//! An *unauthenticated* connection must show a certificate, and has not done so yet.
+//! The policy also adds the problems of the node's own certificate to a status, because consensus knows nothing about
+//! TLS. All event loops of the port share one policy. `connections/transport.rs` runs the handshakes.
+//!
+//! A connection is *unauthenticated* while it must show a certificate, and has not done so yet. Anybody can open such
+//! connections, so each address gets only a share of them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +44,7 @@ pub struct NodeTls {
     pub mode: TlsMode,
 }
 
-/// The loops of a port have clones of one policy, so together they warn as seldom as one loop does.
+/// Each loop of a port has a clone of one policy. The clones share their counts and their limits on warnings.
 #[derive(Clone, Default)]
 pub struct TlsPolicy {
     tls: Option<NodeTls>,
@@ -55,18 +59,19 @@ impl TlsPolicy {
         TlsPolicy { tls, ..TlsPolicy::default() }
     }
 
-    /// The policy for one listener of the port. The share of an address holds for all these listeners together.
+    /// The policy for one listener of the port. An address's share of unauthenticated connections holds for all these
+    /// listeners together.
     pub fn for_listener(&self, tls: Option<NodeTls>) -> TlsPolicy {
         TlsPolicy { tls, ..self.clone() }
     }
 
-    /// `None`: the node has no certificates.
+    /// The TLS settings, or `None` if the node has no certificates.
     #[inline]
     pub fn settings(&self) -> Option<&NodeTls> {
         self.tls.as_ref()
     }
 
-    /// `split` replaces the settings of the node's own port.
+    /// Replaces the settings of the node's own port with separate rules for peers and clients, if there are any.
     pub fn with_split(self, split: Option<SplitTls>) -> TlsPolicy {
         let Some(split) = split else { return self };
         TlsPolicy { tls: split.peers.clone().or(split.clients.clone()), split: Some(Arc::new(split)), ..self }
@@ -82,12 +87,14 @@ impl TlsPolicy {
         self.tls.iter().chain(second).map(|tls| &tls.certificates)
     }
 
-    /// Whether an admitted hello may report another cluster. During a change to TLS, anybody can send a plain hello.
+    /// Whether to believe a hello on this connection that reports another cluster. While a cluster changes to TLS,
+    /// anybody can send a plain hello, so only an encrypted hello counts.
     pub fn is_credible(&self, transport: &Transport) -> bool {
         transport.is_encrypted() || self.split().map_or(self.tls.is_none(), |split| split.peers.is_none())
     }
 
-    /// Fails with `QuotaExceeded` if the address has used up its share.
+    /// Wraps an accepted socket in the TLS rules of the port. Fails with `QuotaExceeded` if the remote address has too
+    /// many unauthenticated connections.
     pub fn admit(
         &self,
         socket: Socket,
@@ -109,7 +116,7 @@ impl TlsPolicy {
         Ok(Transport::undecided(socket, Some(tls), None, anonymous, slot))
     }
 
-    /// The answer for a client of the node's own port that [`Transport::lacks_certificate`].
+    /// The message for an unauthenticated client of the node's own port.
     pub fn refuse_client(&self, remote: SocketAddr, transport: &Transport) -> String {
         let Some(split) = &self.split else {
             return "this node requires TLS; name the folder of your own certificate with --certs DIR. With --tls-mode \
@@ -126,15 +133,17 @@ impl TlsPolicy {
         self.split().map(|split| split.unverified_peers).unwrap_or_default()
     }
 
+    /// Counts an unauthenticated connection against the share of its address.
     fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
         let source = match address.to_canonical() {
-            // One machine can use all addresses of its network.
+            // One machine can use all addresses of its IPv6 network, so the first 64 bits count as one address.
             IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
             address => address,
         };
         let mut counts = self.unauthenticated.lock();
         let count = counts.get(&source).copied().unwrap_or(0);
-        // A pool or a proxy opens many connections at once, which does no harm while the port has room.
+        // A pool or a proxy opens many connections at once. That does no harm while the port has capacity, so the share
+        // applies only to a crowded port.
         let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
         if count >= connections_max.div_ceil(UNAUTHENTICATED_SHARES)
             && is_crowded()
@@ -149,6 +158,7 @@ impl TlsPolicy {
         Ok(UnauthenticatedSlot { source, counts: self.unauthenticated.clone() })
     }
 
+    /// Logs why a connection is refused, unless such a warning was logged recently.
     pub fn report(&self, remote: SocketAddr, why: &io::Error) {
         if self.warnings.lock().allows(Instant::now()) {
             log::warn!(target: LOG_TARGET, "net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
@@ -167,13 +177,15 @@ impl TlsPolicy {
         }
     }
 
+    /// Adds this node's TLS problems to its status, and the expiry of its certificate to its storage report.
     #[inline]
     pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, shared: &SharedState) {
         let Some(tls) = &self.tls else { return };
         match &mut reply.result {
             Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
                 status.problems.extend(self.certificates().flat_map(Certificates::problems));
-                // With separate rules, the mode follows from the operator's URLs, and is no step of a change.
+                // The warnings below are for an unfinished change to TLS. With separate rules, the mode follows from
+                // the operator's URLs, and is meant to stay.
                 if tls.certificates.counterpart().is_some() {
                     return;
                 }
@@ -189,7 +201,8 @@ impl TlsPolicy {
     }
 }
 
-/// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
+/// The warning for a node with optional TLS, with the next step. In this mode, a link falls back to plain TCP after any
+/// failure of TLS. The operator must fix such a link first, because requiring TLS would split the cluster.
 fn about_optional_mode(roster: &SharedRoster) -> String {
     let plain = roster.get().plain_links.first().copied();
     let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
@@ -198,10 +211,10 @@ fn about_optional_mode(roster: &SharedRoster) -> String {
     format!("TLS is optional, which keeps nobody out: {next}")
 }
 
-/// Only the loops of the port take this lock.
+/// The number of unauthenticated connections from each address. Only the loops of the port take this lock.
 type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
-/// A place in the share of one address. A drop frees it.
+/// Counts one connection against the share of its address, until it is dropped.
 #[derive(Debug)]
 pub struct UnauthenticatedSlot {
     source: IpAddr,
@@ -220,7 +233,7 @@ impl Drop for UnauthenticatedSlot {
 /// Schedules the checks of one loop's open connections against reloaded certificates.
 #[derive(Default)]
 pub struct CertificateChecks {
-    /// The files and the time of the last check of all connections.
+    /// The version of the certificate files at the last check of all connections, and the time of that check.
     checked: Option<(Vec<Arc<Trust>>, Instant)>,
     unchecked: Vec<ConnectionId>,
 }
@@ -230,7 +243,8 @@ impl CertificateChecks {
         self.unchecked.push(id);
     }
 
-    /// The connections for [`Transport::recheck`] in this turn. `open` lists all connections.
+    /// Returns the few connections that this turn must pass to [`Transport::recheck`]. After a reload or a long time, a
+    /// new pass over all connections begins; `open` lists them.
     pub fn due_for_check(
         &mut self,
         tls: &TlsPolicy,
@@ -248,7 +262,8 @@ impl CertificateChecks {
         self.unchecked.drain(self.unchecked.len().saturating_sub(TURN_HANDSHAKES_MAX)..).collect()
     }
 
-    /// The latest time for the next turn of a loop with TLS.
+    /// The latest time for the next turn of a loop with TLS. No event reports a reload of the certificates, so the loop
+    /// must check.
     pub fn deadline(&self, now: Instant) -> Instant {
         if self.unchecked.is_empty() { now + TLS_RELOAD_INTERVAL } else { now }
     }

@@ -1,10 +1,11 @@
-//! The way into a thread: a channel, and the wake of the thread that reads it.
+//! The inbox of a thread: a channel for events, and a way to wake the thread that reads it. Any thread may send, and
+//! one thread receives.
 //!
 //! A sender pays for a system call only while the thread sleeps ([`Sleeper`]). No send blocks. The channel itself has
 //! no bound: admission, the peers' windows and the peers' credit bound its content.
 //!
-//! A *quiet* event wakes the thread only if the thread has asked for that ([`WokenBy`]). Otherwise the event keeps its
-//! place in the channel until the next wake. Quiet events have a sleeping flag of their own.
+//! A *quiet* event wakes the thread only if the thread has asked for that ([`WokenBy`]). Otherwise the event waits in
+//! the channel, in its order, until the next wake. Quiet events have a sleeping flag of their own.
 //!
 //! Most threads wait in [`Inbox::wait`], which parks them. The net thread waits in its poll instead: it calls
 //! [`Inbox::may_sleep`] before the poll and [`Inbox::awake`] after it. crossbeam's own receive doesn't fit here,
@@ -28,7 +29,8 @@ pub trait Wake: Send + Sync {
     fn wake(&self);
 }
 
-/// The thread that parked last. A client of an embedded cluster may move to another thread.
+/// Wakes the thread that has parked last. The receiver can change, because a client of an embedded cluster may move to
+/// another thread.
 #[derive(Debug, Default)]
 pub struct Parked(Mutex<Option<Thread>>);
 
@@ -49,12 +51,13 @@ impl Wake for mio::Waker {
     }
 }
 
-/// Both ends, for a thread that parks. `spin`: how long the thread polls for the next event before it sleeps.
+/// Creates an inbox for a thread that sleeps by parking. `spin` says how long the thread polls for the next event
+/// before it sleeps.
 pub fn inbox<T>(spin: Spin) -> (InboxSender<T>, Inbox<T>) {
     inbox_with(Parked::default(), spin)
 }
 
-/// Both ends, for a thread that `wake` wakes.
+/// Creates an inbox for a thread that sleeps in another way, for example in a poll. `wake` ends that sleep.
 pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<T, W>) {
     let (to_thread, from_all) = unbounded();
     let notifier = Arc::new(Notifier {
@@ -73,7 +76,8 @@ struct Notifier<W> {
     sleeper: Sleeper,
     /// The flag that senders of quiet events check.
     for_quiet: Sleeper,
-    /// The channel itself shows the end of its senders only to an attempt to take an event.
+    /// The number of senders. The channel reports that all senders are gone only to a receive, but a wait must not take
+    /// an event.
     senders: AtomicUsize,
     wake: W,
 }
@@ -141,7 +145,8 @@ pub struct Inbox<T, W: Wake = Parked> {
     from_all: Receiver<T>,
     notifier: Arc<Notifier<W>>,
     spin: Spin,
-    /// An event ended the last wait, so the next event may be near. After a mere timeout the thread sleeps at once.
+    /// An event has ended the last wait, so the next event may come soon. After a timeout, the thread sleeps without
+    /// polling.
     should_spin: bool,
     backoff: SpinBackoff,
 }
@@ -159,7 +164,7 @@ pub enum WokenBy {
 pub struct Gone;
 
 impl<T, W: Wake> Inbox<T, W> {
-    /// The events that are there now.
+    /// Takes the events that are in the channel, without waiting.
     pub fn drain(&self) -> impl Iterator<Item = T> {
         self.from_all.try_iter()
     }
@@ -179,7 +184,7 @@ impl<T, W: Wake> Inbox<T, W> {
     }
 }
 
-/// `Some`: a wait is over.
+/// Returns the result of a wait if the wait is over: an event has arrived, or all senders are gone.
 #[inline]
 fn check_channel<T>(from_all: &Receiver<T>, senders: &AtomicUsize) -> Option<Result<(), Gone>> {
     // In the other order, the last sender could send and go between the two checks, and its event would be lost.
@@ -219,7 +224,7 @@ impl<T> Inbox<T> {
             }
             *self.notifier.wake.0.lock() = Some(thread::current());
             if woken_by == WokenBy::AllEvents {
-                // The look below follows both flags.
+                // No check is needed here, because the check below comes after both flags are raised.
                 self.notifier.for_quiet.may_sleep(|| true);
             }
             let mut seen = None;

@@ -1,4 +1,4 @@
-//! The tools of all threads of a node: inboxes, and waiting for events.
+//! The tools with which the threads of a node pass events to each other, and wait for them.
 //!
 //! | file | content |
 //! |---|---|

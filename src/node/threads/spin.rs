@@ -1,4 +1,5 @@
-//! Polling for the next event for a short time before a thread sleeps. All threads that wait for other threads do this.
+//! Lets a thread poll for its next event for a short time before it sleeps. All threads that wait for other threads do
+//! this.
 //!
 //! Waking a thread on a halted core is slow, most of all on virtual machines. It can take as long as the thread's work
 //! on a request. After most events the next one comes soon, so a thread polls for a short time first. Between two
@@ -8,8 +9,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// If a yield takes longer than this, another thread has worked on the core, and not only polled. With this limit,
-/// polling gives one client 1.3 times the rate. With 10 us it gives only 1.1 times.
+/// If a yield takes longer than this, another thread has done real work on the core, so polling ends. With this limit,
+/// polling gives one client 1.3 times the rate. A limit of 10 us gives only 1.1 times.
 const IDLE_YIELD_MAX: Duration = Duration::from_micros(30);
 
 /// How long a thread polls for the next event before it sleeps.
@@ -53,11 +54,12 @@ impl Spin {
     }
 }
 
-/// Skips the polling of a thread whose polls have found nothing lately, mostly because other threads needed the core. Each
-/// vain poll doubles the number of skipped waits, and each successful poll halves it.
+/// Makes a thread skip its polling after recent polls have found nothing, mostly because other threads needed the core.
+/// Each unsuccessful poll doubles the number of skipped waits, and each successful poll halves it.
 #[derive(Debug, Default)]
 pub struct SpinBackoff {
-    /// In quarters of a wait, so that two vain polls in a row skip nothing.
+    /// Four times the number of waits to skip after an unsuccessful poll. So the first two unsuccessful polls skip
+    /// nothing.
     penalty: u32,
     skips_left: u32,
 }

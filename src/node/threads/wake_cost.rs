@@ -35,7 +35,7 @@ pub enum SpinDecision {
     Busy,
 }
 
-/// Chooses the time for polling. `set`: the operator's choice.
+/// Chooses the time for polling. `set` is the operator's choice, if there is one.
 pub fn choose(set: Option<Duration>) -> SpinDecision {
     match set {
         Some(set) => SpinDecision::Set(set),

@@ -131,7 +131,7 @@ impl PurePort {
         self.held_writes = Some(Vec::new());
     }
 
-    /// Holds the writes of new connections, until one of them must wait for its turn.
+    /// Holds the writes of new connections, until one of them must wait in the fair queue.
     pub fn fill_window(&mut self) {
         self.hold_writes();
         self.dispatcher.set_work_min(1 << 24);
@@ -167,7 +167,7 @@ impl PurePort {
         assert!((0..TURNS_MAX).any(|_| !self.turn()), "a protocol never rests");
     }
 
-    /// Returns whether a protocol has worked, or a waiting request has had its turn.
+    /// Returns whether a protocol has worked, or a request has left the fair queue.
     fn turn(&mut self) -> bool {
         let now: Moment = self.state.now;
         let mut has_worked = false;

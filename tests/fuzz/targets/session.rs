@@ -20,9 +20,9 @@ fn limits() -> NetLimits {
 /// The end of a connection.
 #[derive(Debug, PartialEq)]
 enum End {
-    /// The session answered all requests first.
+    /// The pipeline answered all requests first.
     Finished(CloseReason),
-    /// The session closed the connection at once, without the remaining answers.
+    /// The pipeline closed the connection at once, without the remaining answers.
     Closed(CloseReason),
     /// The connection belongs to a peer. These bytes follow its handshake.
     Hello(Box<Hello>, Vec<u8>),
@@ -95,7 +95,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
             take(pipeline.requests().output(), &mut output);
         } else if !asked.is_empty() {
             let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
-            assert_eq!(request.check(), Ok(()), "the session lets only valid requests pass");
+            assert_eq!(request.check(), Ok(()), "the pipeline lets only valid requests pass");
             admission.give_back(admitted as usize);
             pipeline.on_reply(sequence, answer(&request), &admission);
         } else if pipeline.wants_input() && !unsaid.is_empty() {
@@ -103,7 +103,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
             pipeline.on_bytes(now);
             unsaid = later;
         } else {
-            assert!(!has_ended, "the input has ended and no request is open, but the session does not finish");
+            assert!(!has_ended, "the input has ended and no request is open, but the pipeline does not finish");
             has_ended = true;
             pipeline.on_end();
         }
@@ -116,7 +116,7 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
     from.advance(from.len());
 }
 
-/// The requests in progress are those that wait in the session, and those that it has passed on.
+/// The requests in progress are those that wait in the pipeline, and those that it has passed on.
 fn check_counts(pipeline: &RequestPipeline, admission: &Admission, asked: &[PendingRequest]) {
     let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
     assert_eq!(admission.requests(), pipeline.undispatched() + passed_on, "requests are counted wrongly");
@@ -124,7 +124,7 @@ fn check_counts(pipeline: &RequestPipeline, admission: &Admission, asked: &[Pend
 
 fn check_bounds(pipeline: &RequestPipeline, said: &[u8]) {
     let (held, most) = (pipeline.buffered_bytes(), 16 * 1024 + 8 * said.len());
-    assert!(held <= most, "for {} bytes, the session held {held}, but the limit is {most}", said.len());
+    assert!(held <= most, "for {} bytes, the pipeline held {held}, but the limit is {most}", said.len());
 }
 
 /// Depends only on the request, so that both runs of a connection get the same answers.

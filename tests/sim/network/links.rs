@@ -62,7 +62,7 @@ impl World {
         self.schedule(delay, Event::Hello { wire: id, bytes: hello.freeze() });
     }
 
-    /// A handshake arrives, and a production conversation recognizes it.
+    /// A handshake arrives, and a production pipeline recognizes it.
     pub fn on_hello(&mut self, id: WireId, bytes: Bytes) {
         let wire = &self.network.wires[id as usize];
         let (from, to) = (wire.from, wire.to);

@@ -1,6 +1,7 @@
 //! Nodes that move to other addresses, and the addresses that nodes pass on to each other.
 //!
-//! No operator tells any node of a move. So the node in place 0 stays where it is, and the others find each other through it.
+//! No operator tells any node of a move. So the first node stays where it is, and the others find each other through
+//! it.
 
 use std::sync::Arc;
 

@@ -105,7 +105,8 @@ impl World {
         }
     }
 
-    /// The step of one connection may admit the requests of others, and so touch them.
+    /// Advances the connections that have got answers. One connection's step may admit the requests of others, which
+    /// then need a step too.
     pub(super) fn advance_marked(&mut self, at: usize) -> Verdict {
         while let Some(net) = self.net(at).filter(|net| !net.clients.to_advance.is_empty()) {
             for connection in std::mem::take(&mut net.clients.to_advance) {
@@ -129,12 +130,12 @@ impl World {
         }
     }
 
-    /// Runs a conversation until it has no more work. Sends its requests to consensus and its answers to the client.
+    /// Runs a pipeline until it has no more work. Sends its requests to consensus and its answers to the client.
     pub(super) fn advance(&mut self, at: usize, connection: ConnectionId) -> Verdict {
         if self.begin_reading(at, connection) { Ok(()) } else { self.decode_and_answer(at, connection) }
     }
 
-    /// Reads a batch by lease, if that is possible. Returns whether the conversation is busy with a batch.
+    /// Reads a batch by lease, if that is possible. Returns whether the pipeline is busy with a batch.
     fn begin_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
         let (epoch, stands) = (self.nodes[at].epoch, self.plan.read_stands);
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return false };
@@ -232,7 +233,7 @@ impl World {
         self.schedule(delay, Event::Reading { at, epoch, connection, stage });
     }
 
-    /// Gives the conversation the bytes that have come during its batch. Returns false if the connection is gone.
+    /// Gives the pipeline the bytes that have come during its batch. Returns false if the connection is gone.
     fn end_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
         let Some((open, _)) = self.net(at).and_then(|net| net.connection(connection)) else { return false };
         open.is_reading = false;

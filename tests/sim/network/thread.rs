@@ -85,14 +85,14 @@ pub struct OrderedConnection {
     pub conn: u32,
     /// The thread has read a batch, and has not answered it yet.
     pub is_reading: bool,
-    /// The socket's buffer. Input waits here during such a batch, and while the conversation wants none.
+    /// The socket's buffer. Input waits here during such a batch, and while the pipeline wants none.
     pub held: BytesMut,
     /// The dispatched requests that consensus has not got yet.
     pub pending: Vec<PendingRequest>,
 }
 
 impl OrderedConnection {
-    /// Returns whether the conversation has got new input.
+    /// Returns whether the pipeline has got new input.
     pub fn read_socket(&mut self) -> bool {
         let may_read = !self.is_reading && !self.held.is_empty() && self.client.pipeline.wants_input();
         if may_read {

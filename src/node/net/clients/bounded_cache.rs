@@ -1,4 +1,6 @@
-//! A cache with a bound on its bytes. Pure.
+//! A cache of byte strings with a limit on its memory. When it is full, it drops the entries that were inserted first.
+//!
+//! The event loops keep Redis's scan cursors and scripts in such caches (`resp_host`). The code is pure.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -7,12 +9,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+/// The memory of an entry without its bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 192;
 
-/// Bytes under names, each with a note. The oldest ones make room for new ones.
+/// Maps each `Name` to a byte string and a small `Note`.
 #[derive(Debug)]
 pub struct BoundedCache<Name, Note> {
+    /// Each entry has its insertion number, its bytes and its note.
     by_name: BTreeMap<Name, (u64, Bytes, Note)>,
+    /// The names by their insertion numbers, so the oldest entry comes first.
     by_age: BTreeMap<u64, Name>,
     bytes: usize,
     bytes_max: usize,

@@ -1,10 +1,14 @@
-//! The bound on the work for clients in one step of a turn. Pure.
+//! Limits the work that an event loop does for clients in one turn, so that clients can't delay a heartbeat for long.
+//!
+//! All work is counted in bytes. Work that moves no data counts as the number of bytes that take the same time. The
+//! code is pure.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use crate::limits::TURN_HANDSHAKES_MAX;
 
-/// Reading, writing and the pages of watchers each get the whole of [`crate::NetLimits::turn_client_bytes_max`].
+/// The budget for one step of a turn. The loop renews it before it reads, before it writes, and before it serves
+/// watchers or subscribers. So each step gets the whole of [`crate::NetLimits::turn_client_bytes_max`].
 #[derive(Debug)]
 pub struct TurnBudget {
     spent_bytes: usize,
@@ -20,7 +24,7 @@ impl TurnBudget {
         self.spent_bytes = 0;
     }
 
-    /// Leaves only one of this many `parts` of the budget.
+    /// Renews only a fraction of the budget: one of this many `parts`.
     pub fn renew_part(&mut self, parts: usize) {
         self.spent_bytes = self.bytes_max - self.bytes_max.div_ceil(parts);
     }
@@ -33,7 +37,7 @@ impl TurnBudget {
         self.spent_bytes += bytes;
     }
 
-    /// One step of a TLS handshake, which may compute signatures.
+    /// Charges one step of a TLS handshake, which may compute signatures.
     pub fn spend_handshake(&mut self) {
         self.spend(self.bytes_max / TURN_HANDSHAKES_MAX);
     }

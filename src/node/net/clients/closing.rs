@@ -1,4 +1,13 @@
-//! Ends the connections of clients: after a deadline, for memory, because the node can't serve them, or because it stops.
+//! Ends the connections of clients, on their event loop.
+//!
+//! The node ends a connection when a deadline passes, when the buffers are full, when the node can't serve, or when it
+//! stops. There are three ways to do so:
+//!
+//! | way | the client gets |
+//! |---|---|
+//! | close | nothing more |
+//! | linger | one last output, usually an error that names the reason |
+//! | drain | the answers to all its open requests |
 
 use std::cmp::Reverse;
 use std::io;
@@ -18,6 +27,7 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
 
 impl Clients {
+    /// Closes a client's connection at once.
     pub fn close(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         self.end_protocol(table, id);
         if let Some(connection) = table.get_mut(id) {
@@ -27,7 +37,8 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
-    /// See [`ConnectionTable::linger`].
+    /// Ends the protocol, and lets the connection write `output` before it closes. A multiplexed connection writes the
+    /// rest of its own output instead.
     pub(super) fn linger(
         &mut self,
         table: &mut ConnectionTable,
@@ -39,7 +50,8 @@ impl Clients {
         table.linger(id, output, reason);
     }
 
-    /// Releases all that the dispatcher holds for the connection. Returns the last output of a multiplexed protocol.
+    /// Releases everything that the dispatcher holds for the connection. For a multiplexed connection, returns the
+    /// output that is not written yet.
     fn end_protocol(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> Option<BytesMut> {
         let connection = table.get_mut(id)?;
         match &self.port {
@@ -55,7 +67,8 @@ impl Clients {
         }
     }
 
-    /// Closes a connection after its deadline. The client first gets the cause, if its input shows one.
+    /// Handles a client whose deadline has passed. This usually closes the connection. The client first gets an
+    /// explanation, if its input shows the cause.
     pub fn end_overdue(
         &mut self,
         table: &mut ConnectionTable,
@@ -66,6 +79,7 @@ impl Clients {
         if reason == CloseReason::TooSlow
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
         {
+            // This deadline only ends the wait for the detection of the protocol, so the connection stays.
             if client.pipeline.awaits_detection() {
                 client.pipeline.decide();
                 self.advance(table, consensus, id);
@@ -80,14 +94,14 @@ impl Clients {
 
     // ---- memory --------------------------------------------------------------------------------------------
 
-    /// Ends the clients with the largest buffers, because the buffers have been nearly full for too long.
+    /// Ends the clients with the largest buffers, because the memory pressure has been high for too long.
     #[cold]
     pub fn evict_largest(&mut self, table: &mut ConnectionTable) {
         let mut holders: Vec<_> = table.client_buffers().collect();
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
-        // No close frees the buffers of peers. If these counted, even idle clients would be closed.
+        // Closing clients frees no buffer of a peer. If those buffers counted, even idle clients would be closed.
         let peers_bytes = table.memory().buffered_bytes() - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        // The waiting requests leave by themselves.
+        // The requests in the fair queues free their memory without a close, so they raise the target.
         let waiting_bytes = self.dispatcher.waiting().bytes();
         let target_bytes = waiting_bytes + self.limits.scarce_from_bytes() / 4 * 3;
         let total_before = table.memory().total_bytes();
@@ -112,9 +126,10 @@ impl Clients {
         }
     }
 
-    /// Frees the buffers of a client. A watcher on a line keeps the rest of its current line, and learns where to resume.
+    /// Frees the buffers of one client. A watcher of the line protocol still gets the rest of its current line, and the
+    /// revision at which to resume.
     fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
-        // TLS may have encrypted the first bytes of the output already.
+        // TLS may have encrypted the first bytes of the output already, so those bytes must stay.
         if let Some(OpenConnection { role: ConnectionRole::Ordered(client), transport, .. }) = table.get_mut(id)
             && let Some(output) = client.pipeline.cut_watch(transport.held_bytes())
         {
@@ -124,7 +139,7 @@ impl Clients {
         self.close(table, id, CloseReason::BufferBudgetFull);
     }
 
-    /// The buffers of the HTTP port exceed their budget.
+    /// Closes the connection with the largest buffers, because the buffers of the HTTP port exceed their budget.
     #[cold]
     pub(super) fn close_largest(&mut self, table: &mut ConnectionTable) {
         let (_, id) = table.client_buffers().max().expect("a connection holds the bytes");
@@ -135,8 +150,12 @@ impl Clients {
 
     // ---- a node that can't serve ---------------------------------------------------------------------------
 
-    /// A dismissed connection first gets all its answers. Redis's clients repeat an unanswered command, although it may have been
-    /// applied. A multiplexed protocol ends its calls itself, so that each gets a status.
+    /// Sends clients to other nodes, because this node is removed or has no leader. `cause` decides which connections
+    /// end.
+    ///
+    /// An ordered connection first gets all its answers. Redis's clients would otherwise repeat an unanswered command,
+    /// although it may have been applied. A multiplexed protocol is only woken: it ends its calls itself, so that each
+    /// call gets a status.
     #[cold]
     pub fn drain_connections(&mut self, table: &mut ConnectionTable, cause: Dismissal) {
         for id in table.ids() {
@@ -158,7 +177,10 @@ impl Clients {
         }
     }
 
-    /// A subscriber in RESP3 can write too. Without a leader no message comes, so the close can wait for the open answers.
+    /// Ends the connection of a subscriber that would miss a message.
+    ///
+    /// In RESP3, a subscriber can also have open writes, whose answers it should get. While there is no leader, no
+    /// further message can arrive and hide the gap. So the connection may then drain instead of closing at once.
     pub(super) fn end_subscriber(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::MessagesLost
             && self.dispatcher.shared().status.leaderless_since().is_some()
@@ -170,14 +192,14 @@ impl Clients {
         self.close(table, id, reason);
     }
 
-    /// The node is about to stop.
+    /// Tells the clients of the HTTP port to go elsewhere, because the node is about to stop.
     pub fn begin_port_drain(&mut self, table: &mut ConnectionTable) {
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.begin_drain(table);
         }
     }
 
-    /// Consensus has ended.
+    /// Gives the watchers and the open calls their last answers, because consensus has ended.
     pub fn stop(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.write_last_pages(table, consensus);
         self.phase = LoopPhase::Stopping;

@@ -1,7 +1,10 @@
-//! Samples the cost of a loop's work, like a profiler. Each sample charges the client that the loop serves at that point.
+//! Estimates each client's share of an event loop's work, for the node's report of the busiest clients.
 //!
-//! The sampler keeps nothing for a connection, so many short connections count like one long connection. The gaps between samples
-//! are random, because clients take turns in a fixed rhythm.
+//! The sampler works like a profiler. After about every 32 KiB of cost, it charges that amount to the client that the
+//! loop is serving. It keeps no state for a connection, so many short connections count like one long connection.
+//!
+//! The gaps between samples are random. The loop serves its clients in a fixed rhythm, and a fixed gap could always hit
+//! the same client.
 
 use raftkv_base::Random;
 use raftkv_interthread::events::ConnectionId;
@@ -15,6 +18,7 @@ const SAMPLE_BYTES: u64 = 32 * 1024;
 
 #[derive(Debug)]
 pub struct CostSampler {
+    /// The cost that is left until the next sample.
     until_sample_bytes: i64,
     random: Random,
 }
@@ -24,7 +28,7 @@ impl CostSampler {
         CostSampler { until_sample_bytes: SAMPLE_BYTES as i64, random: Random::new(seed) }
     }
 
-    /// Returns the cost to charge, if samples fall into this work.
+    /// Counts some work. If samples fall into it, returns the cost that they stand for.
     #[inline]
     fn spend(&mut self, cost_bytes: usize) -> Option<u64> {
         self.until_sample_bytes -= cost_bytes as i64;
@@ -43,7 +47,8 @@ impl CostSampler {
 }
 
 impl Clients {
-    /// Counts the work since the budget showed `spent_before` for the client of this connection.
+    /// Counts the work that was just done for this connection. `spent_before` is the reading of the turn's budget
+    /// before that work.
     #[inline]
     pub(super) fn count_cost(&mut self, table: &ConnectionTable, id: ConnectionId, spent_before: usize) {
         if let Some(cost_bytes) = self.sampler.spend(self.budget.spent_bytes() - spent_before) {
@@ -53,7 +58,7 @@ impl Clients {
 
     #[cold]
     fn add_sample(&self, table: &ConnectionTable, id: ConnectionId, cost_bytes: u64) {
-        // The first read of a peer's link passes here, too.
+        // A peer's connection counts as a client's until its hello is read. That work belongs to no client.
         if let Some(connection) = table.get(id)
             && !matches!(connection.role, ConnectionRole::Introduced { .. })
         {

@@ -1,10 +1,12 @@
-//! Notices the slow requests of a loop's clients, and builds the timelines of traced ones. Each loop has its own.
+//! Times the requests of one event loop's clients, to find the slow requests and to build the timelines of traced
+//! requests.
 //!
-//! A request or a run is *in flight* between its delivery to consensus and its answer. It takes a place in a table, and uses the
-//! clock readings of the stages. Reads by lease are never in flight, and cost nothing here.
+//! A request or a run is *in flight* from its delivery to consensus until its answer. Meanwhile it has a slot in a
+//! table with its timestamps. These come from the clock readings that the meter takes anyway. A read by lease is never
+//! in flight, and so costs nothing here.
 //!
-//! An answer may also wait for a client that reads slowly. A connection remembers a read for this case, until the socket
-//! has taken the answer.
+//! A request can also be slow because its client does not read the answer. For this case, a connection remembers one
+//! read ([`UnreadAnswer`]) until the socket has taken the answer.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,20 +22,22 @@ use raftkv_metrics::slow::{RequestSummary, RequestTiming};
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
-/// Most requests in the table of one loop. The loop does not track further ones.
+/// The number of slots in the table of one loop. Further requests are not timed.
 const REQUESTS_MAX: usize = 8192;
-/// From this cost on, the requests in flight are bulk work, which delays the next request. It is half of the smallest window.
+/// If the requests in flight cost this much, they count as bulk work, which explains a delay of the next request. The
+/// value is half of the smallest admission window.
 const BULK_COST: u64 = 128 * 1024;
 
 #[derive(Debug, Default)]
 pub struct InFlightRequests {
-    /// `None`: the node does not measure.
+    /// It is `None` if the node does not measure.
     stages: Option<Arc<Stages>>,
-    /// The places of two loops differ, because consensus files a timeline under its place.
+    /// The number of this loop's first slot. Each loop has its own range of numbers, because consensus stores a
+    /// timeline under that number.
     first_slot: u32,
     table: Vec<InFlightRequest>,
     free: Vec<u32>,
-    /// The requests whose answers have arrived in this turn.
+    /// The slots of the requests whose answers have arrived in this turn.
     answered: Vec<u32>,
     /// The cost of the requests in the table.
     cost: u64,
@@ -42,21 +46,23 @@ pub struct InFlightRequests {
 #[derive(Debug)]
 struct InFlightRequest {
     timing: RequestTiming,
-    /// Otherwise the request waits on purpose, and is here only for its trace.
+    /// It is false for a request that waits on purpose, such as a poll. Such a request is in the table only because it
+    /// is traced.
     may_be_slow: bool,
-    /// Its part of the admission window.
+    /// The request's part of the admission window.
     cost: u32,
 }
 
-/// A request on its way to consensus.
+/// Describes a request at the moment of its delivery to consensus.
 pub struct Handoff<'a> {
     pub request: &'a Request,
     pub origin: &'a Origin,
     pub client: SocketAddr,
     /// The start of this turn.
     pub began: Moment,
-    /// The start of the request's wait for admission, or zero.
+    /// The start of the request's wait in the fair queue. It is zero if the request has not waited.
     pub queued_at: Moment,
+    /// The time of the delivery.
     pub handed_on: Moment,
     pub is_traced: bool,
 }
@@ -66,7 +72,8 @@ pub struct Handoff<'a> {
 pub struct UnreadAnswer {
     summary: RequestSummary,
     caller: Caller,
-    /// When the socket was full, and the bytes that it must still take of the output of that moment.
+    /// It is set when the socket is full. It holds that time, and how many bytes of the output of that time are still
+    /// unwritten.
     blocked: Option<(Moment, usize)>,
 }
 
@@ -76,7 +83,7 @@ impl UnreadAnswer {
     }
 }
 
-/// Whether one such answer may fill a socket.
+/// Whether this answer alone may fill a socket's buffer.
 pub fn is_large(reply: &Reply) -> bool {
     reply_cost_bytes(reply) >= COUNTED_AT_ONCE_BYTES
 }
@@ -86,6 +93,7 @@ impl InFlightRequests {
         InFlightRequests { stages, first_slot: u32::from(owner.0) * REQUESTS_MAX as u32, ..InFlightRequests::default() }
     }
 
+    /// Begins to time a request. Returns [`InFlightId::NONE`] if the request is not timed.
     #[inline]
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
         let &Handoff { request, origin, client, began, queued_at, handed_on, is_traced } = handoff;
@@ -97,7 +105,7 @@ impl InFlightRequests {
             stages.recorder.note_bulk_work(handed_on);
         }
         let was_queued = queued_at != Moment::ZERO;
-        // Several connections share the reading `handed_on`, so it may be the older one.
+        // `handed_on` is one clock reading for several connections, so it may be older than `queued_at`.
         let began = if was_queued { queued_at.min(handed_on) } else { began };
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
@@ -125,7 +133,8 @@ impl InFlightRequests {
         InFlightId::new(self.first_slot + self.table.len() as u32 - 1, is_traced)
     }
 
-    /// The answer has arrived. Returns the read, if its answer is large.
+    /// Notes that an answer has arrived. For a read with a large answer, returns the record that its connection keeps
+    /// until the answer is written.
     #[inline]
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let slot = id.place()?;
@@ -145,7 +154,8 @@ impl InFlightRequests {
         requests.filter(|request| request.may_be_slow).map(|request| &request.timing)
     }
 
-    /// `written`: the loop's last reading of the clock.
+    /// Reports the requests that this turn has answered, and frees their slots. `written` is the loop's last reading of
+    /// the clock.
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
         while let Some(slot) = self.answered.pop() {
@@ -161,7 +171,7 @@ impl InFlightRequests {
 
     // ---- clients that read slowly --------------------------------------------------------------------------
 
-    /// The socket of a connection with an unread answer has taken `written` bytes.
+    /// Updates a connection's unread answer after the socket has taken `written` bytes.
     #[cold]
     pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
         let left = match &mut connection.role {
@@ -171,13 +181,16 @@ impl InFlightRequests {
         };
         let (Some(stages), Some(unread)) = (&self.stages, &mut connection.unread) else { return };
         match &mut unread.blocked {
+            // The socket was full before, and has taken only a part of the answer.
             Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
+            // The wait for the client begins only when the socket is full, not when the turn's budget ends the write.
             None if left > 0 => unread.blocked = (!connection.writable).then(|| (stages.now(), left)),
             _ => self.end_unread(connection),
         }
     }
 
-    /// The socket has taken the answer, or the connection has closed.
+    /// Reports how long the client has let an answer wait. Call it when the socket has taken the answer, or when the
+    /// connection closes.
     pub fn end_unread(&self, connection: &mut OpenConnection) {
         if let Some(UnreadAnswer { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
             && let Some(stages) = &self.stages
@@ -189,7 +202,7 @@ impl InFlightRequests {
 
     // ---- traces --------------------------------------------------------------------------------------------
 
-    /// The timeline of a traced request whose answer has just arrived. `node`: this node.
+    /// Builds the timeline of a traced request whose answer has just arrived. `node` is the id of this node.
     #[cold]
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
         let (stages, slot) = (self.stages.as_ref()?, id.place()?);
@@ -198,6 +211,7 @@ impl InFlightRequests {
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let now = stages.now();
         let mut timeline = stages.recorder.take_timeline(slot).unwrap_or_default();
+        // Consensus counts from the delivery, but the timeline begins when the loop has read the request.
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
         if timeline.spans.is_empty() {
             timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));
@@ -217,7 +231,7 @@ pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
     timeline
 }
 
-/// A long listing keeps the timelines of its first pages.
+/// Adds a timeline to a trace, unless the trace is full. So a long listing keeps only the timelines of its first pages.
 pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
     if trace.len() < TRACE_TIMELINES_MAX {
         trace.push(timeline);

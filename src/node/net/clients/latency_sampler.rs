@@ -1,8 +1,12 @@
-//! Measures the requests that a sample of the turns answers, for [`raftkv_metrics::ClientLatency`].
+//! Measures the latency of whole requests for the live page ([`raftkv_metrics::ClientLatency`]).
 //!
-//! A request that passes consensus has its own times. A read by lease begins and ends in one turn, so it counts with the length
-//! of that turn. Only the loop's counter shows these reads. Therefore a leader's read that needs consensus also counts as a read
-//! by lease, and the reads of a read round are not measured.
+//! To keep the cost low, each event loop measures only a random sample of its turns. It weights each measured request
+//! by the number of turns that the sample stands for.
+//!
+//! A request that passes consensus has its own timestamps (`in_flight`). A read by lease has none, but it begins and
+//! ends in one turn, so it counts with the length of that turn. The sampler finds these reads through the loop's
+//! counter of all reads. This has two small errors. A leader's read that needs consensus also counts as a read by
+//! lease. And the reads of a read round are not measured.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,15 +17,17 @@ use raftkv_metrics::{NetCounters, Stages, TurnGaps};
 
 use crate::clients::in_flight::InFlightRequests;
 
-/// The HTTP port enables the measurements after the first loops have started, so a loop checks again at growing distances.
+/// While the measurements are off, a loop checks for a change at growing intervals, up to this many turns. It must
+/// check, because the HTTP port turns them on after the first loops have started.
 const DISABLED_TURNS_MAX: u64 = 1024;
 
 pub struct LatencySampler {
     stages: Option<Arc<Stages>>,
     counters: Arc<NetCounters>,
     gaps: TurnGaps,
+    /// The number of turns until the next call of [`LatencySampler::sample`].
     turns_until_due: u64,
-    /// The counter of reads at the start of this turn, if the turn is measured.
+    /// The counter of reads at the start of this turn. It is `None` if the turn is not measured.
     reads_before: Option<u64>,
 }
 
@@ -37,7 +43,8 @@ impl LatencySampler {
         self.turns_until_due == 0
     }
 
-    /// Ends a measured turn, or the turn before it.
+    /// Runs at the end of two turns for each sample. The first call only notes the counter of reads. The second call
+    /// records the requests of its turn, and draws the gap until the next sample.
     #[cold]
     pub fn sample(&mut self, in_flight: &InFlightRequests, shared: &SharedState, turn_began: Instant) {
         let Some(stages) = self.stages.as_ref().filter(|stages| stages.client_latency.is_enabled()) else {
@@ -52,6 +59,7 @@ impl LatencySampler {
             } else if let Some(mut counts) = stages.client_latency.lock() {
                 let now = stages.now();
                 let weight = self.gaps.on_sample(now);
+                // The counted reads were reads by lease only if the node holds a lease.
                 if reads > before && now < shared.served.until() {
                     counts.add_reads(turn_began.elapsed(), weight * (reads - before));
                 }

@@ -1,4 +1,8 @@
-//! The last steps of a connection that is [`ConnectionRole::Lingering`]: it writes its output, and drops all input.
+//! The last steps of a connection that is about to close ([`ConnectionRole::Lingering`]).
+//!
+//! If a socket is closed with unread input, the kernel resets the connection, and the client may lose its last answer.
+//! So the event loop first writes the remaining output and shuts down its side. It then drops all input until the
+//! client closes too.
 
 use crate::clients::NextStep;
 use crate::clients::budget::TurnBudget;
@@ -38,7 +42,7 @@ impl LingerState {
     }
 }
 
-/// Reads `reads_max` times at most. Returns whether more input may wait.
+/// Reads and drops input, at most `reads_max` times. Returns whether the socket may hold more input.
 pub fn drop_input(
     connection: &mut OpenConnection,
     chunk: &mut [u8],
@@ -62,6 +66,7 @@ pub fn drop_input(
     true
 }
 
+/// Writes at most `bytes_max` of the remaining output, and shuts down the output once all of it is written.
 pub fn write_output(connection: &mut OpenConnection, bytes_max: usize, budget: &mut TurnBudget) -> NextStep {
     let mut result = connection.flush(bytes_max).map(|bytes| budget.spend(bytes));
     let may_write_more = connection.may_write_more();

@@ -1,6 +1,10 @@
-//! Measures the requests between the dispatcher and consensus: their stages, the slow ones and the traced ones.
+//! Measures the requests of one event loop as they pass between the dispatcher and consensus.
 //!
-//! Latencies and traces are no part of the state. So the meter answers the requests for them itself, even if consensus hangs.
+//! [`RequestMeter`] feeds three measurements: the histograms of the stages, the log of slow requests with the traces
+//! (`in_flight`), and the sampled latencies (`latency_sampler`).
+//!
+//! These figures are no part of the replicated state. So the meter itself answers the requests for latencies and
+//! traces, which then work even if consensus hangs.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -44,13 +48,14 @@ impl RequestMeter {
         self.stages.begin_turn();
     }
 
-    /// The next requests share one reading of the clock.
+    /// Begins a batch of requests that share one reading of the clock.
     #[inline]
     pub fn begin_batch(&mut self) {
         self.stages.begin_connection();
     }
 
-    /// `None`: the request is for consensus.
+    /// Answers a request for the latencies or for a trace. Returns `None` for any other request, and for a caller
+    /// without the right. Consensus then answers.
     #[inline]
     pub fn try_answer(
         &mut self,
@@ -65,13 +70,15 @@ impl RequestMeter {
         let Request::Trace(command) = request else {
             return Some(self.stages.answer(self.node, &self.roster.get().known.members));
         };
+        // Each trace command returns the timelines so far. `Begin` also starts a new trace.
         let next = (*command == TraceCommand::Begin).then(Vec::new);
         let timelines =
             connection.and_then(OpenConnection::ordered).and_then(|client| std::mem::replace(&mut client.trace, next));
         Some(Reply { result: Ok(Outcome::Trace(timelines.unwrap_or_default())), leader: None })
     }
 
-    /// A request leaves for consensus in the turn that began at `now`. Returns the time, or zero in a node that does not measure.
+    /// Notes that a request leaves for consensus, in the turn that began at `now`. Returns the time of the delivery, or
+    /// zero if the node does not measure.
     #[inline]
     pub fn on_request(
         &mut self,
@@ -98,6 +105,7 @@ impl RequestMeter {
         handed_on
     }
 
+    /// Notes that an answer has arrived. `ready` is the time at which consensus had it.
     #[inline]
     pub fn on_reply(
         &mut self,
@@ -120,6 +128,7 @@ impl RequestMeter {
         }
     }
 
+    /// Notes that a connection's socket has taken this many `bytes`.
     #[inline]
     pub fn on_written(&mut self, connection: &mut OpenConnection, bytes: usize) {
         if connection.unread.is_some() {

@@ -1,17 +1,23 @@
-//! The clients of one loop. This file moves bytes between sockets and protocols, and events between the [`Dispatcher`] and consensus.
-//! It decides nothing about a request.
+//! Serves the client connections of one event loop.
+//!
+//! [`Clients`] moves bytes between the sockets and the protocols, and moves events between the [`Dispatcher`] and
+//! consensus. It makes no decision about a request; the dispatcher does. The event loop chooses which connection is
+//! served next, and calls these methods on its own thread.
 //!
 //! | file | content |
 //! |---|---|
-//! | `ordered`, `multiplexed` | the steps of one connection on the node's own port, and on the HTTP port |
-//! | `closing`, `lingering` | the reasons to end a connection; its last steps |
-//! | `recipients` | the dispatcher's way to the connections |
+//! | `reading` | reads from a client's socket, and runs its protocol |
+//! | `delivery` | passes the requests to consensus, and the answers back |
+//! | `writing` | encodes the answers, and writes them to the socket |
+//! | `ordered`, `multiplexed` | the parts of these steps that differ between the node's own port and the HTTP port |
+//! | `closing`, `lingering` | ends connections; the last steps of a closing connection |
+//! | `recipients` | lets the dispatcher reach the connections |
 //! | `budget`, `cost_sampler` | the bound on the work of a turn; samples of that work, which show each client's share |
-//! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
-//! | `latency_sampler` | the latency of whole requests, in a sample of the turns |
-//! | `notifications` | messages for the subscribers of Redis's channels |
+//! | `meter`, `in_flight` | measures the stages of requests; finds slow requests, and builds traces |
+//! | `latency_sampler` | measures the latency of whole requests, in a sample of the turns |
+//! | `notifications` | delivers messages to the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
-//! | `watches`, `postponed_pages` | the pages of the watch engine; large pages that wait for memory |
+//! | `watches`, `postponed_pages` | runs the watch engine; holds back large pages until there is memory |
 
 mod bounded_cache;
 mod budget;
@@ -63,8 +69,11 @@ use crate::{Admission, BudgetShare, Dispatcher, NetLimits};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::clients";
 
+/// The kind of port that a loop serves, with the state that only this kind needs.
 pub enum ClientPort {
+    /// The node's own port: lines, frames and RESP.
     Ordered(OrderedPort),
+    /// The HTTP port: HTTP and gRPC.
     Multiplexed(MultiplexedPort),
 }
 
@@ -75,19 +84,22 @@ pub enum LoopPhase {
     Stopping,
 }
 
-/// The next step for a connection after the write of a turn.
+/// What the loop does with a connection after it has written to its socket.
 #[derive(Clone, Copy, Debug)]
 pub enum NextStep {
-    /// Nothing before its next event.
+    /// Do nothing until the connection's next event.
     Wait,
-    /// Another turn.
+    /// Serve the connection again in the next turn, because it has work left.
     Continue,
-    /// Another read, as soon as the memory budget allows it.
+    /// Read from the socket again, as soon as the buffer budget allows it.
     Read,
+    /// Shut down the output, and wait until the client closes its side too.
     Linger(CloseReason),
+    /// Close the socket now.
     Close(CloseReason),
 }
 
+/// The state that all client connections of one loop share. The connections themselves are in the [`ConnectionTable`].
 pub struct Clients {
     node: NodeId,
     limits: Arc<NetLimits>,
@@ -105,7 +117,7 @@ pub struct Clients {
     postponed: PostponedPages,
     /// The buffer for one read. All clients share it.
     chunk: Vec<u8>,
-    /// The connections that have just become [`ConnectionRole::Introduced`].
+    /// The connections that have sent a peer's hello, until the loop passes them to the peers' code.
     hellos: VecDeque<(ConnectionId, Box<Hello>)>,
     eviction_warnings: WarningLimit,
 }
@@ -136,6 +148,7 @@ impl Clients {
         }
     }
 
+    /// Builds the port state for another loop of the same port.
     pub fn port_for_further_loop(&self, handles: &PortHandles) -> ClientPort {
         match &self.port {
             ClientPort::Ordered(port) => ClientPort::Ordered(port.for_further_loop(handles)),
@@ -160,7 +173,8 @@ impl Clients {
         &mut self.budget
     }
 
-    /// The role of a new connection that will get this id.
+    /// Creates the protocol state for a new connection, which will get this `id`. `listener` is the index of the
+    /// listener that has accepted it.
     pub fn open(&self, id: ConnectionId, remote: IpAddr, listener: usize) -> ConnectionRole {
         match &self.port {
             ClientPort::Ordered(port) => ConnectionRole::Ordered(Box::new(port.open(id, remote, &self.dispatcher))),
@@ -168,7 +182,7 @@ impl Clients {
         }
     }
 
-    /// The next connection that claims to be a peer's.
+    /// Removes the next connection that has sent a peer's hello.
     #[inline]
     pub fn take_hello(&mut self) -> Option<(ConnectionId, Box<Hello>)> {
         self.hellos.pop_front()
@@ -194,24 +208,26 @@ impl Clients {
         }
     }
 
-    /// Whether pages for watchers or notices for subscribers wait for the next turn.
+    /// Whether pages for watchers or notifications for subscribers wait for the next turn.
     #[inline]
     pub fn has_work(&self) -> bool {
         self.watches.has_work() || !self.notifications.is_empty()
     }
 
+    /// The next time at which the clients need a turn, even without an event.
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let drain = if let ClientPort::Multiplexed(port) = &self.port { port.deadline() } else { None };
         earliest(drain, earliest(self.postponed.deadline(now), self.watches.deadline()))
     }
 
-    /// Tells the admission how full the memory budget is.
+    /// Tells the dispatcher how full the buffer budget is.
     #[inline]
     pub fn update_memory_pressure(&mut self, table: &ConnectionTable) {
         self.dispatcher.set_memory_pressure(table.memory_pressure());
     }
 
+    /// Counts the present size of one connection's buffers, and tells the dispatcher the new memory pressure.
     fn recount_memory(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         table.recount_memory(id);
         self.update_memory_pressure(table);

@@ -1,8 +1,11 @@
-//! Delivers messages and the changes of keys to the subscribers of Redis's channels. Each loop of clients gets all notices, and serves
-//! its own subscribers.
+//! Delivers published messages and the changes of keys to the subscribers of Redis's channels.
 //!
-//! No subscriber misses a notice in silence. If it reads too slowly, loses its right, or if the node has missed notices, its connection
-//! ends. Redis's clients then connect and subscribe again.
+//! Consensus sends each notification to all event loops with clients. Each loop queues the notifications, and writes
+//! them to its own subscribers within the budget of a turn.
+//!
+//! A subscriber never misses a notification without learning of it. The loop ends the connection if the subscriber
+//! reads too slowly or loses its right, or if the node itself has missed notifications. Redis's clients then connect
+//! and subscribe again.
 
 use std::collections::VecDeque;
 
@@ -22,15 +25,16 @@ use crate::connections::connection::OpenConnection;
 use crate::limits::TURN_READ_COST_BYTES;
 use crate::{MemoryPressure, OrderedClient};
 
-/// The notices that wait because the publishers are faster than this thread.
+/// The most memory for notifications that wait because the publishers are faster than this loop.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The unread output of one subscriber.
+/// The most unread output of one subscriber.
 const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The comparison of a byte with a pattern takes as long as the copy of this many bytes.
+/// Matching one byte against a pattern takes as long as copying this many bytes.
 const MATCHED_BYTE_COST: usize = 8;
-/// The same for a look at a subscriber of another loop.
+/// Skipping a subscriber of another loop takes as long as copying this many bytes.
 const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
 
+/// The notifications that the loop has not delivered yet, oldest first.
 #[derive(Debug, Default)]
 pub struct NotificationQueue {
     waiting: VecDeque<Notice>,
@@ -43,6 +47,8 @@ impl NotificationQueue {
         self.waiting.is_empty()
     }
 
+    /// Appends notifications. If the queue is over its limit, a gap replaces all of them, which ends the subscribers'
+    /// connections.
     pub fn add(&mut self, mut notifications: Vec<Notice>) {
         if self.bytes > WAITING_BYTES_MAX {
             *self = NotificationQueue::default();
@@ -62,6 +68,7 @@ impl Clients {
         self.notifications.add(notifications);
     }
 
+    /// Delivers the waiting notifications, as far as one budget allows.
     #[inline]
     pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
         if self.notifications.is_empty() {
@@ -85,7 +92,7 @@ impl Clients {
     }
 }
 
-/// Names a connection in the table of channels, which all loops share.
+/// The number under which a connection subscribes. It includes the loop, because all loops share one table of channels.
 ///
 /// ```text
 /// | 32 bits: the generation | 8 bits: the loop | 24 bits: the slot |
@@ -95,14 +102,14 @@ pub fn subscriber_number(loop_id: LoopId, connection: ConnectionId) -> u64 {
     u64::from(connection.generation) << 32 | u64::from(loop_id.0) << 24 | u64::from(connection.slot)
 }
 
-/// `None`: the subscriber belongs to another loop.
+/// The connection with this subscriber number, or `None` if it belongs to another loop.
 fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
     let connection = ConnectionId { slot: number as u32 & 0xff_ffff, generation: (number >> 32) as u32 };
     (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
 }
 
-/// Writes `notification` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
-/// a subscription needs the lock that this function holds.
+/// Writes a notification to the subscribers of this loop, and returns the connections that must end. The caller ends
+/// them, because ending a subscription needs the lock on the channels that this function holds.
 fn deliver_notification(
     table: &mut ConnectionTable,
     loop_id: LoopId,
@@ -129,7 +136,7 @@ fn deliver_notification(
     lost
 }
 
-/// After an error, the connection must end.
+/// Writes one message to one subscriber. An error is the reason for which the connection must end.
 fn push(
     table: &mut ConnectionTable,
     shared: &SharedState,
@@ -146,6 +153,8 @@ fn push(
         && shared.served.access_changes() > 0
         && shared.served.enforce(pipeline.caller(), &Need::get(key)).is_err()
     {
+        // The subscriber may not read this key or channel. If its subscription needed no right, it only skips this
+        // message. Otherwise it has lost its right since it subscribed.
         let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(pipeline.caller());
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }

@@ -1,4 +1,8 @@
-//! The steps of one ordered connection on the node's own port: lines, frames or RESP. The caller reads and writes the socket.
+//! Runs one ordered connection (lines, frames or RESP) on an event loop of the node's own port.
+//!
+//! This file calls the dispatcher in the order that [`Dispatcher`] describes, and charges the work to the budget of the
+//! turn. It also refuses the clients that this port must not serve. The files `reading` and `writing` do the socket's
+//! input and output around these steps.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,14 +29,17 @@ use crate::{
     Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadAnswer,
 };
 
-/// Why a connection stops being a client's in the middle of its input.
+/// The reason why the loop must stop treating a connection as a client's.
 pub enum Interruption {
+    /// The input is invalid, and the connection closes at once.
     Close(CloseReason),
-    /// The node does not serve this client, which gets this output.
+    /// The node does not serve this client. The client gets this output before the connection closes.
     Refused(BytesMut, CloseReason),
+    /// The other side is a peer, which has sent this hello.
     Hello(Box<Hello>),
 }
 
+/// The state that the ordered connections of one loop share.
 pub struct OrderedPort {
     node: NodeId,
     limits: Arc<NetLimits>,
@@ -40,7 +47,8 @@ pub struct OrderedPort {
     tls: TlsPolicy,
     resp_host: Arc<dyn RespHost>,
     clock: fn() -> Moment,
-    /// The requests between the present connection and the dispatcher. It is empty between two connections.
+    /// The requests that the present connection has released, until the dispatcher takes them. All connections reuse
+    /// this list, so it is empty between two connections.
     pending: Vec<PendingRequest>,
 }
 
@@ -74,8 +82,11 @@ impl OrderedPort {
         OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }
 
-    /// Decodes requests for the dispatcher, and encodes answers. Copied output counts against the budget. Returns whether an answer may
-    /// have made room for more requests. `now`: the start of this turn.
+    /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
+    /// this turn.
+    ///
+    /// Returns true if the lease has answered a read that has a slot. Another call then encodes that answer, and
+    /// releases the requests behind it.
     #[inline]
     pub fn advance(
         &mut self,
@@ -84,13 +95,14 @@ impl OrderedPort {
         budget: &mut TurnBudget,
         now: Instant,
     ) -> Result<bool, Interruption> {
+        // Simple gets at the front of the input are answered before they get slots.
         self.read_by_lease(connection, dispatcher, budget, now);
         let Some(client) = connection.ordered() else { return Ok(false) };
         let output_before = client.pipeline.requests().output().len();
         let held_before = client.pipeline.requests().held_bytes();
         let other_side = dispatcher.advance(client, &mut self.pending);
         let requests = client.pipeline.requests();
-        // A protocol may filter a large answer, and write little of it.
+        // Encoding costs the larger of two sizes, because a protocol may filter a large answer and write little of it.
         let taken_bytes = held_before.saturating_sub(requests.held_bytes());
         budget.spend(requests.output().len().saturating_sub(output_before).max(taken_bytes));
         if may_be_refused(connection) {
@@ -108,7 +120,8 @@ impl OrderedPort {
         }
     }
 
-    /// Lets the dispatcher answer the oldest open reads, in batches. Returns whether a slot got its reply.
+    /// Refreshes the connection's user, and answers its oldest open reads under the lease. Returns whether a read with
+    /// a slot has got its answer.
     #[inline(always)]
     fn read_by_lease(
         &mut self,
@@ -123,6 +136,7 @@ impl OrderedPort {
         !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
     }
 
+    /// A quick test that spares most writes the attempt to read by lease.
     #[inline(always)]
     fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
         match self.pending.first() {
@@ -131,6 +145,8 @@ impl OrderedPort {
         }
     }
 
+    /// Answers batches of reads until no read is left or the lease fails. The budget of the turn ends a flood of simple
+    /// gets, but only after as many gets as a connection may have open.
     fn read_batches(
         &mut self,
         connection: &mut OpenConnection,
@@ -146,7 +162,8 @@ impl OrderedPort {
             && let Some(batch) = dispatcher.read_batch(client, &self.pending)
         {
             let caller = client.pipeline.caller();
-            // Simple reads get a slot only after the output has filled up.
+            // A simple get has a slot only if the output was full. So any read with a slot may be the one that waits
+            // for a slow client.
             let on_read = |request: &Request| {
                 if connection.unread.is_none() {
                     connection.unread = UnreadAnswer::of(request, caller);
@@ -167,7 +184,10 @@ impl OrderedPort {
         replies > 0
     }
 
-    /// Refuses a client without the required certificate, and a client in the reserve for peers. Consensus has none of its requests.
+    /// Refuses a client that lacks the required certificate, or that occupies a connection of the reserve for peers.
+    ///
+    /// The check must wait until the first bytes have shown a client, because a peer may pass. It comes before the
+    /// requests are submitted, so none of them has reached consensus.
     #[cold]
     fn check_client(
         &mut self,
@@ -199,14 +219,15 @@ impl OrderedPort {
         Err(Interruption::Refused(client.pipeline.refuse(code, &message), reason))
     }
 
-    /// The socket has taken as much output as it can in this turn.
+    /// Decides what the connection does next, after the loop has written to its socket.
     #[inline]
     pub fn next_step(&self, connection: &mut OpenConnection, admission: &Admission, phase: LoopPhase) -> NextStep {
         let may_write_more = connection.may_write_more();
         let ConnectionRole::Ordered(client) = &mut connection.role else { return NextStep::Wait };
         let pipeline = &mut client.pipeline;
         pipeline.shrink_buffers();
-        // Consensus has ended, so no further answer comes.
+        // A stopping node closes a Redis client whose remaining requests will never be answered. Such a client repeats
+        // a request only after a close.
         let is_left_over = phase == LoopPhase::Stopping
             && pipeline.closes_at_stop()
             && (connection.readable || !pipeline.requests().is_drained())
@@ -218,7 +239,8 @@ impl OrderedPort {
             }
             return NextStep::Linger(reason);
         }
-        // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
+        // A watcher such as netcat may end its input and go on reading. Until the next write, it looks the same as a
+        // watcher that has left. So such watchers stay only while the port is at most half full.
         if pipeline.input_ended() && pipeline.is_watching() && self.counts.clients() > self.limits.connections_max / 2 {
             return NextStep::Close(CloseReason::Finished);
         }
@@ -237,6 +259,7 @@ impl OrderedPort {
     }
 }
 
+/// Whether [`OrderedPort::check_client`] may refuse this connection. Its reads must not be answered before that check.
 #[inline]
 fn may_be_refused(connection: &OpenConnection) -> bool {
     connection.transport.lacks_certificate() || connection.reserve_deadline.is_some()

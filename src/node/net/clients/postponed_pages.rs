@@ -1,7 +1,9 @@
-//! Lets the watchers of a large change take turns. Net thread.
+//! Holds back large pages of changes for watchers while the buffers are full. Each event loop does this for its own
+//! watchers.
 //!
-//! One put can wake thousands of watchers, and their pages together would overflow the buffers. So a large page that finds
-//! no room loses its changes. Its watcher gets the empty page when there is room, and then polls for the same changes again.
+//! One put of a large value can wake thousands of watchers, and their pages together would overflow the buffers. So if
+//! the buffers have no space, the loop removes the changes from a large page, and keeps only the empty page. When there
+//! is space again, the watcher gets the empty page, and polls for the same changes once more.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -14,26 +16,31 @@ use raftkv_interthread::events::Origin;
 use crate::clients::{Clients, LoopPhase};
 use crate::connections::ConnectionTable;
 
-/// Pages fill this fraction of the buffers at most. Escapes on a line can multiply their size.
+/// Large pages are passed on only while the buffers are less than a sixth full. The margin is needed because the
+/// escapes of the line protocol can multiply the size of a page.
 const PARTS_OF_BUFFERS: usize = 6;
-/// After this time without room, pages may fill the buffers. `memory_budget` then closes the clients that do not read.
+/// After this time without space, pages may fill the buffers up to high pressure. The loop then closes the clients that
+/// don't read (`memory_budget`).
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 pub struct PostponedPages {
-    /// The empty pages, each with the size that it had.
+    /// The emptied pages, each with its original size.
     queue: VecDeque<(Origin, Reply, usize)>,
+    /// The time since which the buffers have had no space for pages.
     full_since: Option<Instant>,
 }
 
 impl PostponedPages {
+    /// No event reports free space, so the loop checks again at this time while pages wait.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         (!self.queue.is_empty()).then(|| now + RETRY_EVERY)
     }
 }
 
 impl Clients {
+    /// How many bytes of pages the buffers may take now. Also notes when the space has run out.
     fn space_for_pages_bytes(&mut self, table: &ConnectionTable) -> usize {
         let buffered_bytes = table.memory().total_bytes();
         let space = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
@@ -51,7 +58,8 @@ impl Clients {
         }
     }
 
-    /// Passes a large answer to its connection, unless it is a page that finds no room.
+    /// Passes a large answer of this many `bytes` to its connection. If it is a page of changes and the buffers have no
+    /// space, postpones it instead.
     pub(super) fn pass_or_postpone(
         &mut self,
         table: &mut ConnectionTable,
@@ -64,7 +72,7 @@ impl Clients {
             && let Some(first) = page.changes.first()
             && self.space_for_pages_bytes(table) == 0
         {
-            // The key shares its memory with the value.
+            // The key shares its allocation with the large value. A copy lets that memory go.
             let next_key = Bytes::copy_from_slice(&first.key);
             **page = ChangePage::new(Vec::new(), first.revision, next_key);
             return self.postponed.queue.push_back((origin, reply, bytes));
@@ -75,7 +83,8 @@ impl Clients {
         }
     }
 
-    /// Each turn calls this, so that a later shortage begins its own wait.
+    /// Passes on the postponed pages that fit now. The loop calls this in each turn, even without such pages, so that
+    /// `full_since` never stays set from an earlier shortage.
     #[inline]
     pub(super) fn resume_pages(&mut self, table: &mut ConnectionTable) {
         let has_space = table.memory().total_bytes() < self.limits.buffered_bytes_max / PARTS_OF_BUFFERS;

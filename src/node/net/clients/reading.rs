@@ -1,4 +1,7 @@
-//! Reads from clients.
+//! Reads from the sockets of clients, and runs their protocols on the new input.
+//!
+//! This is the first step on the path of a request. The event loop calls it for each client on the ready list. The
+//! requests go on to `delivery`, and `writing` sends the answers later in the turn.
 
 use std::io::{self, ErrorKind};
 
@@ -12,13 +15,14 @@ use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
 impl Clients {
-    /// Reads from a client, and passes its requests on. [`Clients::write_answers`] writes the answers of this turn.
+    /// Reads from a client, and passes its requests on. Charges the work to that client.
     pub fn read_requests(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
         self.read(table, consensus, id);
         self.count_cost(table, id, spent_before);
     }
 
+    /// Reads until the socket is empty, the client must wait, or a limit of the turn is reached.
     #[inline]
     fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
@@ -46,6 +50,7 @@ impl Clients {
     #[cold]
     fn on_read_error(&mut self, table: &mut ConnectionTable, id: ConnectionId, error: &io::Error) {
         let Some(&OpenConnection { remote, .. }) = table.get(id) else { return };
+        // The TLS layer reports a refused certificate in this way.
         if error.kind() == ErrorKind::PermissionDenied {
             self.tls.report(remote, error);
             return self.close(table, id, CloseReason::Unauthenticated);
@@ -54,7 +59,8 @@ impl Clients {
         self.close(table, id, CloseReason::Broken);
     }
 
-    /// Goes on with the TLS handshake of a connection that is [`ConnectionRole::Arriving`]. Returns whether the handshake is complete.
+    /// Continues the TLS handshake of a connection that is [`ConnectionRole::Arriving`]. Returns whether the handshake
+    /// is complete.
     #[inline(never)]
     pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
         let spent_before = self.budget.spent_bytes();
@@ -80,6 +86,7 @@ impl Clients {
         false
     }
 
+    /// Reads and drops the input of a connection that is about to close.
     pub fn read_lingering(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         if let Some(connection) = table.get_mut(id)
             && lingering::drop_input(connection, &mut self.chunk, self.limits.turn_reads_max, &mut self.budget)
@@ -88,7 +95,8 @@ impl Clients {
         }
     }
 
-    /// Lets the protocol of a connection work. Returns whether an answer may have made room for more requests.
+    /// Runs the protocol of a connection: it decodes requests and encodes answers. Returns true if the loop has
+    /// answered a request itself. Another call can then encode that answer, and release the requests behind it.
     pub(super) fn advance(
         &mut self,
         table: &mut ConnectionTable,
@@ -109,6 +117,7 @@ impl Clients {
             ClientPort::Multiplexed(port) => {
                 self.budget.spend(port.advance(table, id, &mut self.dispatcher));
                 table.recount_memory(id);
+                // The buffers of the HTTP port must never stay above their budget.
                 while table.memory().exceeds(self.limits.buffered_bytes_max, 0) {
                     self.close_largest(table);
                 }
@@ -117,6 +126,7 @@ impl Clients {
         false
     }
 
+    /// Ends a client's connection, or hands it over because it has turned out to be a peer's.
     #[cold]
     fn interrupt(&mut self, table: &mut ConnectionTable, id: ConnectionId, interruption: Interruption) {
         match interruption {

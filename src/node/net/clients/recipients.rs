@@ -1,4 +1,7 @@
-//! Lets the dispatcher reach the connections of the table, and schedules the writes of their answers.
+//! Lets the dispatcher hand answers to the connections in an event loop's table.
+//!
+//! The dispatcher is pure and knows no table, so it calls the trait [`Recipients`]. This implementation also puts each
+//! connection that gets an answer on the write list, so that the same turn writes the answer.
 
 use raftkv_api::Answer;
 use raftkv_base::Moment;
@@ -10,7 +13,7 @@ use crate::{CallTag, MemoryPressure, OrderedClient, Recipients, UnreadAnswer};
 
 pub struct TableRecipients<'a> {
     pub table: &'a mut ConnectionTable,
-    /// The time at which consensus had the answers, or zero.
+    /// The time at which consensus had the answers ready. It is zero if that time was not measured.
     pub ready: Moment,
 }
 

@@ -1,7 +1,12 @@
-//! The state that all connections in Redis's protocol share: cursors, loaded scripts, and figures. Net thread.
+//! The state that all connections in Redis's protocol share: the cursors of scans, the loaded scripts, and the figures
+//! for `INFO`.
 //!
-//! Clients take the cursor of a `SCAN` for a number, which can't hold a key. A pool may send the next `SCAN` on another connection. So
-//! the node keeps the next key of each unfinished scan. Without it, a node must search for the key, and the key may be gone.
+//! The crate `redis` is pure, and reaches this state through the trait [`RespHost`]. All event loops of the node's own
+//! port share one host.
+//!
+//! Redis's clients expect the cursor of a `SCAN` to be a number, which is too short to hold a key. A connection pool
+//! may also send the next `SCAN` on another connection. So the node stores the next key of each unfinished scan under
+//! its cursor. Without that entry, a node must search for the key, which may have been deleted meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,7 +36,7 @@ pub struct HostParts {
     pub seed: u64,
 }
 
-/// `unix_ms` gives the time of day.
+/// Creates the host for one node. `unix_ms` returns the time of day.
 pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
     let state = HostState {
         random: Random::new(parts.seed),
@@ -46,11 +51,12 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
 struct NetHost {
     parts: HostParts,
     unix_ms: fn() -> u64,
-    /// Only the loops of clients take this lock, and not for a plain read.
+    /// Only the event loops take this lock, and a plain read does not need it.
     state: Mutex<HostState>,
 }
 
-/// The vtable of `RespHost` keeps this method in the program. A derived one would keep the `Debug` of the whole store there too.
+/// The vtable of `RespHost` keeps this method in the program. A derived implementation would also keep the `Debug` code
+/// of the whole store.
 impl std::fmt::Debug for NetHost {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("NetHost").finish_non_exhaustive()
@@ -59,7 +65,9 @@ impl std::fmt::Debug for NetHost {
 
 struct HostState {
     random: Random,
+    /// The number of open connections.
     clients: u64,
+    /// The id of the newest connection.
     last_client: i64,
     /// For each cursor: its key, and the cursor before it in the same scan.
     cursors: BoundedCache<Cursor, Cursor>,
@@ -83,7 +91,9 @@ impl PlanHost for NetHost {
         self.state.lock().cursors.insert(cursor, Bytes::copy_from_slice(key), previous);
     }
 
-    /// A scan keeps two cursors. So its client can repeat the last `SCAN`, and a fast scan displaces no slow one.
+    /// Returns the key at which a scan goes on, and forgets the scan's previous cursor. So each scan keeps only two
+    /// cursors. Its client can still repeat the last `SCAN`, and a fast scan does not push a slow scan out of the
+    /// cache.
     fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes> {
         let cursors = &mut self.state.lock().cursors;
         let (key, previous) = cursors.get(&cursor).map(|(key, previous)| (key.clone(), *previous))?;

@@ -1,8 +1,10 @@
-//! Runs the loop's watch engine, and writes its pages. Runs on each event loop.
+//! Runs the watch engine of an event loop, and writes its pages of changes to the watchers.
 //!
-//! The pages of a turn follow the answers to all other requests, and have a budget of their own. So a write that wakes
-//! thousands of watchers delays other clients by one budget at most. The loop reads the pages before it writes those answers, so
-//! that an event follows the acknowledgement of its write without a gap.
+//! A turn writes the pages after the answers to all other requests, and with a budget of their own. So a write that
+//! wakes thousands of watchers delays other clients by one budget at most.
+//!
+//! The turn reads the pages from the history earlier, before it writes those other answers. So a watcher's event leaves
+//! directly after the acknowledgement of the write that has caused it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,10 +21,10 @@ use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::work_queues::QueueKind;
 
-/// The watch engine of a loop, on the loop's clock.
+/// The watch engine of a loop. This type converts between the loop's clock and the engine's.
 pub struct LoopWatches {
     engine: WatchEngine,
-    /// The moment zero of `engine`.
+    /// The instant that is time zero for `engine`.
     began: Instant,
     /// The pages that this turn has read and not written yet.
     answers: Vec<(Origin, Reply)>,
@@ -60,10 +62,12 @@ impl LoopWatches {
 }
 
 impl Clients {
+    /// Tells the engine that consensus has applied a change that some watcher waits for.
     pub fn on_watch_signal(&mut self) {
         self.watches.engine.on_signal();
     }
 
+    /// Lets the engine read the due pages from the history.
     #[inline]
     pub fn read_pages(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
         if self.watches.engine.is_active() {
@@ -79,6 +83,7 @@ impl Clients {
         self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
     }
 
+    /// Writes the pages from [`Clients::read_pages`] to their connections.
     #[inline]
     pub fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         if !self.watches.answers.is_empty() {
@@ -91,7 +96,8 @@ impl Clients {
         let mut answers = std::mem::take(&mut self.watches.answers);
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
-            // The watcher is finished at once, unless it has its place on the list already.
+            // The turn has passed its write list already. If the page adds its watcher to that list, write to the
+            // watcher now. A watcher that was on the list before keeps its position.
             let earlier = table.to_write_count(QueueKind::Clients);
             self.on_reply(table, origin, reply, Moment::ZERO);
             if let Some(id) = table.take_client_to_write(earlier) {
@@ -101,7 +107,8 @@ impl Clients {
         self.watches.answers = answers;
     }
 
-    /// Consensus has ended. The last pages tell the watchers how far they have come. The stop refuses all other polls.
+    /// Answers the waiting polls once more, because consensus has ended. These last pages tell the watchers how far
+    /// they have come. [`Clients::stop`] refuses all polls that remain.
     pub(super) fn write_last_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.watches.engine.stop();
         while self.watches.has_work() {

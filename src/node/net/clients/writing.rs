@@ -1,4 +1,7 @@
-//! Writes to clients.
+//! Encodes the answers of a client, writes them to its socket, and decides what the connection does next.
+//!
+//! This is the last step on the path of a request. The event loop calls it for each client on the write list, after all
+//! reads of the turn. So one system call writes all answers that a connection has got in this turn.
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ErrorCode, Reply};
@@ -11,7 +14,7 @@ use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 
 impl Clients {
-    /// Encodes and writes the answers of a connection, and decides its next step.
+    /// Encodes and writes the answers of one connection. Then schedules its next step, or closes it.
     pub fn write_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
         self.encode_answers(table, consensus, id);
@@ -21,7 +24,7 @@ impl Clients {
             NextStep::Wait => {}
             NextStep::Continue => table.make_ready(id),
             NextStep::Read => {
-                // The memory that the client holds now decides. The last count may be older.
+                // The write may have freed memory. Count it before the budget decides whether the client may be read.
                 table.recount_memory(id);
                 if table.readable_client(id).is_some() {
                     table.make_ready(id);
@@ -34,6 +37,7 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
+    /// Runs the protocol, if it has answers to encode or requests to release.
     #[inline]
     fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
@@ -43,7 +47,8 @@ impl Clients {
         if has_work {
             while self.advance(table, consensus, id) && !self.budget.is_spent() {}
         }
-        // The refusal tells a watcher on a line where to resume.
+        // The node stops, so a waiting poll will get no further changes. The refusal tells a watcher of the line
+        // protocol where to resume.
         if self.phase == LoopPhase::Stopping
             && let Some(origin) = table.get_mut(id).and_then(|connection| connection.ordered()?.waiting_poll())
         {
@@ -52,6 +57,7 @@ impl Clients {
         }
     }
 
+    /// Writes as much output as the socket and the turn allow.
     #[inline]
     fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
         let port_bytes = table.memory().total_bytes();

@@ -1,5 +1,8 @@
-//! One socket with its buffers and deadlines. This file holds the state of a connection. The code that reacts to events
-//! is in [`crate::event_loop`], [`crate::clients`] and [`crate::peers`]. Net thread.
+//! The state of one open connection: its socket, its role, and its position in the loop's lists.
+//!
+//! The *role* says who is at the other end, and holds the buffers for that kind of connection. This file also reads and
+//! writes the socket. The code that reacts to the bytes is in [`crate::clients`] and [`crate::peers`]. A connection
+//! belongs to one event loop at a time.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,49 +30,64 @@ pub struct OpenConnection {
     pub remote: SocketAddr,
     pub role: ConnectionRole,
     pub pool: ConnectionPool,
-    /// An event sets this flag. It stays set until a read has emptied the socket, since the poll is edge-triggered.
+    /// The socket may hold input. The poll is edge-triggered and reports input only once, so the flag stays set until a
+    /// read has emptied the socket.
     pub readable: bool,
-    /// An event sets this flag. It stays set until the socket accepts no more bytes.
+    /// The socket may accept output. An event sets this flag, and a write to a full socket clears it.
     pub writable: bool,
-    /// An event has reported the end of the input, or of the connection. No other event will follow.
+    /// The poll has reported the end of the input, or an error. No further event will come, so the loop must keep
+    /// reading until a read shows the end.
     pub input_ended: bool,
     /// The connection is on the ready list of its work queue.
     pub(super) is_on_ready_list: bool,
-    /// The connection is on the touched list of its work queue.
+    /// The connection is on the write list of its work queue.
     pub(super) is_on_write_list: bool,
     /// The connection is in the fair queue of deferred clients.
     pub(super) is_deferred: bool,
-    /// The estimated cost of its next service from that queue.
+    /// The estimated cost of serving the connection once, by which that fair queue orders it.
     pub(super) service_cost: u64,
 
-    /// This client waits until the buffers of all connections hold fewer bytes than this.
+    /// It is set while the client waits for memory. The loop reads from the client again when the buffers of all
+    /// connections hold less than this.
     pub(super) waits_below_bytes: Option<usize>,
-    /// This connection's share of `MemoryBudget::buffered_bytes`.
+    /// The size of this connection's buffers at their last count, which the buffer budget includes.
     pub(super) counted_bytes: usize,
-    /// The earliest entry of this connection among the loop's deadlines.
+    /// The time of this connection's earliest entry in the heap of deadlines.
     pub(super) scheduled_check: Option<Instant>,
-    /// Set if this connection uses the reserve for peers, because clients had taken all other connections. The loop
-    /// closes it at this time if no peer's handshake has come. A client gets `busy` here, unless another client has
-    /// left meanwhile.
+    /// It is set if the connection uses the reserve for peers, because clients have taken all other connections. The
+    /// loop closes the connection at this time, unless a peer's hello has come. A client gets `busy` here, unless
+    /// another client has left meanwhile.
     pub reserve_deadline: Option<Instant>,
 
-    /// The number of the incomplete frame or line, and the time at which the loop first saw it.
+    /// The number of the request that has arrived only in part, and the time at which the loop first saw it.
     pub(super) incomplete_request: Option<(u64, Instant)>,
     pub(super) output_deadline: OutputDeadline,
+    /// The answers in the output whose last stage is not measured yet.
     pub unwritten: Unwritten,
+    /// A read whose answer may wait for a slow client, for the log of slow requests.
     pub unread: Option<UnreadAnswer>,
 }
 
+/// The use of a connection, with the buffers for that use.
+///
+/// | role | event | next role |
+/// |---|---|---|
+/// | `Arriving` | it reaches a loop for clients | `Ordered` or `Multiplexed` |
+/// | `Ordered` | the first frame is a peer's hello | `Introduced` |
+/// | `Introduced` | the hello is accepted | `Peer` |
+/// | `Ordered`, `Multiplexed`, `Introduced`, `Peer` | the node ends the connection, and the other side must get the last output | `Lingering` |
+///
+/// A connection that this node has opened is `Dialed` until it closes.
 #[derive(Debug)]
 pub enum ConnectionRole {
-    /// A connection on its way to a loop of clients, accepted at the time `since` by the listener with this index. Only its
-    /// handshake may run.
+    /// A new connection on its way to a loop for clients. The listener with this index has accepted it at the time
+    /// `since`. Only its TLS handshake may run.
     Arriving { since: Moment, listener: usize },
     /// A client of the node's own port. A peer starts with this role too, until its first frame has come.
     Ordered(Box<OrderedClient>),
     /// A client of the HTTP port.
     Multiplexed(Box<MultiplexedClient>),
-    /// The other side has sent a peer's hello, which awaits its check. `input` has the bytes after the hello.
+    /// The other side has sent a peer's hello, which is not checked yet. `input` has the bytes after the hello.
     Introduced { input: BytesMut },
     /// A peer connected to this node. Its messages go to consensus.
     Peer(PeerInput),
@@ -81,13 +99,16 @@ pub enum ConnectionRole {
     Lingering { output: BytesMut, reason: CloseReason, state: LingerState, until: Instant },
 }
 
+/// The state of a connection on which a peer sends to this node.
 #[derive(Debug)]
 pub struct PeerInput {
     pub from: NodeId,
     /// The cluster id from the peer's handshake.
     pub cluster: Option<ClusterId>,
     pub process: ProcessIdentity,
+    /// Identifies the hello, so that a delayed older hello of the same process can't replace this connection.
     pub attempt: Option<raftkv_wire::HelloId>,
+    /// The time of the last input.
     pub heard_at: Instant,
     pub input: BytesMut,
     /// The answer to the peer's handshake.
@@ -131,7 +152,7 @@ impl OpenConnection {
         if let ConnectionRole::Multiplexed(client) = &mut self.role { Some(client) } else { None }
     }
 
-    /// The client whose share the work for this connection counts against.
+    /// The client to which the loop charges its work for this connection.
     pub fn requester(&self) -> Requester {
         let caller = match &self.role {
             ConnectionRole::Ordered(client) => client.pipeline.caller(),
@@ -141,7 +162,8 @@ impl OpenConnection {
         Requester::new(caller, self.remote.ip())
     }
 
-    /// `Some`: this connection of the HTTP port may give way to a new one.
+    /// The time since which a connection of the HTTP port has been idle. Returns `None` if the port must not close it
+    /// for a new client.
     pub fn idle_since(&self) -> Option<Moment> {
         match &self.role {
             _ if self.readable => None,
@@ -188,7 +210,8 @@ impl OpenConnection {
             }
     }
 
-    /// Whether the end of the node could cost the other side an answer. A close with unread input resets the connection.
+    /// Whether the node should wait for this connection before it stops. The other side could otherwise lose an answer,
+    /// because output is unwritten, or because a close with unread input resets the connection.
     pub fn delays_stop(&self) -> bool {
         self.has_output() || matches!(self.role, ConnectionRole::Lingering { reason: CloseReason::Stopping, .. })
     }
@@ -205,14 +228,15 @@ impl OpenConnection {
         }
     }
 
-    /// Reads once into `chunk`. Returns `None` if it has no data. With TLS, the connection may stay readable even then.
+    /// Reads once into `chunk`, and returns the number of bytes. 0 is the end of the input, and `None` means that no
+    /// data is available now. With TLS, the connection may stay readable even after `None`.
     ///
-    /// A read that does not fill the chunk has emptied the socket (epoll(7), on edge-triggered streams). So most
-    /// requests cost one system call here, not two. This and fewer wakes of consensus cut the leader's processor time
-    /// per read to 0.77 times with 64 clients.
+    /// A read that does not fill the chunk has emptied the socket (see epoll(7) on edge-triggered streams). So no
+    /// second read is needed to learn that, and most requests cost only one system call here.
     pub fn read(&mut self, chunk: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
-            // A write may have waited for the handshake.
+            // A write fails as blocked during the TLS handshake, and no event reports the end of the handshake. So try
+            // again after this read.
             self.writable |= self.transport.is_handshaking();
             match self.transport.read(chunk) {
                 Ok(length) => {
@@ -231,7 +255,7 @@ impl OpenConnection {
         }
     }
 
-    /// Passes the bytes of one read to the protocol of a client. Without bytes, the client has ended its output.
+    /// Passes the bytes of one read to the client's protocol. An empty slice means that the client has ended its input.
     #[inline]
     pub fn on_client_input(&mut self, bytes: &[u8]) {
         self.readable &= !bytes.is_empty();
@@ -247,7 +271,7 @@ impl OpenConnection {
     }
 
     /// Writes output until the buffer is empty, the socket is full or `bytes_max` bytes are written. Returns the number
-    /// of written bytes. A connection with `ConnectionRole::Dialed` has no output here: its link has the queue.
+    /// of written bytes. A dialed connection has no output here, because its link holds the queue.
     pub fn flush(&mut self, bytes_max: usize) -> io::Result<usize> {
         let output = match &mut self.role {
             ConnectionRole::Ordered(client) => client.pipeline.requests().output(),

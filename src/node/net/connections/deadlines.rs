@@ -1,4 +1,12 @@
-//! The deadlines of connections.
+//! The deadlines that keep a slow or silent client from holding a connection for ever.
+//!
+//! A client must complete each request in time, and must read its answers in time. Handshakes and lingering connections
+//! have deadlines too. The event loop updates a connection's deadlines after each write, and closes the overdue
+//! connections once in each turn.
+//!
+//! The table has a heap with the time of each connection's next check. If a deadline moves later, its entry stays in
+//! the heap. When that entry is due, the check finds nothing overdue, and adds an entry for the new deadline. So a busy
+//! connection does not add an entry in every turn.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -26,14 +34,15 @@ pub(super) struct OutputDeadline {
 }
 
 impl ConnectionTable {
-    /// The next time at which the table has work without an event.
+    /// The next time at which the table needs a turn, even without an event.
     #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
         earliest(of_connections, self.memory.deadline(self.now, &self.limits))
     }
 
-    /// The next connection whose deadline has passed. Touches the multiplexed connections whose timers are due.
+    /// Returns the next connection whose deadline has passed, with the reason for closing it. On the way, schedules a
+    /// step for each multiplexed protocol whose timer has expired.
     #[inline]
     pub fn next_overdue(&mut self) -> Option<(ConnectionId, CloseReason)> {
         while let Some(&Reverse((by, id))) = self.deadlines.peek()
@@ -54,7 +63,8 @@ impl ConnectionTable {
         None
     }
 
-    /// Updates the memory and the deadline of this connection, after the turn has read from it and written to it.
+    /// Recounts the buffers of a connection and updates its deadlines, after the turn has read from it and written to
+    /// it.
     pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.memory.recount(connection);
@@ -67,7 +77,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Notes the next deadline of this connection, unless an earlier one is noted already.
+    /// Adds the connection's next check to the heap, unless the heap has an earlier one.
     fn schedule_check(&mut self, id: ConnectionId) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         if let Some(by) = connection.next_check(&self.limits)
@@ -78,9 +88,11 @@ impl ConnectionTable {
         }
     }
 
-    /// The entries of the heap stay, as for any deadline that moves later.
+    /// Moves the deadlines of all connections later by the length of a pause of the process. The entries in the heap
+    /// stay, as for any deadline that moves later.
     #[cold]
     pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
+        // A connection may have outdated entries too. Only its current entry counts, so that it is postponed once.
         for Reverse((by, id)) in &self.deadlines {
             if let Some(connection) =
                 self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
@@ -92,12 +104,13 @@ impl ConnectionTable {
 }
 
 impl OpenConnection {
-    /// Notes which frame or line is incomplete and how much output is left, for [`OpenConnection::deadline`]. The loop
-    /// calls this once in each turn that touched the connection, after reading and writing.
+    /// Starts or clears the two deadlines of a client: for the rest of an incomplete request, and for reading the
+    /// output.
     #[inline(always)]
     fn note_progress(&mut self, now: Instant, limits: &NetLimits) {
         let (incomplete_request, output_bytes) = match &mut self.role {
-            // A slow watcher holds one page. It must stay connected to learn where to resume.
+            // A watcher has no deadline for reading. It holds only one page, and must stay connected to learn where to
+            // resume.
             ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
                 (client.pipeline.incomplete_request(), 0)
             }
@@ -111,6 +124,7 @@ impl OpenConnection {
                 (None, 0)
             }
         };
+        // The time counts from the first sight of the request, so further bytes of the same request don't extend it.
         self.incomplete_request = match (incomplete_request, self.incomplete_request) {
             (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
             (Some(number), _) => Some((number, now)),
@@ -138,7 +152,8 @@ impl OpenConnection {
         }
     }
 
-    /// False for the usual connection between two requests. [`OpenConnection::next_check`] then finds nothing.
+    /// A quick test whether [`OpenConnection::next_check`] can find anything. It is false for the usual connection
+    /// between two requests.
     #[inline]
     fn may_need_check(&self) -> bool {
         matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })

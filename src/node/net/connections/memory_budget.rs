@@ -1,12 +1,16 @@
-//! The budget for the buffers of all connections, [`NetLimits::buffered_bytes_max`]. When it is used up, the loop reads from no client.
+//! The budget for the buffers of all connections of a port ([`NetLimits::buffered_bytes_max`]).
 //!
-//! From three quarters of the budget on, the loop reads only from clients with small buffers. If that lasts for
-//! [`NetLimits::jam_deadline`], some clients wait because others hold the memory. Then the loop closes the clients with
-//! the largest buffers.
+//! Each event loop counts the buffers of its own connections, and applies backpressure in three steps:
 //!
-//! With several loops, the budget holds for all of them together. Only a loop with more than its equal share closes clients.
+//! 1. From three quarters of the budget on, the loop reads only from clients with small buffers.
+//! 2. When the budget is used up, the loop reads from no client.
+//! 3. If the first step lasts for [`NetLimits::jam_deadline`], some clients are blocking the others. The loop then
+//!    closes the clients with the largest buffers.
 //!
-//! A shortage of buffers must not delay or close a peer: the cluster needs its heartbeats.
+//! With several loops, the budget holds for all of them together. Only a loop that holds more than its equal share
+//! closes clients.
+//!
+//! A shortage of buffers never delays or closes a peer, because the cluster needs its heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -18,21 +22,23 @@ use crate::connections::connection::OpenConnection;
 use crate::connections::earliest;
 use crate::{BudgetShare, NetLimits};
 
-/// No event reports that another loop has freed memory, or has filled it. So a loop looks again after these times.
+/// No event reports that another loop has freed memory. So a loop with waiting clients checks again after this time.
 const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
+/// No event reports that another loop has filled the budget. So a loop with large buffers checks after this time
+/// whether it must close clients.
 const FILLED_MEMORY_RETRY: Duration = Duration::from_millis(100);
 
-/// Counts the shared memory, and lists the connections that wait for it.
+/// Counts the buffers of one loop, and lists the clients that wait for memory.
 pub struct MemoryBudget {
     /// The sum of [`OpenConnection::counted_bytes`].
     buffered_bytes: usize,
     /// The claims of the other loops of the port.
     others_bytes: usize,
-    /// `None`: this is the only loop of its port.
+    /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     client_loops: usize,
-    /// Clients that wait for memory before the loop reads from them again. The key is
-    /// [`NetLimits::not_read_from_bytes`].
+    /// The clients that wait for memory, by their threshold. The loop reads from a client again when the buffers of the
+    /// port hold less than its threshold ([`NetLimits::not_read_from_bytes`]).
     waiting_clients: BTreeMap<usize, BTreeSet<ConnectionId>>,
 
     /// The time since which the buffers have been so full that the loop does not read from all clients.
@@ -56,7 +62,7 @@ impl MemoryBudget {
         self.client_loops = client_loops;
     }
 
-    /// Updates the claim of this loop, and learns those of the others.
+    /// Publishes this loop's claim on the budget, and reads the claims of the other loops.
     #[inline]
     pub(super) fn exchange_claims(&mut self) {
         if let Some(share) = &mut self.share {
@@ -64,7 +70,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the port holds more than `bytes_max`, and this loop more than its equal share. `exempt_bytes` of this loop don't count.
+    /// Whether the port holds more than `bytes_max`, and this loop holds more than its equal share of that. Both tests
+    /// leave out `exempt_bytes` of this loop's buffers.
     #[inline]
     pub fn exceeds(&self, bytes_max: usize, exempt_bytes: usize) -> bool {
         let own_bytes = self.buffered_bytes - exempt_bytes;
@@ -94,9 +101,8 @@ impl MemoryBudget {
         self.exchange_claims();
     }
 
-    /// Whether the loop must not read from this client, because memory is short. If so, the client joins the waiting
-    /// clients. The loop always reads from connections in the reserve for peers: they hold little memory, and have a
-    /// short deadline.
+    /// Whether the buffers are too full to read from this client. If so, the client joins the waiting clients. A
+    /// connection in the reserve for peers never waits: it holds little memory, and has a short deadline.
     pub(super) fn must_client_wait(
         &mut self,
         id: ConnectionId,
@@ -113,7 +119,8 @@ impl MemoryBudget {
         waits_below.is_some()
     }
 
-    /// `before` and `after` are values of [`OpenConnection::waits_below_bytes`].
+    /// Moves a client from the threshold `before` to the threshold `after`. `None` stands for a client that does not
+    /// wait.
     #[cold]
     fn move_waiting_client(&mut self, id: ConnectionId, before: Option<usize>, after: Option<usize>) {
         if let Some(waiting) = before.and_then(|from| self.waiting_clients.get_mut(&from)) {
@@ -124,7 +131,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the buffers have been nearly full for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
+    /// Whether the memory pressure has been high for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
     pub(super) fn has_lasting_pressure(&mut self, now: Instant, limits: &NetLimits) -> bool {
         if self.total_bytes() < limits.scarce_from_bytes() {
             self.high_pressure_since = None;
@@ -140,8 +147,8 @@ impl MemoryBudget {
     /// The next time at which the loop must look at the budget, even if no event comes.
     #[inline]
     pub(super) fn deadline(&self, now: Instant, limits: &NetLimits) -> Option<Instant> {
-        let scarce = self.high_pressure_since.map(|since| since + limits.jam_deadline);
-        if self.share.is_none() { scarce } else { earliest(scarce, self.next_retry(now, limits)) }
+        let eviction = self.high_pressure_since.map(|since| since + limits.jam_deadline);
+        if self.share.is_none() { eviction } else { earliest(eviction, self.next_retry(now, limits)) }
     }
 
     #[inline(never)]

@@ -1,19 +1,17 @@
-//! The table of one loop's connections. It knows which connections have work, when their deadlines pass, and how much memory they
-//! hold. It decodes no byte: `clients` and `peers` do.
+//! The table of one event loop's connections, both of clients and of peers.
+//!
+//! [`ConnectionTable`] owns the sockets and the poll. It knows which connections have work, when their deadlines pass,
+//! and how much memory they hold. It decodes no byte; the modules `clients` and `peers` do. Only the loop's own thread
+//! uses the table.
 //!
 //! | file | content |
 //! |---|---|
 //! | `connection` | one connection, with its role |
-//! | `socket`, `transport` | the socket; TLS on it |
-//! | `work_queues` | the connections with work to do, peers first |
-//! | `memory_budget` | the memory that connections share |
+//! | `socket`, `transport` | the socket and its options; TLS on the socket |
+//! | `work_queues` | the lists of connections that must be read or written |
+//! | `deadlines` | the deadlines of the connections |
 //! | `pauses` | detects the time for which the process was stopped |
-//!
-//! A heap has an entry for the next deadline of each connection (`OpenConnection::scheduled_check`). If the deadline moves
-//! later, the entry stays. When it is due, the loop adds an entry for the new deadline. So a connection that makes
-//! progress does not add an entry in every turn.
-//!
-//! A pause of the process postpones the deadlines (`pauses`).
+//! | `memory_budget` | the budget for the buffers of all connections |
 
 pub(crate) mod connection;
 mod deadlines;
@@ -51,6 +49,7 @@ const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
+/// The token under which the poll reports the events of a connection.
 fn token_of(id: ConnectionId) -> Token {
     Token(id.number() as usize)
 }
@@ -72,6 +71,7 @@ pub struct ConnectionTable {
     poll: Poll,
     slots: Slots<ConnectionId, OpenConnection>,
     queues: WorkQueues,
+    /// The times at which the loop must check a connection, earliest first.
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
     memory: MemoryBudget,
     limits: Arc<NetLimits>,
@@ -99,7 +99,7 @@ impl ConnectionTable {
         }
     }
 
-    /// From now on, the budget for buffers holds for all loops of the port together.
+    /// Makes the buffer budget hold for all loops of the port together.
     pub fn join_group(&mut self, buffers: BudgetShare, client_loops: usize) {
         self.memory.join_group(buffers, client_loops);
     }
@@ -113,6 +113,7 @@ impl ConnectionTable {
         self.poll.poll(events, timeout)
     }
 
+    /// Sets the time of this turn. If the process was paused since the last turn, postpones the deadlines.
     pub fn begin_turn(&mut self, now: Instant) {
         if !self.deadlines.is_empty()
             && let Some(pause) = pause_in(now.saturating_duration_since(self.now))
@@ -159,7 +160,8 @@ impl ConnectionTable {
         Ok(self.slots.insert(connection))
     }
 
-    /// Adds an accepted connection, which counts as open in this loop already. `None`: it is closed.
+    /// Adds an accepted connection, which the caller has already counted as open in this loop. Returns `None` if the
+    /// socket can't be registered; the connection is then closed.
     pub fn add_accepted(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
         let registered = connection.transport.socket.register(self.registry(), token_of(self.next_id()));
         let remote = connection.remote;
@@ -169,7 +171,7 @@ impl ConnectionTable {
             self.close(id, CloseReason::Broken);
             return None;
         }
-        // The poll would report the first bytes only in the next turn. So this saves a turn.
+        // Read at once, because the poll would report the first bytes only in the next turn.
         self.make_ready(id);
         Some(id)
     }
@@ -181,7 +183,7 @@ impl ConnectionTable {
         Some(connection)
     }
 
-    /// Takes a connection out of this loop, without closing it.
+    /// Takes a connection out of this loop without closing it, so that another loop can add it.
     pub fn detach(&mut self, id: ConnectionId) -> Option<OpenConnection> {
         if self.get(id)?.transport.socket.deregister(self.poll.registry()).is_err() {
             self.close(id, CloseReason::Broken);
@@ -193,7 +195,8 @@ impl ConnectionTable {
         Some(moved)
     }
 
-    /// Closes the socket at once. `Clients::close` and `Peers::close` first end the state that depends on the connection.
+    /// Closes the socket at once. For a connection with a protocol or a link, call `Clients::close` or `Peers::close`,
+    /// which first release that state.
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
         log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
@@ -202,6 +205,7 @@ impl ConnectionTable {
         if connection.pool == ConnectionPool::Monitoring {
             return;
         }
+        // The refusal of a lingering connection was counted when it began to linger.
         if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
             self.counts.count_refusal(reason);
         }
@@ -215,7 +219,8 @@ impl ConnectionTable {
         std::mem::take(&mut self.has_closed)
     }
 
-    /// The connection has passed a peer's handshake, and no longer counts as a client's.
+    /// Turns a connection into a peer's link, after its hello was accepted. It then no longer counts against the limit
+    /// for clients.
     pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         connection.role = ConnectionRole::Peer(peer);
@@ -223,19 +228,21 @@ impl ConnectionTable {
         self.counts.remove_client();
     }
 
-    /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
-    /// connection, and the client could lose the last answer.
+    /// Makes the connection write `output`, and then wait until the other side closes too. An immediate close with
+    /// unread input would reset the connection, and the other side could lose that output.
     pub fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
         self.counts.count_refusal(reason);
         let Some(connection) = self.slots.get_mut(id) else { return };
-        // Every lingering connection counts as a client's.
+        // Every lingering connection counts as a client's, and its close will subtract it again.
         if connection.is_peer() {
             self.counts.add_client();
         }
         let is_in_reserve = connection.reserve_deadline.take().is_some();
         let limits = &self.limits;
         let wait = match reason {
+            // A refused client must not keep a peer out for long.
             _ if is_in_reserve => limits.reserve_hello_deadline,
+            // An evicted watcher reads slowly, and needs time to receive the revision at which it can resume.
             CloseReason::BufferBudgetFull => limits.write_deadline,
             _ => limits.linger_deadline,
         };
@@ -251,13 +258,13 @@ impl ConnectionTable {
         &self.memory
     }
 
-    /// How full the budget of the whole port is.
+    /// How full the buffer budget of the whole port is.
     #[inline]
     pub fn memory_pressure(&self) -> MemoryPressure {
         self.limits.memory(self.memory.total_bytes())
     }
 
-    /// Learns the present claims of the port's other loops.
+    /// Publishes this loop's claim on the buffer budget, and reads the claims of the port's other loops.
     pub fn exchange_memory_claims(&mut self) {
         self.memory.exchange_claims();
     }
@@ -269,7 +276,8 @@ impl ConnectionTable {
         }
     }
 
-    /// The client, if it has input that the loop may read now. A client that lacks only memory becomes ready again when there is enough.
+    /// Returns the client if it has input that the loop may read now. If only the buffer budget forbids the read, the
+    /// client waits, and [`ConnectionTable::resume_waiting`] makes it ready later.
     #[inline]
     pub fn readable_client(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
         let connection = self.slots.get_mut(id)?;
@@ -277,7 +285,7 @@ impl ConnectionTable {
             .then_some(connection)
     }
 
-    /// Makes the clients ready that have waited for memory, if there is enough now.
+    /// Puts the clients that have waited for memory back on the ready list, if there is enough memory now.
     #[inline]
     pub fn resume_waiting(&mut self) {
         if !self.memory.may_have_waiting_clients() {
@@ -297,7 +305,7 @@ impl ConnectionTable {
         self.memory.has_lasting_pressure(self.now, &self.limits)
     }
 
-    /// The counted size of each client's buffers.
+    /// The size of each client's buffers at their last count.
     pub fn client_buffers(&self) -> impl Iterator<Item = (usize, ConnectionId)> {
         self.iter()
             .filter(|(_, connection)| connection.counts_as_client())

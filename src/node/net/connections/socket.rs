@@ -1,4 +1,4 @@
-//! The socket of a connection, and its options.
+//! The non-blocking socket of a connection, and its TCP options. The event loops use it for clients and for peers.
 //!
 //! A write to a closed socket returns an error and causes no signal: Rust's runtime ignores SIGPIPE, and raftkv does
 //! not change that.
@@ -16,9 +16,9 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::traffic;
 
-/// If the other side vanishes without closing the connection, the kernel ends the connection after two minutes. After
-/// one minute of silence, it sends a keep-alive packet every 15 seconds. It gives up after four packets without an answer. With the
-/// system's default times, a vanished client would keep its connection for more than two hours.
+/// Makes the kernel end a connection two minutes after the other side has vanished. After one minute of silence, the
+/// kernel sends a keep-alive packet every 15 seconds, and gives up after four packets without an answer. With the
+/// system's defaults, a vanished client would keep its connection for more than two hours.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// The kernel sends no keep-alive packets while sent data is not acknowledged. It repeats the data instead, by default for a
@@ -28,7 +28,8 @@ const KEEPALIVE: TcpKeepalive =
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 /// Most unsent bytes in the kernel's buffer for one peer. A heartbeat can't overtake data in that buffer.
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
-/// The same for a connection with several streams. By default, a small answer would wait behind up to 4 MiB of a large one.
+/// Most unsent bytes in the kernel's buffer for a connection with several streams. By default, a small answer would
+/// wait behind up to 4 MiB of a large answer.
 #[cfg(target_os = "linux")]
 const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
 
@@ -38,7 +39,8 @@ pub struct Socket(TcpStream);
 impl Socket {
     /// Sets the options of an accepted connection.
     pub fn accepted(stream: TcpStream) -> io::Result<Socket> {
-        // Delayed acknowledgements, or CUBIC in place of BBR, gain at most 5 % of the write rate on links between nodes.
+        // The socket keeps the system's acknowledgements and congestion control. Other choices change the write rate by
+        // at most 5 %.
         stream.set_nodelay(true)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&KEEPALIVE)?;
@@ -47,7 +49,8 @@ impl Socket {
         Ok(Socket(stream))
     }
 
-    /// Both kinds of sockets take the same system calls for their input and output, so one type serves both.
+    /// Wraps a Unix domain socket in the type for TCP. Both kinds take the same system calls for their input and
+    /// output.
     pub fn accepted_unix(stream: UnixStream) -> Socket {
         Socket(TcpStream::from_std(OwnedFd::from(stream).into()))
     }
@@ -57,7 +60,8 @@ impl Socket {
         Some(self.0.local_addr().ok()?.ip().to_canonical())
     }
 
-    /// Keeps the kernel's queue short, so that the protocol decides which stream sends next. A failure costs only latency.
+    /// Keeps the kernel's send queue short, so that the protocol decides which stream sends next. An error is ignored,
+    /// because it costs only latency.
     pub fn prepare_multiplexing(&self) {
         #[cfg(target_os = "linux")]
         let _ = SockRef::from(&self.0).set_tcp_notsent_lowat(MULTIPLEXED_UNSENT_BYTES);
@@ -109,7 +113,7 @@ impl Socket {
         registry.deregister(&mut SourceFd(&self.as_fd().as_raw_fd()))
     }
 
-    /// The next byte, which stays in the socket. 0 at the end of the input.
+    /// Returns the next byte, and leaves it in the socket. Returns 0 at the end of the input.
     pub fn peek(&self) -> io::Result<u8> {
         let mut byte = [0];
         rustix::net::recv(self, &mut byte, RecvFlags::PEEK)?;
@@ -138,7 +142,8 @@ impl Write for Socket {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
-    /// `send` is faster than `writev`, which passes through the kernel's layer for files.
+    /// Writes a single slice with `send`. That is faster than `writev`, which passes through the kernel's layer for
+    /// files.
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let written = match slices {
             [only] => self.0.write(only),

@@ -1,15 +1,18 @@
-//! A socket with or without TLS. The protocols above it see no difference.
+//! A socket with or without TLS. The protocols above it read and write plain bytes in both cases.
 //!
-//! | accepted connection | event | next state |
-//! |---|---|---|
-//! | undecided | the first byte is `16` | handshake; selecting, if peers have separate rules |
-//! | selecting | the first message of TLS is complete | handshake, under the rules for the claimed role |
-//! | undecided | another first byte | plain; with TLS required, it stays unauthenticated, and gets only a refusal |
-//! | handshake | a valid certificate | authenticated |
-//! | handshake | no certificate, in [`TlsMode::Login`] | a client that must log in |
-//! | handshake | it ends under separate rules for peers | unauthenticated until [`Transport::admit_peer`] |
-//! | handshake | a client fails the peers' rules of a peer URL | it stays unauthenticated, and gets only a refusal |
-//! | authenticated | [`Transport::recheck`] fails | the caller closes it |
+//! A port with certificates may get plain and encrypted connections, so the first byte of each connection decides.
+//! [`TlsStage`] has the states. The connection's event loop runs the handshake as a part of its reads.
+//!
+//! If the port requires a certificate, a new connection is *unauthenticated*. It then has a deadline and a limit on its
+//! input, and its requests get only a refusal. The end of the handshake decides:
+//!
+//! | the other side | result |
+//! |---|---|
+//! | has a valid certificate | it is authenticated, until [`Transport::recheck`] fails and the caller closes it |
+//! | has no certificate, in [`TlsMode::Login`] | it is admitted as a client that must log in |
+//! | has used the separate rules for peers | it stays unauthenticated until [`Transport::admit_peer`] |
+//! | is a client that fails the peers' rules at a peer URL | it stays unauthenticated |
+//! | has connected without TLS | it stays unauthenticated |
 
 use std::io;
 use std::io::{ErrorKind, IoSlice, Read, Write};
@@ -28,33 +31,45 @@ use crate::limits::{UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_DEADLINE};
 use crate::split_tls::about_peer_rules;
 use crate::tls::UnauthenticatedSlot;
 
+/// The first byte of each TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
 #[derive(Debug)]
 pub struct Transport {
     pub socket: Socket,
-    /// `None`: the other side has connected without TLS, which this port allows.
+    /// The TLS state of the connection. It is `None` if the other side has connected without TLS, and the port allows
+    /// that.
     security: Option<Box<Security>>,
 }
 
 #[derive(Debug)]
 struct Security {
-    /// `None`: a plain connection that only a peer may use.
+    /// The certificates and the mode for the handshake. It is `None` at an address that serves only peers without TLS.
     tls: Option<NodeTls>,
     stage: TlsStage,
-    /// Holds a place in the share of the remote address, until the other side has shown a certificate.
+    /// Counts the connection against the share of its remote address, until the other side has shown a certificate.
     unauthenticated: Option<UnauthenticatedSlot>,
+    /// The deadline for completing the handshake and showing a certificate.
     until: Option<Instant>,
-    /// The node that the other side must be. `None`: a client.
+    /// The name that the other side's certificate must have. It is `None` for a client.
     peer: Option<PeerName>,
-    /// The files at the end of the handshake.
+    /// The version of the certificate files that was current at the end of the handshake.
     checked_with: Option<Weak<Trust>>,
-    /// The files of the peers, if a client must pass them in addition to `tls`.
+    /// The peers' certificates, if a client must pass their rules in addition to those of `tls`.
     peer_rules: Option<Certificates>,
     /// Why the client has failed `peer_rules`.
     refusal: Option<String>,
 }
 
+/// How far a connection is in choosing and starting TLS.
+///
+/// | stage | event | next stage |
+/// |---|---|---|
+/// | `Undecided` | the first byte is not [`HANDSHAKE_RECORD`] | `Plain` |
+/// | `Undecided` | the first byte begins TLS | `Encrypted`; `Selecting` if peers have separate rules |
+/// | `Selecting` | the first TLS message is complete, and shows whether a peer or a client connects | `Encrypted`, under the rules for that role |
+///
+/// A connection that this node has dialed begins as `Encrypted`.
 #[derive(Debug)]
 enum TlsStage {
     Undecided {
@@ -68,7 +83,8 @@ enum TlsStage {
     Plain {
         received_bytes: usize,
     },
-    /// `begun_with` stays until the end of the handshake.
+    /// `begun_with` is the version of the certificate files at the start of the handshake. It becomes `None` when the
+    /// handshake ends.
     Encrypted {
         session: Box<TlsSession>,
         begun_with: Option<Arc<Trust>>,
@@ -80,8 +96,8 @@ impl Transport {
         Transport { socket, security: None }
     }
 
-    /// Without a slot in `unauthenticated`, the other side may do without TLS. `for_peers` replaces `tls` in the handshake of
-    /// a peer.
+    /// An accepted connection whose first byte will decide about TLS. It must show a certificate if it has a slot in
+    /// `unauthenticated`. If the other side claims to be a peer, its handshake uses `for_peers` instead of `tls`.
     pub fn undecided(
         socket: Socket,
         tls: Option<NodeTls>,
@@ -93,7 +109,8 @@ impl Transport {
         Transport { socket, security: Some(Box::new(security)) }
     }
 
-    /// A connection to a peer URL with TLS. A client shakes hands under `tls`, and must then pass the rules of `peers` too.
+    /// An accepted connection at a peer URL with TLS. A client's handshake uses `tls`, and the client must then pass
+    /// the rules of `peers` too.
     pub fn under_peer_rules(socket: Socket, tls: NodeTls, peers: NodeTls, slot: UnauthenticatedSlot) -> Transport {
         let peer_rules = Some(peers.certificates.clone());
         let stage = TlsStage::Undecided { anonymous: Anonymous::Refused, for_peers: Some(peers) };
@@ -122,7 +139,8 @@ impl Transport {
         self.session().is_some_and(TlsSession::is_authenticated)
     }
 
-    /// See [`TlsSession::common_name`]. `None` also if the names of this connection's certificates are no users.
+    /// The name in the other side's certificate that may log a user in. Returns `None` without a certificate, and if
+    /// this listener does not take such names as users.
     pub fn certificate_name(&self) -> Option<String> {
         match self.security.as_ref()?.counterpart() {
             None => self.session()?.common_name(),
@@ -131,7 +149,7 @@ impl Transport {
         }
     }
 
-    /// Whether the next read may compute signatures.
+    /// Whether the handshake is incomplete. The next read may then be expensive, because it computes signatures.
     pub fn is_handshaking(&self) -> bool {
         let stage = self.security.as_ref().map(|security| &security.stage);
         matches!(
@@ -144,17 +162,18 @@ impl Transport {
         )
     }
 
-    /// Whether the other side owes a certificate, or may only be a peer. Its requests must not run.
+    /// Whether the connection is still unauthenticated. It has shown no required certificate, or it is at an address
+    /// that serves only peers. Its requests must not run.
     pub fn lacks_certificate(&self) -> bool {
         self.security.as_ref().is_some_and(|security| security.unauthenticated.is_some()) && holds(Guard::PlainRefused)
     }
 
-    /// Why a client that has completed its handshake still [`Transport::lacks_certificate`].
+    /// The reason why a client is still unauthenticated although it has completed its handshake.
     pub fn refusal(&self) -> Option<&str> {
         self.security.as_ref()?.refusal.as_deref()
     }
 
-    /// The caller closes the connection at this time.
+    /// The time at which the caller must close the connection, unless it has been admitted by then.
     pub fn deadline(&self) -> Option<Instant> {
         self.security.as_ref()?.until.filter(|_| holds(Guard::UnauthenticatedDeadline))
     }
@@ -181,7 +200,8 @@ impl Transport {
         self.admit_peer(peer, PeerName::Node(peer))
     }
 
-    /// Checks the other side's certificate for `name`, now and in each recheck. The caller decides whether a peer needs TLS.
+    /// Checks that the other side's certificate has this `name`, now and in each later recheck. A plain connection
+    /// passes, so the caller must decide whether a peer needs TLS.
     pub fn admit_peer(&mut self, peer: NodeId, name: PeerName) -> Result<(), String> {
         let Some(security) = &mut self.security else { return Ok(()) };
         security.peer = holds(Guard::PeerCertified).then_some(name);
@@ -195,8 +215,9 @@ impl Transport {
         self.security.as_deref().map_or(Ok(()), Security::check)
     }
 
-    /// Whether the files are still those of the handshake. It is also true without a finished handshake, and false
-    /// for a connection that depends on two sets of files.
+    /// Whether the connection needs no recheck after a move to another loop. That is so if its handshake is incomplete,
+    /// or if the certificate files have not changed since. A connection that depends on two sets of files always needs
+    /// a recheck.
     pub fn is_checked_with_current_files(&self) -> bool {
         let Some(Security { tls: Some(tls), checked_with: Some(checked_with), peer_rules, .. }) =
             self.security.as_deref()
@@ -206,7 +227,8 @@ impl Transport {
         peer_rules.is_none() && checked_with.as_ptr() == Arc::as_ptr(&tls.certificates.trust())
     }
 
-    /// Like [`Transport::read`], but all input after the handshake stays for a later read. `buffer` is only scratch space.
+    /// Reads only as far as the handshake needs. All later input stays for [`Transport::read`]. `buffer` is only
+    /// scratch space.
     pub fn go_on_with_handshake(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let Some(security) = &mut self.security else { return Ok(()) };
         security.decide(&mut self.socket)?;
@@ -246,7 +268,7 @@ impl Transport {
     }
 }
 
-/// OpenSSL reports an error for a connection that ends without notice.
+/// Sends the close message of TLS. Without it, clients with OpenSSL report an error.
 impl Drop for Transport {
     fn drop(&mut self) {
         self.end_tls();
@@ -268,11 +290,14 @@ impl Security {
         self.tls.as_ref()?.certificates.counterpart()
     }
 
+    /// Ends the limits of an unauthenticated connection.
     fn admit(&mut self) {
         self.unauthenticated = None;
         self.until = None;
     }
 
+    /// Checks the other side's certificate against the current files. Without a completed handshake, there is nothing
+    /// to check.
     fn check(&self) -> io::Result<()> {
         let session = self.session().filter(|session| !session.is_handshaking());
         let Some((session, tls)) = session.zip(self.tls.as_ref()) else { return Ok(()) };
@@ -281,7 +306,7 @@ impl Security {
             Some(name) => trust.check_peer(session, Some(name)),
             None => trust.check_client(session),
         }?;
-        // A refused client stays until it has got its answer.
+        // A client that has failed the peers' rules must stay connected until it has got the refusal.
         let peer_rules = self.peer_rules.as_ref().filter(|_| self.refusal.is_none());
         peer_rules.map_or(Ok(()), |peers| peers.trust().check_client(session))
     }
@@ -300,6 +325,7 @@ impl Security {
         self.after_read(read, received_bytes)
     }
 
+    /// Completes the handshake if this read has ended it, and enforces the limit on unauthenticated input.
     fn after_read<T>(&mut self, read: io::Result<T>, received_bytes: usize) -> io::Result<T> {
         let read = read.map_err(|error| self.explain(error));
         self.maybe_end_handshake()?;
@@ -309,7 +335,8 @@ impl Security {
         read
     }
 
-    /// A client can't get a sentence if its handshake fails, so the log must name the way out.
+    /// Adds advice to an error that the peers' rules have caused. A client whose handshake fails gets no message, so
+    /// the node's log must name the way out.
     fn explain(&self, error: io::Error) -> io::Error {
         let is_by_peer_rules = error.kind() == ErrorKind::PermissionDenied
             && self.peer_rules.is_some()
@@ -317,7 +344,8 @@ impl Security {
         if is_by_peer_rules { io::Error::new(error.kind(), about_peer_rules(error)) } else { error }
     }
 
-    /// After `Ok`, the stage is plain or encrypted.
+    /// Chooses between plain TCP and TLS. After `Ok`, the stage is `Plain` or `Encrypted`. The error `WouldBlock` means
+    /// that more input is needed.
     fn decide(&mut self, socket: &mut Socket) -> io::Result<()> {
         if let TlsStage::Undecided { anonymous, for_peers } = &mut self.stage {
             let anonymous = *anonymous;
@@ -338,6 +366,7 @@ impl Security {
         self.begin_handshake(socket, Anonymous::Refused, &received)
     }
 
+    /// Starts the TLS session. `received` are the bytes that were already taken from the socket.
     fn begin_handshake(&mut self, socket: &mut Socket, anonymous: Anonymous, received: &[u8]) -> io::Result<()> {
         let Some(tls) = &self.tls else {
             return Err(io::Error::new(
@@ -352,6 +381,7 @@ impl Security {
         Ok(())
     }
 
+    /// If the handshake has just ended, decides whether the other side is admitted.
     fn maybe_end_handshake(&mut self) -> io::Result<()> {
         let TlsStage::Encrypted { session, begun_with } = &mut self.stage else { return Ok(()) };
         let Some(begun_with) = begun_with.take_if(|_| !session.is_handshaking()) else { return Ok(()) };
@@ -369,7 +399,8 @@ impl Security {
         if is_client || self.unauthenticated.is_none() {
             self.admit();
         }
-        // A revocation during the handshake found no certificate to check.
+        // If the files were reloaded during the handshake, the recheck of that time found no certificate yet. So check
+        // now, because the certificate may have been revoked.
         self.checked_with = Some(Arc::downgrade(&current));
         if Arc::ptr_eq(&begun_with, &current) { Ok(()) } else { self.check() }
     }

@@ -1,14 +1,18 @@
-//! The lists of connections that have work to do. Net thread.
+//! The lists of connections that an event loop must read or write.
 //!
-//! Peers have a queue of their own, which goes first in every turn. So a heartbeat or its acknowledgement waits for one
-//! turn's budget of client work at most. The number of clients and requests does not matter.
+//! A connection on the *ready list* may have input or other work. A connection on the *write list* may have output, and
+//! needs its deadlines updated. Each read moves a connection from the first list to the second.
 //!
-//! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. Otherwise, the loop *defers* the
-//! remaining clients to a fair queue, and all further clients too, until that queue is empty.
+//! Peers have lists of their own, which go first in every turn. So a heartbeat waits for at most one turn's budget of
+//! client work, however many clients there are.
 //!
-//! Events are edge-triggered: the poll does not report a socket again before the socket was emptied. So a socket with
-//! unread input stays on a ready list, and the thread does not sleep while a ready list holds a connection. Connections
-//! that wait for memory or credit are on no list here.
+//! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. If a turn can't, the
+//! loop *defers* the remaining clients to a fair queue. All further clients then go through that queue too, until it is
+//! empty.
+//!
+//! The poll is edge-triggered: it does not report a socket again before the socket was emptied. So a socket with unread
+//! input must stay on the ready list, and the loop does not sleep while that list has an entry. A connection that waits
+//! for memory or credit is on no list here.
 
 use std::collections::VecDeque;
 
@@ -18,9 +22,10 @@ use raftkv_interthread::fair_queue::{FairQueue, Flow};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 
-/// The system calls for one service of a connection take as long as this many bytes.
+/// The fixed cost of serving a connection once: its system calls take as long as copying this many bytes.
 const SERVICE_COST: u64 = 4096;
-/// The cost of a service is the estimate for the next one, up to this size. Too high an estimate is not refunded.
+/// The cost of a connection's last service is the estimate for its next one, up to this size. The cap is needed because
+/// the fair queue does not refund an estimate that was too high.
 const ESTIMATE_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -31,16 +36,18 @@ pub enum QueueKind {
 
 #[derive(Debug, Default)]
 pub(super) struct WorkQueues {
+    /// One entry for each [`QueueKind`].
     lists: [WorkQueue; 2],
+    /// The clients that an earlier turn could not serve.
     pub deferred: FairQueue<ConnectionId>,
 }
 
 /// In each list, the first connection has waited longest.
 #[derive(Debug, Default)]
 pub(super) struct WorkQueue {
-    /// Connections to serve: their sockets have unread input, or they have answers to encode.
+    /// The ready list: connections with unread input, or with other work left.
     pub ready: VecDeque<ConnectionId>,
-    /// Connections to finish: the loop encodes and writes their answers, and sets their deadlines.
+    /// The write list: the loop encodes and writes the answers of these connections, and updates their deadlines.
     pub to_write: VecDeque<ConnectionId>,
 }
 
@@ -76,8 +83,8 @@ impl ConnectionTable {
         }
     }
 
-    /// Puts the connection on the touched list. The loop then writes its output and sets its deadline, in this turn or
-    /// in the next one with enough budget.
+    /// Puts the connection on the write list. The loop then writes its output and updates its deadlines, in this turn
+    /// or in the next turn with enough budget.
     pub fn schedule_write(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id)
             && !std::mem::replace(&mut connection.is_on_write_list, true)
@@ -101,7 +108,8 @@ impl ConnectionTable {
         self.queues.get(kind).to_write.len()
     }
 
-    /// Moves the first connection of the ready list to the touched list. `None`: it has closed.
+    /// Moves the first connection of the ready list to the write list, and returns it for reading. Returns `None` if
+    /// that connection has closed.
     #[inline]
     pub fn next_ready(&mut self, kind: QueueKind) -> Option<ConnectionId> {
         let id = self.queues.get_mut(kind).ready.pop_front()?;
@@ -113,7 +121,7 @@ impl ConnectionTable {
         Some(id)
     }
 
-    /// Takes the first connection off the touched list. `None`: it has closed.
+    /// Takes the first connection off the write list. Returns `None` if that connection has closed.
     #[inline]
     pub fn next_to_write(&mut self, kind: QueueKind) -> Option<ConnectionId> {
         let id = self.queues.get_mut(kind).to_write.pop_front()?;
@@ -122,7 +130,7 @@ impl ConnectionTable {
         Some(id)
     }
 
-    /// Takes the client at this place off the touched list, ahead of its turn.
+    /// Takes the client at this `index` off the write list, ahead of the clients before it.
     pub fn take_client_to_write(&mut self, index: usize) -> Option<ConnectionId> {
         let id = self.queues.get_mut(QueueKind::Clients).to_write.remove(index)?;
         self.slots.get_mut(id)?.is_on_write_list = false;
@@ -145,7 +153,7 @@ impl ConnectionTable {
         }
     }
 
-    /// The same for the clients on both lists.
+    /// Moves the clients on the ready list and on the write list to the fair queue.
     pub fn defer_all(&mut self, flow_of: &mut dyn FnMut(ConnectionId, &OpenConnection) -> Flow) {
         for _ in 0..self.to_write_count(QueueKind::Clients) {
             if let Some(id) = self.next_to_write(QueueKind::Clients) {
@@ -155,12 +163,13 @@ impl ConnectionTable {
         self.defer_ready(flow_of);
     }
 
-    /// The deferred client whose turn has come. It may have closed.
+    /// Takes the next client from the fair queue. The client may have closed meanwhile.
     pub fn next_deferred(&mut self) -> Option<(Flow, ConnectionId)> {
         self.queues.deferred.pop()
     }
 
-    /// The service of a deferred client has had this `cost`.
+    /// Records the real `cost` of serving a deferred client. If the estimate was much too low, the fair queue charges
+    /// the difference.
     pub fn on_deferred_served(&mut self, flow: Flow, id: ConnectionId, cost: u64) {
         let mut estimate = 0;
         if let Some(connection) = self.slots.get_mut(id) {

@@ -1,4 +1,8 @@
-//! The budgets that all connections share: requests in progress, and memory for buffers. Pure; the net thread uses it.
+//! Limits the number of requests that are in progress at a port.
+//!
+//! Each event loop has one [`Admission`], which all its connections share. At the limit, a new request gets `busy`.
+//! Before that, ordered connections get backpressure. The type also carries the present memory pressure, because the
+//! same callers need it. The code is pure.
 
 use raftkv_api::{CapacityLimit, Request};
 use raftkv_interthread::counters::RefusalCounts;
@@ -6,23 +10,30 @@ use raftkv_interthread::counters::RefusalCounts;
 use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{BudgetShare, MemoryPressure};
 
-/// Further places, so that an overloaded node still reports its state, keeps leases alive and takes logins.
+/// This many requests may exceed the limit, so that an overloaded node still reports its state, keeps leases alive and
+/// takes logins.
 const RESERVE: usize = 1024;
-/// A second request must be able to end the wait of a poll.
+/// A connection may always have two open requests, because a client ends the wait of its poll by sending a second
+/// request.
 const PIPELINE_DEPTH_MIN: usize = 2;
 
-/// A request counts from its decoding until its answer comes from consensus, even if its connection closes before.
-/// Otherwise a client could start any number of requests by connecting again and again.
+/// Counts the requests in progress.
+///
+/// A request counts from its decoding until consensus answers it, even if its connection closes before. Otherwise a
+/// client could start any number of requests by connecting again and again.
 #[derive(Debug)]
 pub struct Admission {
+    /// The requests in progress at this loop, including the waiting polls.
     requests: usize,
+    /// The limit for all loops of the port together.
     requests_max: usize,
-    /// The part of `requests_max` that the other loops of the port leave to this one.
+    /// The limit for this loop: `requests_max` minus the claims of the other loops.
     own_max: usize,
-    /// `None`: this is the only loop of its port.
+    /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     memory_pressure: MemoryPressure,
-    /// The requests that are waiting polls. Each connection or call has one at most, so they need no place in the budget.
+    /// How many of the `requests` are polls that wait for a change. They don't count against the limit, because each
+    /// connection or call has at most one.
     waiting_polls: usize,
     refusals: RefusalCounts,
 }
@@ -40,12 +51,12 @@ impl Admission {
         }
     }
 
-    /// From now on, `requests_max` holds for all loops of the port together.
+    /// Makes `requests_max` hold for all loops of the port together.
     pub(super) fn share_budget(&mut self, share: BudgetShare) {
         self.share = Some(share);
     }
 
-    /// A read gets `busy`, because the memory is short.
+    /// Counts a read that gets `busy` because the buffers have no space for its answer.
     pub fn count_refused_answer(&self) {
         self.refusals.count(CapacityLimit::Buffers);
     }
@@ -67,7 +78,7 @@ impl Admission {
         self.waiting_polls
     }
 
-    /// An admitted request turns out to be a waiting poll.
+    /// Exempts an admitted request from the limit, because it is a poll that may wait for a change.
     pub(super) fn begin_wait(&mut self) {
         self.waiting_polls += 1;
     }
@@ -80,7 +91,8 @@ impl Admission {
         self.memory_pressure
     }
 
-    /// Records how full the memory budget is, and exchanges the claims on requests with the other loops.
+    /// Records how full the buffer budget is. In a group of loops, it also publishes this loop's claim on the limit,
+    /// and reads the claims of the others.
     #[inline]
     pub fn set_memory_pressure(&mut self, memory_pressure: MemoryPressure) {
         self.memory_pressure = memory_pressure;
@@ -96,14 +108,16 @@ impl Admission {
         self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
-    /// The number of open requests from which an ordered connection decodes no more. It falls as the budget fills, so deep
-    /// pipelines get backpressure, and the last quarter of the budget stays for the first requests of each connection.
+    /// An ordered connection with this many open requests decodes no further ones.
+    ///
+    /// The number falls as the node gets busier, so deep pipelines get backpressure before any client gets `busy`. The
+    /// last quarter of the limit stays free for the first requests of each connection.
     #[inline]
     pub fn pipeline_depth_max(&self) -> usize {
         self.own_max.saturating_sub(self.requests_max / 4 + self.limited_requests()).max(PIPELINE_DEPTH_MIN)
     }
 
-    /// Counts one more request. Returns false if the limit is reached.
+    /// Counts one more request. Returns false if the limit is reached; the request must then get `busy`.
     #[must_use]
     pub fn try_take(&mut self, request: &Request) -> bool {
         let is_reserved =
@@ -118,11 +132,13 @@ impl Admission {
         free
     }
 
-    /// Counts a request after [`Admission::has_capacity`], or for the next part of an answer, which can't be refused halfway.
+    /// Counts one more request without a check. Either the caller has checked [`Admission::has_capacity`], or the
+    /// request fetches the next part of an answer, which can't be refused halfway.
     pub fn take(&mut self) {
         self.requests += 1;
     }
 
+    /// Stops counting requests that were answered or dropped.
     pub fn give_back(&mut self, requests: usize) {
         self.requests = self.requests.checked_sub(requests).expect("no more is given back than was taken");
     }

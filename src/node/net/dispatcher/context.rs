@@ -1,4 +1,9 @@
-//! The dispatcher, as the protocol of one multiplexed connection sees it. Pure.
+//! The interface through which the protocol of a multiplexed connection (HTTP or gRPC) uses the node.
+//!
+//! A loop of the HTTP port creates one [`RequestContext`] for each *step*, which is one call of
+//! [`MultiplexedProtocol::advance`](crate::MultiplexedProtocol::advance). The protocol submits its requests to the
+//! context, which passes them to the dispatcher. The context also collects facts about the step, which the loop reads
+//! afterwards. The code is pure.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -25,21 +30,22 @@ use crate::{CallTag, Dispatcher, UnreadAnswer};
 pub struct PortState {
     /// The start of this turn.
     pub now: Moment,
-    /// The total time for which this loop has stood still, mostly because the process was stopped.
+    /// The total time for which this loop has not run, mostly because the process was stopped.
     pub paused: Duration,
-    /// The client lacks the required certificate.
+    /// The port requires a certificate, and this client has shown none.
     pub lacks_certificate: bool,
-    /// The memory of all connections of the port.
+    /// The size of the buffers of all connections of the port.
     pub buffered_bytes: usize,
-    /// The number of connections that are [`crate::ConnectionPhase::LongLived`]. It is 0 for one of them, which has its place already.
+    /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this number against its limit.
+    /// It is 0 if this connection is long-lived already, because the connection has passed that check before.
     pub long_lived_connections: usize,
     /// The node is about to stop. Clients should send their next requests elsewhere.
     pub is_draining: bool,
 }
 
 impl PortState {
-    /// The start of this turn, on a clock that stands still during a pause. A protocol uses it for its timers, so that a pause makes
-    /// neither a client look slow nor the node hung. It is comparable only within one loop.
+    /// The start of this turn, on a clock that stands still while the process is paused. Protocols use it for their
+    /// timers, so that a pause causes no timeout. Don't compare the running times of two loops.
     #[inline]
     pub fn running_time(&self) -> Moment {
         self.now - self.paused
@@ -50,7 +56,7 @@ impl PortState {
 #[derive(Clone, Copy)]
 pub struct Remote<'a> {
     pub address: IpAddr,
-    /// Gives the common name of its verified certificate.
+    /// Returns the common name in the client's verified certificate, if it has one.
     pub certificate_name: &'a dyn Fn() -> Option<String>,
 }
 
@@ -62,14 +68,16 @@ impl Remote<'_> {
 /// Takes the requests of one multiplexed connection during one step of its protocol.
 pub struct RequestContext<'a> {
     pub port: PortState,
-    /// A token has arrived. The loop then warns if the connection lacks TLS.
+    /// The protocol sets this flag when it has received a token. The loop then logs a warning if the connection lacks
+    /// TLS.
     pub has_seen_secret: bool,
-    /// A read by lease with a large answer.
+    /// A read by lease whose answer is large. The loop measures how long the client takes to receive it.
     pub(crate) unread: Option<Box<UnreadAnswer>>,
-    /// The last caller for which the connection has worked.
+    /// The caller of the last request in this step. The loop charges the connection's work to this caller.
     pub(crate) caller: Option<Caller>,
+    /// The writes of this step.
     pub(crate) writes: StepWrites,
-    /// See [`RequestContext::confirm_by_lease`].
+    /// The revision that the lease has confirmed in this step, for [`RequestContext::confirm_by_lease`].
     confirmed: Option<Revision>,
     dispatcher: &'a mut Dispatcher,
     connection: ConnectionId,
@@ -78,7 +86,8 @@ pub struct RequestContext<'a> {
 }
 
 impl<'a> RequestContext<'a> {
-    /// `clock` must sample the node's clock anew at each call.
+    /// `clock` must read the node's clock anew at each call, because the check of the lease needs a time after the
+    /// read.
     pub fn new(
         dispatcher: &'a mut Dispatcher,
         connection: ConnectionId,
@@ -111,7 +120,7 @@ impl<'a> RequestContext<'a> {
         &self.dispatcher.counters.calls
     }
 
-    /// The user of the connection's certificate, if it has one.
+    /// The user that the connection's certificate names, if the cluster has such a user.
     pub fn certified_user(&mut self) -> Option<Identity> {
         let name = (self.remote.certificate_name)()?;
         let identity = self.shared().served.access().identify_certificate(&name)?;
@@ -119,19 +128,20 @@ impl<'a> RequestContext<'a> {
         Some(identity)
     }
 
-    /// The connection's certificate, for a request without a user.
+    /// Describes the connection's certificate, so that an error can explain why it has logged no user in.
     pub fn unmatched_certificate(&self) -> Option<UnmatchedCertificate> {
         Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.shared))
     }
 
-    /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise
-    /// [`crate::MultiplexedProtocol::on_answer`] gets it.
+    /// Submits a request, which must have passed [`Request::check`]. Returns the answer if it is available at once.
+    /// Otherwise [`crate::MultiplexedProtocol::on_answer`] gets the answer later, with this `tag`.
     #[inline]
     pub fn ask(&mut self, tag: CallTag, caller: Caller, request: Request) -> Option<Answer> {
         self.ask_until(tag, caller, request, None)
     }
 
-    /// Like [`RequestContext::ask`]. A request whose turn comes after the `deadline` gets `timeout`, and has no effect.
+    /// Like [`RequestContext::ask`], with a `deadline` for the wait in the fair queue. A request that leaves the queue
+    /// too late gets `timeout`, and has no effect.
     pub fn ask_until(
         &mut self,
         tag: CallTag,
@@ -151,8 +161,12 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.submit_call(call, deadline, &mut self.writes, self.clock).err().map(Err)
     }
 
-    /// Begins a linearizable read that the protocol does itself, and returns the revision that its state must have. All input has
-    /// arrived before this step, so its reads share one check of the lease. `None`: ask with [`Request::for_revision`].
+    /// Begins a linearizable read that the protocol executes itself, such as etcd's Range. Returns the revision that
+    /// the protocol's view of the state must include.
+    ///
+    /// All reads of a step have arrived before the step began, so one check of the lease covers them all. Without a
+    /// valid lease, the result is `None`. The protocol must then get the revision by submitting
+    /// [`Request::for_revision`].
     #[inline]
     pub fn confirm_by_lease(&mut self) -> Option<Revision> {
         if self.confirmed.is_none() && !self.dispatcher.has_stopped {
@@ -172,14 +186,14 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// The protocol has itself visited this many keys or versions for `caller`. They count against the connection's share.
+    /// Charges the connection for the keys or versions that the protocol has read itself for `caller`.
     #[inline]
     pub fn count_visits(&mut self, caller: Caller, visits: usize) {
         self.note_caller(caller);
         self.dispatcher.work_bytes += visits * (SCAN_COST_BYTES / SCAN_VISITS_MAX);
     }
 
-    /// A running total of the work that the requests and the visits have caused.
+    /// A running total of the work for requests and visits. Subtract two totals to get the work between them.
     #[inline]
     pub fn work_bytes(&self) -> usize {
         self.dispatcher.work_bytes
@@ -190,33 +204,35 @@ impl<'a> RequestContext<'a> {
         (self.clock)()
     }
 
-    /// Whether requests of any connection wait for their turn. Their memory becomes free without the help of a client.
+    /// Whether requests of any connection wait in a fair queue. Their memory will become free without the help of a
+    /// client.
     pub fn has_backlog(&self) -> bool {
         self.dispatcher.waiting.count() > 0
     }
 
-    /// Whether the node keeps the client from sending, because its earlier calls wait for their turn.
+    /// Whether the node keeps this client from sending, because its earlier calls wait in a fair queue.
     pub fn is_throttled(&self) -> bool {
         !self.may_receive_large() || self.dispatcher.waiting.is_over_share(self.connection)
     }
 
-    /// Whether a request of this call still waits for its turn.
+    /// Whether a request of this call still waits in a fair queue.
     pub fn is_queued(&self, call: u32) -> bool {
         self.dispatcher.waiting.find_call(self.connection, call).is_some()
     }
 
-    /// Drops the requests of this call that still wait for their turn. They get no answer. Returns their number.
+    /// Removes the requests of this call from the fair queues, and returns their number. They get no answer.
     pub fn withdraw(&mut self, call: u32) -> usize {
         self.dispatcher.withdraw_call(self.connection, call)
     }
 
-    /// Whether the client may get the window for a further large message, which would otherwise only wait in memory.
+    /// Whether the protocol may open its flow-control window for another large message. Under a backlog, that message
+    /// would only wait in the node's memory.
     #[inline]
     pub fn may_receive_large(&self) -> bool {
         self.dispatcher.waiting.may_receive_large(self.connection)
     }
 
-    /// Makes the node answer the waiting poll of this call now.
+    /// Makes the node answer the waiting poll of this call now, even if nothing has changed.
     pub fn end_wait(&mut self, call: u32) {
         self.dispatcher.end_wait_of_call(self.connection, call);
     }

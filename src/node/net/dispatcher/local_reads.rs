@@ -1,18 +1,22 @@
-//! Answers short reads from the applied state, under a lease or after a confirmation. Pure: the caller samples the clock.
+//! Answers short reads on the event loop, from the applied state and without a trip to the consensus thread.
 //!
-//! A read by lease has three steps, which [`SharedState`] justifies:
+//! Such a read must not return stale data. Either the leader lease proves that the state is current, or consensus has
+//! confirmed it for a read round (`read_rounds`). The code is pure: the caller samples the clock.
 //!
-//! 1. Take the lock once, and read. No answer leaves yet.
-//! 2. Sample the clock, once.
-//! 3. Keep the answers if the lease has covered them. Otherwise withdraw them, and the requests go to consensus.
+//! A read by lease has three steps. [`SharedState`] explains why they are safe.
 //!
-//! A multiplexed connection takes these steps for each read. An ordered connection takes them for a batch, which begins with its oldest
-//! open request:
+//! 1. Take the lock of the state, and read. The answers must not leave yet.
+//! 2. Sample the clock.
+//! 3. If the lease was still valid at that time, keep the answers. Otherwise withdraw them, and send the requests to
+//!    consensus.
+//!
+//! A multiplexed connection takes these steps for each read. An ordered connection takes them once for a batch of
+//! reads. The batch begins with the connection's oldest open request:
 //!
 //! | the oldest request | the batch | its answers |
 //! |---|---|---|
-//! | is a simple get that is still in the input | the simple gets at the front of the input | go straight into the output |
-//! | is a short read that has a slot | the short reads at the front of `pending` | become replies in their slots |
+//! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
+//! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
@@ -27,29 +31,31 @@ use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 use crate::pipeline::simple_gets::AnsweredGets;
 use crate::{PendingRequest, RequestPipeline};
 
-/// A batch ends after this many keys, because consensus can't apply entries meanwhile.
+/// A batch ends after this many keys. It holds the lock of the state, so consensus can't apply entries meanwhile.
 pub const BATCH_KEYS_MAX: usize = 64;
 
-/// Reads that have their answers.
+/// The answers to a batch of reads, between steps 1 and 3. Only one of the two fields is filled.
 #[derive(Debug)]
 pub struct ReadBatch {
+    /// The simple gets whose answers are in the output buffer.
     pub(super) gets: AnsweredGets,
     /// The answers to the first pending requests.
     pub(super) replies: Vec<Reply>,
 }
 
-/// The work that a confirmed batch has done.
+/// The size of a batch that has passed step 3.
 #[derive(Debug, Default)]
 pub struct ConfirmedReads {
-    /// The reads that needed no slot.
+    /// The number of simple gets, which needed no slot.
     pub gets: usize,
-    /// The reads whose slots hold a reply now.
+    /// The number of reads whose slots hold an answer now.
     pub replies: usize,
-    /// Their share of the turn, without the output.
+    /// The cost of the batch for the budget of the turn. The caller adds the size of the output.
     pub work_bytes: usize,
 }
 
-/// Step 1 for the simple gets at the front of the input.
+/// Step 1: answers the simple gets at the front of the input. Returns `None` if there is none, or if the node has no
+/// lease.
 #[inline]
 pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) -> Option<Unconfirmed<ReadBatch>> {
     let caller = pipeline.caller();
@@ -59,7 +65,8 @@ pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) ->
         .read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &shared.read_samples)?, replies: Vec::new() }))
 }
 
-/// Step 1 for the short reads at the front of `pending`.
+/// Step 1: answers the short reads at the front of `pending`. Returns `None` if there is none, or if the node has no
+/// lease.
 pub(super) fn read_pending(
     shared: &SharedState,
     caller: Caller,
@@ -74,7 +81,7 @@ pub(super) fn read_pending(
     })
 }
 
-/// Step 3.
+/// Step 3: returns the result of the read if the lease was still valid at `now`.
 #[inline]
 pub(super) fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment) -> Option<T> {
     #[cfg(feature = "mutants")]
@@ -82,7 +89,7 @@ pub(super) fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment
     shared.served.confirm(read, now)
 }
 
-/// All steps for one request.
+/// Takes all three steps for one request. Returns `None` if consensus must answer it.
 #[inline]
 pub(super) fn read_one(
     shared: &SharedState,
@@ -97,7 +104,8 @@ pub(super) fn read_one(
     confirm(shared, reply, clock())
 }
 
-/// Fills the empty `replies` with the answers to the first `reads` of a round. It stays empty if consensus must answer the first one.
+/// Answers the first `reads` of a round that has ended, and appends the answers to `replies`, which must be empty. The
+/// list stays empty if consensus must answer the first read.
 pub(super) fn read_confirmed<'a>(
     shared: &SharedState,
     caller: Caller,
@@ -115,7 +123,7 @@ pub(super) fn read_confirmed<'a>(
     }
 }
 
-/// Answers the first short reads, as many as fit one batch. `None`: consensus must answer the first one.
+/// Answers the first `reads`, as many as fit one batch. Returns `None` if consensus must answer the first read.
 fn read_some<'a>(
     view: &CallerView<'_>,
     leader: Option<&Leader>,
@@ -127,6 +135,7 @@ fn read_some<'a>(
         let Some(reply) = view.answer(request, leader) else { break };
         keys += decompression_bytes(request, &reply) / TURN_READ_COST_BYTES;
         replies.push(reply);
+        // A range may hold the lock as long as a whole batch of single keys, so it ends the batch.
         let reads_range = request.describe().scans() || matches!(request.describe().subject, Subject::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
         if keys >= BATCH_KEYS_MAX {
@@ -136,17 +145,18 @@ fn read_some<'a>(
     (!replies.is_empty()).then_some(())
 }
 
-/// An estimate of the work for the chain of deltas behind a past value.
+/// Estimates the work for reading a past value, which the store must rebuild from its delta chain.
 fn decompression_bytes(request: &Request, reply: &Reply) -> usize {
     const WORK_PER_BYTE: usize = 4;
     if request.describe().gets_past_value { WORK_PER_BYTE * reply_cost_bytes(reply) } else { 0 }
 }
 
+/// The number of parts of a transaction or routine. Any other read has one part.
 fn parts(request: &Request) -> usize {
     request.describe().demands().map_or(1, |demands| demands.parts)
 }
 
-/// The read's share of a turn.
+/// The cost of one read for the budget of the turn.
 pub(super) fn work_bytes(request: &Request, reply: &Reply) -> usize {
     if request.describe().scans() {
         reply_cost_bytes(reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX)

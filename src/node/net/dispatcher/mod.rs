@@ -1,5 +1,9 @@
-//! Decides where each request of a loop's clients goes, and finds the receivers of each answer. Each loop has one dispatcher.
-//! It is pure: the caller brings the clock and the connections, so the simulator runs it too.
+//! The dispatcher decides where each client request goes, and passes each answer back to the connections that wait for
+//! it.
+//!
+//! Each event loop owns one [`Dispatcher`], which serves all protocols. The dispatcher is pure: it touches no socket
+//! and reads no clock. Its caller supplies the time and the connections, so the simulator runs the same code. The
+//! comment on [`Dispatcher`] has the order of the calls.
 //!
 //! ```text
 //! ordered connection ------> +- a short read under a lease ------------------> answered at once
@@ -10,24 +14,25 @@
 //! Recipients <-- on_reply <-- consensus
 //! ```
 //!
-//! An *ordered* connection releases a request only when its order allows that ([`RequestPipeline`](crate::RequestPipeline)). The calls of
-//! *multiplexed* connections are independent, so the calls of several connections can share a request.
+//! The requests of an *ordered* connection must take effect in their order. Its
+//! [`RequestPipeline`](crate::RequestPipeline) therefore releases a request only when it can't overtake an earlier one.
+//! The *calls* of a *multiplexed* connection are independent of each other, so the calls of several connections can
+//! share one request to consensus.
 //!
 //! | file | content |
 //! |---|---|
-//! | `ordered_requests` | takes the requests of ordered connections |
-//! | `replies` | passes each answer to its receivers |
+//! | `ordered_requests`, `ordered_client` | takes the requests of ordered connections; the state for one such connection |
+//! | `context`, `multiplexed_requests` | the interface for the protocols of multiplexed connections; takes their requests |
+//! | `pending_calls` | the multiplexed calls that wait for consensus |
 //! | `admission` | counts the requests in progress, and decides whether one more fits |
-//! | `scheduler` | the windows for admitted work, and the fair order of the other work |
-//! | `waiting` | the requests that wait for the scheduler, and the backpressure on their connections |
-//! | `scheduling` | passes each request through the scheduler |
+//! | `scheduling`, `scheduler` | passes each request through the scheduler; the admission windows and the fair queues |
+//! | `waiting` | the memory of the requests in the fair queues, and the backpressure on their connections |
 //! | `write_pattern` | tells light writers from bulk writers |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
-//! | `read_rounds` | holds reads until their confirmation |
-//! | `runs` | joins writes, and splits their answer |
-//! | `outgoing`, `recipients` | the way to consensus, and the way back |
-//! | `ordered_client` | the open poll and the held reads of an ordered connection |
-//! | `pending_calls`, `context` | the open requests of multiplexed connections; the interface for their protocols |
+//! | `read_rounds` | holds reads until consensus has confirmed the state |
+//! | `runs` | joins small writes into one request, and splits its answer |
+//! | `outgoing` | the queue of events for consensus and the watch engine |
+//! | `replies`, `recipients` | passes each answer to its connections; the interface to those connections |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -68,12 +73,44 @@ use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
-/// The part of a read round that belongs to one connection.
+/// The reads of one connection that wait in a read round.
 enum HeldReads {
     Ordered(ConnectionId, Vec<PendingRequest>),
     Multiplexed(CallRequest),
 }
 
+/// Routes the requests of one event loop's clients.
+///
+/// # The order of the calls
+///
+/// 1. Before the first request, call [`Self::join_group`] if the port has several loops.
+/// 2. Begin each turn with [`Self::begin_turn`]. Steps 3 to 6 may then come in any order, and any number of times.
+/// 3. Serve an **ordered connection** after it has got input or answers. These calls share one list `pending`, which
+///    must hold no request of another connection:
+///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
+///    2. Call [`Self::read_batch`]. If it returns a batch, sample the clock *afterwards*, and call
+///       [`Self::confirm_batch`]. Between these two calls, neither write the connection's output, nor give it input,
+///       nor advance it. You may repeat this step.
+///    3. Call [`Self::advance`], which adds the released requests to `pending`. Then you may repeat the previous step,
+///       to answer the reads among them.
+///    4. Call [`Self::submit`], even if `pending` is empty. It also ends the wait of a poll that would delay a later
+///       request.
+/// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context
+///    after the protocol has got its input, because the reads of one context share one check of the lease.
+/// 5. Pass each answer to [`Self::on_reply`], exactly once, and even if its connection has closed. Only the answer
+///    frees the request's share of the limits.
+/// 6. When a connection ends, call [`Self::close_ordered`] before you drop its [`OrderedClient`](crate::OrderedClient).
+///    For a multiplexed connection, let its protocol withdraw its calls, and then call [`Self::close_multiplexed`].
+/// 7. After steps 3 to 6, and before the loop sleeps, call [`Self::admit_waiting`], then [`Self::end_batch`], then
+///    [`Self::take_outgoing`]. Pass the events on in their order. You may also call `take_outgoing` alone at any time;
+///    the requests that several connections share then stay behind.
+/// 8. If the loop has multiplexed connections, call [`Self::stop`] when consensus has ended.
+///
+/// Two more calls connect the dispatcher to the budgets of the loop. Call [`Self::set_memory_pressure`] whenever the
+/// size of the buffers has changed, and in each turn of a loop in a group. Call [`Self::take_work_bytes`] after steps 3
+/// and 4, to charge the work to that connection.
+///
+/// The simulator and the fuzzer have no turns and no budgets, so they leave out `begin_turn` and `take_work_bytes`.
 pub struct Dispatcher {
     shared: Arc<SharedState>,
     counters: Arc<NetCounters>,
@@ -81,18 +118,25 @@ pub struct Dispatcher {
     admission: Admission,
     scheduler: Scheduler<QueuedWork>,
     waiting: WaitingRequests,
-    /// See [`Dispatcher::begin_turn`].
+    /// The fair queues admit nothing more in this turn, because a connection must first be read again.
+    ///
+    /// An ordered connection has only the requests of one socket read in the fair queue. Once they are admitted, it has
+    /// no entry there until the next turn reads its socket. If admission went on meanwhile, a competing client with
+    /// many connections would take all the capacity that a commit has freed.
     awaits_input: bool,
     /// See [`Dispatcher::set_work_min`].
     work_bytes_min: usize,
     /// See [`Dispatcher::take_work_bytes`].
     work_bytes: usize,
+    /// Whether the loop answers short reads in read rounds when the node has no lease. Otherwise consensus answers
+    /// those reads.
     uses_read_rounds: bool,
     rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
-    /// The last user that the certificate of each multiplexed connection has logged in.
+    /// For each multiplexed connection, the user that its certificate has logged in last.
     certificate_users: BTreeMap<ConnectionId, Caller>,
     outgoing: OutgoingQueue,
+    /// Consensus has ended, so all further calls of multiplexed connections are refused.
     has_stopped: bool,
 }
 
@@ -122,7 +166,7 @@ impl Dispatcher {
         }
     }
 
-    /// The loop becomes one of several. It shares the limit on requests, and answers short reads also without a lease.
+    /// Makes this loop one of several. It then shares the limit on requests with the other loops, and uses read rounds.
     pub fn join_group(&mut self, requests: BudgetShare) {
         self.admission.share_budget(requests);
         self.uses_read_rounds = true;
@@ -141,7 +185,8 @@ impl Dispatcher {
         &self.admission
     }
 
-    /// Whether all windows and queues are empty. Tests find lost charges with it.
+    /// Whether all admission windows and fair queues are empty. Tests use it to find a charge that was never given
+    /// back.
     pub fn is_drained(&self) -> bool {
         self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
     }
@@ -152,20 +197,23 @@ impl Dispatcher {
         self.admission.set_memory_pressure(pressure);
     }
 
+    /// Counts a request in the metrics, and offers it to the sample of reads.
     #[inline]
     fn count_request(&self, request: &Request) {
         self.counters.count_request(request);
         self.shared.read_samples.on_request(request);
     }
 
-    /// `reply` ends this many `requests` of clients, for which the admission has counted `admitted`.
+    /// Counts an answer in the metrics, and frees its share of the limit on requests. The answer to a run ends several
+    /// `requests` of clients, which [`Admission`] has counted as `admitted` requests.
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
         self.counters.count_reply(reply, requests);
         self.admission.give_back(admitted as usize);
     }
 
-    /// Closes the requests that several connections share, so that they can leave: the get, the run and the confirmation.
+    /// Moves the requests that several connections share to the outgoing events. These are the joinable get, the
+    /// joinable run, and the confirmation for the open read round.
     #[inline(always)]
     pub fn end_batch(&mut self) {
         self.pending_calls.end_batch(&mut self.outgoing);
@@ -179,7 +227,7 @@ impl Dispatcher {
         !self.outgoing.is_empty()
     }
 
-    /// The events for consensus. Each request among them needs one call of [`Dispatcher::on_reply`].
+    /// Takes the events for consensus and the watch engine, oldest first.
     #[inline]
     pub fn take_outgoing(&mut self) -> std::vec::Drain<'_, Outgoing> {
         self.outgoing.drain()

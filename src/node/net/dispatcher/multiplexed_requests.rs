@@ -1,4 +1,8 @@
-//! Takes the requests of multiplexed connections. Pure.
+//! Takes the requests of multiplexed connections (HTTP and gRPC), and chooses the route of each request.
+//!
+//! A protocol reaches these methods through its [`RequestContext`](crate::RequestContext), on a loop of the HTTP port.
+//! A request goes out at once, joins a read round, or waits in a fair queue. Once it has started, `pending_calls`
+//! remembers its call until the answer arrives. The code is pure.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
@@ -21,7 +25,9 @@ enum CallRoute {
 }
 
 impl Dispatcher {
-    /// A call that still waits at its `deadline` gets `timeout`.
+    /// Sends a request on its route. An error is the request's answer; after `Ok`, the answer comes later. If the
+    /// request is still in the fair queue at its `deadline`, it gets `timeout`. `writes` sums up the writes of this
+    /// step of the protocol.
     #[inline]
     pub(super) fn submit_call(
         &mut self,
@@ -58,6 +64,7 @@ impl Dispatcher {
         if may_join_round { CallRoute::ReadRound } else { CallRoute::Scheduled(demand) }
     }
 
+    /// Adds a short read to the open read round.
     #[inline]
     fn hold_call(&mut self, call: CallRequest) -> Result<(), Error> {
         self.count_call(&call.request)?;
@@ -66,6 +73,7 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Puts a request into the fair queue, or refuses it if the waiting requests hold too much memory.
     fn queue_call(&mut self, queued: QueuedCall) -> Result<(), Error> {
         if !self.waiting.accepts(&queued) {
             self.shared.refusals.count(CapacityLimit::Queues);
@@ -78,7 +86,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Drops the waiting requests of a call, which then get no answer. Returns their number.
+    /// Removes the requests of a call from the fair queues, and returns their number. They get no answer.
     pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
         let mut withdrawn = 0;
         while let Some(position) = self.waiting.find_call(id, call)
@@ -90,12 +98,16 @@ impl Dispatcher {
         withdrawn
     }
 
+    /// Tells consensus that a certificate has logged a user in. Each call repeats the login, so only a change of the
+    /// connection's user is reported.
     pub(super) fn on_certificate_login(&mut self, connection: ConnectionId, requester: Requester) {
         if self.certificate_users.insert(connection, requester.caller) != Some(requester.caller) {
             self.outgoing.push(FromNet::Certified(requester));
         }
     }
 
+    /// Answers a short read from the applied state. Returns `None` if the request is no short read, or if the node
+    /// holds no valid lease.
     #[inline]
     pub(super) fn read_by_lease(
         &mut self,
@@ -113,11 +125,12 @@ impl Dispatcher {
         Some(reply)
     }
 
-    /// Starts a call that the scheduler has admitted with `charge`.
+    /// Passes an admitted request to `pending_calls`. `charge` is the request's part of its admission window.
     #[inline]
     pub(super) fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
         let CallRequest { address, requester, request } = call;
         if let Err(error) = self.count_call(&request) {
+            // No answer from consensus will give the charge back.
             self.scheduler.on_answer(charge, &Err(error.clone()));
             return Err(error);
         }
@@ -129,7 +142,8 @@ impl Dispatcher {
             self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
         } else if description.wait().is_some() {
             self.admission.begin_wait();
-            // The watch engine shares its work by address, also without users.
+            // The watch engine shares its work among the clients' addresses, even in a cluster without users. So a poll
+            // keeps its real requester.
             self.pending_calls.set_requester(requester, &mut self.outgoing);
             self.pending_calls.add_poll(request, address, &mut self.outgoing);
         } else {
@@ -138,6 +152,7 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Counts a request against the limit on requests in progress. The error is `busy`.
     #[inline]
     fn count_call(&mut self, request: &Request) -> Result<(), Error> {
         if !self.admission.try_take(request) {
@@ -148,7 +163,9 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// While the cluster has no users, all clients count as one. So they all share their tickets.
+    /// The requester under which a call may share its request with other calls. Only calls with the same requester
+    /// share one. While the cluster has never had a user, the address does not matter, so the calls of all clients can
+    /// share.
     #[inline]
     fn sharing_requester(&self, requester: Requester) -> Requester {
         if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
@@ -158,13 +175,14 @@ impl Dispatcher {
         self.pending_calls.end_wait(connection, call, &mut self.outgoing);
     }
 
-    /// The connection ends, and so do the waits of its polls.
+    /// Forgets a connection that has ended, and ends the waits of its polls.
     pub fn close_multiplexed(&mut self, connection: ConnectionId) {
         self.certificate_users.remove(&connection);
         self.pending_calls.end_all_waits(connection, &mut self.outgoing);
     }
 
-    /// A multiplexed connection has submitted `writes` in one step.
+    /// Notes that a light writer is active, if these `writes` of one step show one. The scheduler then favours latency
+    /// over throughput.
     #[inline]
     pub(crate) fn note_step_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
         if writes.count > 0

@@ -1,7 +1,13 @@
-//! The dispatcher's record of one ordered connection. Pure. The connection table stores it, so the dispatcher needs no look-up.
+//! The state that the dispatcher keeps for one ordered connection: its pipeline, its waiting poll, and the order of its
+//! reads.
 //!
-//! A later read must never show an older state than an earlier one. So while one request of the connection waits in a read round, each
-//! later request also joins a round. And after one request of a round has gone on to consensus, all later ones follow it.
+//! The event loop stores an [`OrderedClient`] in its connection table, and lends it to the dispatcher for each call. So
+//! the dispatcher needs no look-up. The code is pure.
+//!
+//! A later read of a connection must never show an older state than an earlier read. Read rounds could break this rule
+//! in two ways. A later request could overtake a read that waits in a round, so it joins a round too. And consensus
+//! could answer an earlier read after the loop has answered a later one. So once a request of a round has gone to
+//! consensus, all later requests follow it. [`ReadOrder`] tracks both cases.
 
 use std::net::IpAddr;
 
@@ -17,16 +23,16 @@ use crate::{Admission, PendingRequest, RequestPipeline};
 #[derive(Debug)]
 pub struct OrderedClient {
     pub pipeline: RequestPipeline,
-    /// The timelines so far, while the client traces its requests.
+    /// The timelines of the requests so far. It is `Some` while the client traces its requests.
     pub(crate) trace: Option<Vec<Timeline>>,
-    /// The requests that wait for the scheduler.
+    /// The requests that wait for admission by the scheduler.
     pub(super) queue: OrderedQueue,
     loop_id: LoopId,
     id: ConnectionId,
     remote: IpAddr,
-    /// The sequence of the poll that may wait for a change.
+    /// The sequence number of the poll that may be waiting for a change.
     waiting_poll: Option<u64>,
-    /// The node may keep a set of watches for this connection.
+    /// The client has used a set of watches, so the watch engine must be told when the connection ends.
     has_watch_set: bool,
     read_order: ReadOrder,
 }
@@ -52,6 +58,7 @@ enum ReadOrder {
     ViaConsensus(u32),
 }
 
+/// Whether this is a short read that any node may answer.
 fn may_join_round(read: &PendingRequest) -> bool {
     read.if_not_leading == IfNotLeading::Read && read.request.describe().is_short_read()
 }
@@ -83,7 +90,7 @@ impl OrderedClient {
         Requester::new(self.pipeline.caller(), self.remote)
     }
 
-    /// The origin of the poll that may wait for a change.
+    /// The origin of the poll that may be waiting for a change.
     pub(crate) fn waiting_poll(&self) -> Option<Origin> {
         self.waiting_poll.map(|sequence| Origin::new(self.address(), sequence))
     }
@@ -94,6 +101,7 @@ impl OrderedClient {
         Origin { requests, admitted, requester: self.requester(), ..Origin::new(self.address(), sequence) }
     }
 
+    /// Adds an admitted request to the outgoing events. `charge` is the request's part of its admission window.
     #[inline]
     pub(super) fn send(
         &mut self,
@@ -107,12 +115,14 @@ impl OrderedClient {
         let description = request.describe();
         self.has_watch_set |= matches!(description.subject, Subject::WatchSet(_));
         let is_first_poll = matches!(description.subject, Subject::Changes(_)) && self.waiting_poll.is_none();
+        // A connection counts as one waiting poll at most, so a new poll only replaces the number of the old one.
         if (is_first_poll || description.wait().is_some()) && self.waiting_poll.replace(sequence).is_none() {
             admission.begin_wait();
         }
         outgoing.push_request(self.id, origin, request, if_not_leading);
     }
 
+    /// Puts an answer into its slot in the pipeline.
     #[inline]
     pub(super) fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &mut Admission) {
         if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
@@ -121,7 +131,8 @@ impl OrderedClient {
         self.pipeline.on_reply(sequence, reply, admission);
     }
 
-    /// A request has failed with `code`. A node that can't serve lets its clients go, after all their answers.
+    /// Reacts to a request that has failed with `code`. A node that can't serve drains the connection, so that the
+    /// client gets its open answers and then tries another node.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
         if shared.status.is_stopping() {
@@ -134,7 +145,8 @@ impl OrderedClient {
         }
     }
 
-    /// Ends the wait of a poll that would delay a later answer, or the end of the connection.
+    /// Ends the wait of the connection's poll if it holds something up. Answers leave in order, so a waiting poll would
+    /// delay all later answers, and also the close of the connection.
     #[inline]
     pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         if self.waiting_poll.is_some_and(|sequence| !self.pipeline.may_wait(sequence)) {
@@ -149,6 +161,7 @@ impl OrderedClient {
         }
     }
 
+    /// Tells the watch engine that the connection has ended.
     pub(super) fn end_watches(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         self.end_wait(admission, outgoing);
         if std::mem::take(&mut self.has_watch_set) {
@@ -156,7 +169,8 @@ impl OrderedClient {
         }
     }
 
-    /// Whether the batch that begins with `first` waits in a read round. A traced request needs its way through consensus.
+    /// Decides whether the batch that begins with `first` waits in a read round, and counts the batch if so. A traced
+    /// read begins no round, because its timeline must show its way through consensus.
     pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
         match &mut self.read_order {
             ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => *batches += 1,
@@ -174,7 +188,7 @@ impl OrderedClient {
         true
     }
 
-    /// How many requests at the front of a held batch the loop may answer itself.
+    /// How many requests at the front of a held batch the loop may answer itself, now that the round has ended.
     pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
         match self.read_order {
             ReadOrder::ViaConsensus(_) => 0,
@@ -182,7 +196,7 @@ impl OrderedClient {
         }
     }
 
-    /// The round of a batch is over, and the requests in `rest` go to consensus.
+    /// Notes that the round of one batch has ended. `rest` are the requests of that batch that now go to consensus.
     pub(super) fn end_hold(&mut self, rest: &[PendingRequest]) {
         self.read_order = match self.read_order {
             ReadOrder::Direct | ReadOrder::InRounds(1) | ReadOrder::ViaConsensus(1) => ReadOrder::Direct,

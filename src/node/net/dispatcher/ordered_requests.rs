@@ -1,4 +1,8 @@
-//! Takes the requests of ordered connections, and answers their short reads under a lease. Pure.
+//! Takes the requests of ordered connections (lines, frames and RESP), and answers their short reads under a lease.
+//!
+//! The event loop calls these methods for one connection at a time. The comment on [`Dispatcher`] has their order. The
+//! list `pending` holds the requests that the connection's pipeline has released, and that have not been answered or
+//! submitted yet. The code is pure.
 
 use raftkv_api::{CloseReason, Reply, Request};
 use raftkv_base::Moment;
@@ -10,7 +14,8 @@ use crate::limits::TURN_READ_COST_BYTES;
 use crate::{ConfirmedReads, MemoryPressure, OrderedClient, OtherSide, PendingRequest, ReadBatch};
 
 impl Dispatcher {
-    /// See [`RequestPipeline::refresh_user`](crate::RequestPipeline::refresh_user). Call it before the connection's next requests.
+    /// Updates the connection's user if the cluster's users have changed. Tells consensus if the connection's
+    /// certificate has thereby logged a user in.
     #[inline(always)]
     pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
         if client.pipeline.refresh_user(&self.shared, certificate_name).is_some() {
@@ -18,7 +23,8 @@ impl Dispatcher {
         }
     }
 
-    /// Admits the requests in the input, and encodes the answers. Appends to `pending` the requests whose turn has come.
+    /// Decodes the requests in the connection's input, and encodes its ready answers. Appends the requests that the
+    /// connection's order releases to `pending`. After an error, close the connection.
     #[inline]
     pub fn advance(
         &mut self,
@@ -29,20 +35,24 @@ impl Dispatcher {
         client.pipeline.advance(&mut self.admission, pending)
     }
 
-    /// Reads the connection's oldest open requests, if they are short reads and this node has published a lease. After `Some`, call
-    /// [`Dispatcher::confirm_batch`] before [`Dispatcher::advance`].
+    /// Answers the connection's oldest open requests from the applied state, if they are short reads and this node has
+    /// published a lease. The answers are provisional until [`Dispatcher::confirm_batch`].
     pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
         if !pending.is_empty() {
             local_reads::read_pending(&self.shared, client.pipeline.caller(), pending)
         } else if self.admission.has_capacity() && self.admission.memory_pressure() == MemoryPressure::Low {
+            // Simple gets bypass the limits on requests and answers. So they take this way only while neither limit is
+            // near.
             local_reads::read_gets(&self.shared, &mut client.pipeline)
         } else {
             None
         }
     }
 
-    /// `now` must be sampled after [`Dispatcher::read_batch`]. Takes the answered requests off `pending`, and shows each to `on_read`.
-    /// `None`: the lease has ended too early, so the answers are withdrawn.
+    /// Checks that the lease was still valid at `now`, and then releases the answers of `batch`. Removes the answered
+    /// requests from `pending`, and shows each of them to `on_read`.
+    ///
+    /// Returns `None` if the lease has expired. The answers are then withdrawn, and their requests stay open.
     pub fn confirm_batch(
         &mut self,
         client: &mut OrderedClient,
@@ -70,6 +80,7 @@ impl Dispatcher {
         Some(confirmed)
     }
 
+    /// Gives the connection an answer that the loop has read itself.
     #[inline]
     pub(super) fn answer_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
         self.count_request(&read.request);
@@ -77,7 +88,7 @@ impl Dispatcher {
         client.on_reply(read.sequence, reply, &mut self.admission);
     }
 
-    /// Takes the `pending` requests that the lease has not answered. Call it after each [`Dispatcher::advance`].
+    /// Takes all `pending` requests, and passes them to a read round or to the scheduler.
     #[inline]
     pub fn submit(
         &mut self,
@@ -95,7 +106,8 @@ impl Dispatcher {
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
     }
 
-    /// The connection ends. Drops the requests that consensus has not got, and ends its watches. A second call has no effect.
+    /// Forgets a connection that has ended. Drops its requests that have not reached consensus, and ends its watches. A
+    /// second call has no effect.
     pub fn close_ordered(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
         let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
         pending.extend(queued.into_iter().map(|queued| queued.pending));
@@ -104,6 +116,7 @@ impl Dispatcher {
         client.end_watches(&mut self.admission, &mut self.outgoing);
     }
 
+    /// Drops requests that will never reach consensus, and frees their share of the limit.
     pub(super) fn discard(&mut self, pending: &mut Vec<PendingRequest>) {
         self.admission.give_back(pending.drain(..).map(|request| request.admitted as usize).sum());
     }

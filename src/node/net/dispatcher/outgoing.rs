@@ -1,4 +1,7 @@
-//! The one way from a loop's clients to consensus and to its watch engine. Pure.
+//! The queue of events that the dispatcher has for consensus and for the loop's watch engine.
+//!
+//! All requests of a loop's clients leave through this queue, so they keep their order. The event loop empties it with
+//! [`Dispatcher::take_outgoing`](crate::Dispatcher::take_outgoing). The code is pure.
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::Moment;
@@ -8,21 +11,23 @@ use raftkv_watch::WatchEngine;
 /// An event on its way out of the dispatcher.
 #[derive(Debug)]
 pub enum Outgoing {
+    /// A request or another event, for consensus or the watch engine.
     Event {
         event: FromNet,
-        /// The connection that has sent the request; the first one, if several share it. `None`: the event is no client's request.
+        /// The connection that has sent the request, or the first of several that share it. It is `None` if the event
+        /// is no request of a client.
         client: Option<ConnectionId>,
-        /// The time since which the request has waited for the scheduler, or zero.
+        /// The time since which the request has waited in the fair queue. It is zero if the request has not waited.
         queued_at: Moment,
     },
-    /// See [`WatchEngine::end_wait`].
+    /// The watch engine must answer the waiting poll with this address now.
     EndWait(ReplyAddress),
-    /// A connection that has begun a set of watches has closed.
+    /// The connection with this address has closed, so the watch engine must drop its set of watches.
     EndWatchSet(ReplyAddress),
 }
 
 impl Outgoing {
-    /// Gives the event to the loop's watch engine, or to consensus. Only the engine needs the `clock`.
+    /// Gives the event to the loop's watch engine, or to consensus. Reads the `clock` only for the watch engine.
     #[inline]
     pub fn pass_on(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
         match self {
@@ -40,11 +45,13 @@ impl Outgoing {
 #[derive(Debug, Default)]
 pub(super) struct OutgoingQueue {
     events: Vec<Outgoing>,
+    /// The time that [`OutgoingQueue::push_request`] gives to each request.
     queued_at: Moment,
 }
 
 impl OutgoingQueue {
-    /// The next requests have waited since this time. Zero: they have not waited.
+    /// Sets the time since which the following requests have waited in the fair queue. Zero means that they have not
+    /// waited.
     pub fn set_queued_at(&mut self, since: Moment) {
         self.queued_at = since;
     }
@@ -54,7 +61,8 @@ impl OutgoingQueue {
         self.queued_at
     }
 
-    /// The request that `push` adds has waited `since` another time than the next requests.
+    /// Runs `push` with `since` as the start of the wait, and then restores the previous time. A shared request needs
+    /// this, because it leaves later than its first call was admitted.
     #[inline]
     pub fn with_queued_at<T>(&mut self, since: Moment, push: impl FnOnce(&mut OutgoingQueue) -> T) -> T {
         let next = std::mem::replace(&mut self.queued_at, since);
@@ -75,6 +83,7 @@ impl OutgoingQueue {
         self.events.push(Outgoing::Event { event, client: Some(client), queued_at: self.queued_at });
     }
 
+    /// Adds an event that is no request of a client.
     pub fn push(&mut self, event: FromNet) {
         self.events.push(Outgoing::Event { event, client: None, queued_at: Moment::ZERO });
     }

@@ -1,7 +1,11 @@
-//! The requests of multiplexed connections that consensus has, and the calls that wait for each answer. Pure.
+//! Remembers which multiplexed calls wait for which answer from consensus.
 //!
-//! Each request has a *ticket*, whose id is its [`ReplyAddress`]. So consensus keeps no order between two requests, and any number of
-//! polls of one connection can wait. Within a batch, consecutive equal gets share a ticket, and so do the writes of a run.
+//! Each request of a multiplexed connection gets a *handle*, which becomes its [`ReplyAddress`]. Consensus keeps an
+//! order only among requests with the same address. So the calls stay independent, and any number of polls of one
+//! connection can wait.
+//!
+//! Several calls of one batch can share a request: consecutive equal gets, and the writes of a run. The loops of the
+//! HTTP port run this code. It is pure.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +20,11 @@ use crate::dispatcher::runs::Joined;
 use crate::slots::Slots;
 use crate::{Admission, CallTag, Recipients};
 
-/// A connection, and the tag of one of its requests.
+/// Names one request of a call: its connection, and its tag within that connection.
 pub(super) type CallAddress = (ConnectionId, CallTag);
 type Calls = SmallVec<[CallAddress; 1]>;
 
+/// A request that has left, and the calls that wait for its answer.
 struct SentRequest {
     calls: Calls,
     kind: RequestKind,
@@ -53,18 +58,18 @@ enum RequestKind {
     Read,
     Poll,
     Write,
-    /// Each call has one write of the run.
+    /// A run of writes. The n-th call owns the n-th write.
     Run,
 }
 
 pub(super) struct PendingCalls {
     loop_id: LoopId,
     sent: Slots<TicketId, SentRequest>,
-    /// The ticket of the waiting poll of each call.
+    /// The handle of each waiting poll, by its connection and the number of its call.
     polls: BTreeMap<(ConnectionId, u32), TicketId>,
     get: Option<JoinableRequest<Request>>,
     run: Option<JoinableRequest<Box<WriteRun>>>,
-    /// The client of `get` and `run`. Only its own requests join them.
+    /// The client behind `get` and `run`. A request has one requester, so only calls of the same client may join them.
     requester: Requester,
 }
 
@@ -80,7 +85,8 @@ impl PendingCalls {
         }
     }
 
-    /// The next requests come from `requester`.
+    /// Names the client of the following calls. If the client changes, the joinable requests of the previous client
+    /// leave.
     #[inline]
     pub fn set_requester(&mut self, requester: Requester, outgoing: &mut OutgoingQueue) {
         if requester != self.requester {
@@ -89,7 +95,8 @@ impl PendingCalls {
         }
     }
 
-    /// `level`: the feature level that all members can read.
+    /// Adds a write to the joinable run, or sends it alone if no run may hold it. `level` is the feature level that all
+    /// members can read.
     #[inline]
     pub fn add_write(
         &mut self,
@@ -113,7 +120,8 @@ impl PendingCalls {
         }
     }
 
-    /// All calls have arrived before consensus gets their shared request, so its answer is new enough for each of them.
+    /// Adds a get, which shares the previous get's request if both are equal. That request has not left yet, so its
+    /// answer is new enough for each of its calls.
     pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
             Some(open) if open.request == get => open.add_call(call, charge),
@@ -124,16 +132,18 @@ impl PendingCalls {
         }
     }
 
+    /// Sends a read that shares its request with no other call.
     pub fn add_read(&mut self, read: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         self.issue(read, smallvec![call], RequestKind::Read, charge, outgoing);
     }
 
+    /// Sends a poll that may wait for a change.
     pub fn add_poll(&mut self, poll: Request, (connection, tag): CallAddress, outgoing: &mut OutgoingQueue) {
         let handle = self.issue(poll, smallvec![(connection, tag)], RequestKind::Poll, Charge::NONE, outgoing);
         self.polls.insert((connection, tag.call), handle);
     }
 
-    /// Asks for the answer to the waiting poll of this call, if it has one.
+    /// Makes the watch engine answer the waiting poll of this call now, if the call has one.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
         if let Some(handle) = self.polls.remove(&(connection, call)) {
             outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, handle));
@@ -146,6 +156,7 @@ impl PendingCalls {
         }
     }
 
+    /// Sends the joinable get and the joinable run.
     #[inline]
     pub fn end_batch(&mut self, outgoing: &mut OutgoingQueue) {
         if self.get.is_some() || self.run.is_some() {
@@ -168,6 +179,7 @@ impl PendingCalls {
         }
     }
 
+    /// Gives a request its handle, and adds it to the outgoing events.
     fn issue(
         &mut self,
         request: Request,
@@ -187,7 +199,7 @@ impl PendingCalls {
         handle
     }
 
-    /// The calls that wait for the answer. `None`: they have it already.
+    /// The calls that wait for the answer to this request. Returns `None` if they have been answered already.
     pub fn calls(&self, handle: TicketId) -> Option<&[CallAddress]> {
         self.sent.get(handle).map(|sent| &sent.calls[..])
     }
@@ -196,11 +208,12 @@ impl PendingCalls {
         self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::Run))
     }
 
+    /// The handles of all requests without an answer.
     pub fn ids(&self) -> Vec<TicketId> {
         self.sent.ids()
     }
 
-    /// Passes the answer to each call of the ticket.
+    /// Passes an answer to all calls that wait for it. Each call of a run gets the result of its own write.
     pub fn answer(
         &mut self,
         handle: TicketId,
@@ -217,9 +230,11 @@ impl PendingCalls {
             }
             return;
         }
+        // The last call gets the answer itself, so a single call needs no clone.
         let (last_id, last_tag) = calls.pop().expect("each request has at least one call");
         if kind == RequestKind::Poll {
             admission.end_wait();
+            // The call may have begun a new poll since its wait was ended.
             if self.polls.get(&(last_id, last_tag.call)) == Some(&handle) {
                 self.polls.remove(&(last_id, last_tag.call));
             }

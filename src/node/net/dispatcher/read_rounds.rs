@@ -1,8 +1,13 @@
-//! Lets a loop answer short reads without a lease, as on a follower. Pure. Only the loops of a group use this.
+//! Lets an event loop answer short reads itself although the node has no lease, as on a follower.
 //!
-//! The loop holds the reads of one turn in a *round*, and sends consensus one linearizable read for all of them: the
-//! *confirmation*. Its answer proves that the state of this node includes every write that was acknowledged before the round. The
-//! state never goes back, unless a snapshot replaces it. So the loop then reads by itself, if the state still has that revision.
+//! The loop collects the reads of one batch in a *read round*. It then sends consensus a single linearizable read for
+//! all of them, the *confirmation*. The answer names a revision that includes every write that was acknowledged before
+//! the round. The loop then executes the reads itself.
+//!
+//! The state normally only moves forward, but a snapshot can replace it. So `local_reads` checks that the state still
+//! includes the confirmed revision.
+//!
+//! Only the loops of a port with several loops use read rounds. The code is pure.
 
 use std::collections::VecDeque;
 
@@ -16,18 +21,16 @@ use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requeste
 /// The answer of consensus for one round.
 #[derive(Debug)]
 pub enum Confirmation {
-    Given {
-        revision: Revision,
-        leader: Option<Leader>,
-    },
-    /// Each read would have got this error too.
+    /// A state with at least this revision may answer the reads.
+    Given { revision: Revision, leader: Option<Leader> },
+    /// The confirmation has failed. Each read gets this error, because consensus would have refused it in the same way.
     Failed(Reply),
     /// This node's state can't serve reads. The reads go to consensus, which forwards them.
     Declined,
 }
 
 impl Confirmation {
-    /// The leader that the answers name.
+    /// The leader that the answers to the reads must name.
     pub fn leader(&self) -> Option<&Leader> {
         if let Confirmation::Given { leader, .. } = self { leader.as_ref() } else { None }
     }
@@ -39,13 +42,16 @@ fn forged_confirmation() -> Confirmation {
     Confirmation::Given { revision: Revision::ZERO, leader: None }
 }
 
+/// The rounds of one loop. `Held` is the type of the reads in a round.
 #[derive(Debug)]
 pub struct ReadRounds<Held> {
     address: ReplyAddress,
+    /// The round that new reads join.
     open: Vec<Held>,
-    /// The rounds that consensus has, each with its answer. They end in their order.
+    /// The rounds whose confirmation was sent, oldest first, each with its answer once that has arrived. They end in
+    /// this order, so that the reads of a connection keep their order.
     closed: VecDeque<(Vec<Held>, Option<Confirmation>)>,
-    /// The number of the first closed round.
+    /// The number of the first closed round. A confirmation carries the number of its round as its sequence number.
     first_number: u64,
 }
 
@@ -63,7 +69,7 @@ impl<Held> ReadRounds<Held> {
         self.open.push(held);
     }
 
-    /// Returns the confirmation for the reads since the last call.
+    /// Closes the open round, and returns its confirmation for consensus. Returns `None` if the round is empty.
     #[inline]
     pub fn close_round(&mut self) -> Option<FromNet> {
         if self.open.is_empty() {
@@ -79,6 +85,7 @@ impl<Held> ReadRounds<Held> {
         })
     }
 
+    /// Stores the answer to a confirmation with its round.
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
         let confirmation = match &reply.result {
             Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
@@ -93,14 +100,14 @@ impl<Held> ReadRounds<Held> {
         }
     }
 
-    /// The oldest round, if it has its answer.
+    /// Removes the oldest round, if its confirmation has been answered.
     pub fn take_answered(&mut self) -> Option<(Vec<Held>, Confirmation)> {
         let confirmation = self.closed.front_mut()?.1.take()?;
         self.first_number += 1;
         self.closed.pop_front().map(|(held, _)| (held, confirmation))
     }
 
-    /// The reads of all closed rounds, for a node that stops. Later answers have no effect.
+    /// Removes the reads of all closed rounds, because the node stops. Later answers for these rounds are ignored.
     pub fn take_all(&mut self) -> Vec<Held> {
         self.first_number += self.closed.len() as u64;
         self.closed.drain(..).flat_map(|(held, _)| held).collect()

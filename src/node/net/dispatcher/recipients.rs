@@ -1,13 +1,17 @@
-//! The dispatcher's way to the connections of its loop. Pure.
+//! The interface through which the dispatcher hands answers to connections.
+//!
+//! The dispatcher is pure and owns no connection, so its caller passes in a [`Recipients`]. The event loop implements
+//! the trait with its connection table (`clients/recipients.rs`). The simulator has an implementation of its own.
 
 use raftkv_api::Answer;
 use raftkv_interthread::events::ConnectionId;
 
 use crate::{CallTag, MemoryPressure, OrderedClient, UnreadAnswer};
 
-/// The connections of a loop, as the receivers of answers. The defaults suit a loop without that kind of connection.
+/// The connections of one loop, as the receivers of answers. A loop with only one kind of connection can leave out the
+/// methods for the other kind.
 pub trait Recipients {
-    /// `None`: the connection has ended.
+    /// The ordered connection with this id, or `None` if it has ended.
     fn ordered(&mut self, _id: ConnectionId) -> Option<&mut OrderedClient> {
         None
     }
@@ -17,19 +21,21 @@ pub trait Recipients {
         None
     }
 
-    /// An ordered connection has got the answers to this many requests from consensus.
+    /// An ordered connection has got the answers to this many requests from consensus, and must write them.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
-    /// Whether the next turn will find further requests in the socket of a resumed connection.
+    /// Whether the socket of an ordered connection holds further input that the next turn will read.
     fn has_input(&self, _id: ConnectionId) -> bool {
         false
     }
 
-    /// An ordered connection has no waiting requests any more, so the loop may read from it again.
+    /// The scheduler has admitted all waiting requests of an ordered connection, so the loop may read from it again.
     fn on_resumed(&mut self, _id: ConnectionId) {}
 
-    /// An ordered connection has got the answers to this many held reads. `large`: the first one that may fill the socket.
-    /// Returns how full the memory budget is now, if the loop has one.
+    /// A read round has answered this many reads of an ordered connection. `large` describes the first answer that may
+    /// fill the socket.
+    ///
+    /// Returns the memory pressure after these answers, or `None` if the caller has no buffer budget.
     fn on_round_ended(
         &mut self,
         _id: ConnectionId,
@@ -39,6 +45,6 @@ pub trait Recipients {
         None
     }
 
-    /// Takes the answer for a multiplexed connection, which may have ended.
+    /// Takes the answer to a request of a multiplexed connection. The connection may have ended meanwhile.
     fn on_answer(&mut self, _id: ConnectionId, _tag: CallTag, _answer: Answer) {}
 }

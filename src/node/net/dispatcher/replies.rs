@@ -1,4 +1,8 @@
-//! Passes each answer of consensus to its receivers, and ends the read rounds. Pure.
+//! Passes each answer from consensus to the connections that wait for it.
+//!
+//! The address of the answer names an ordered connection, a group of multiplexed calls, or a read round. The answer for
+//! a read round makes the loop execute the reads of that round. The event loop calls this code while it empties its
+//! inbox. The code is pure.
 
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::Moment;
@@ -12,13 +16,14 @@ use crate::dispatcher::waiting::CallRequest;
 use crate::{PendingRequest, Recipients, UnreadAnswer};
 
 impl Dispatcher {
-    /// The connection that waits for the answer to `address`; the first one, if several share it.
+    /// The connection that waits for the answer with this `address`, or the first of several that share it.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
         let ReplyAddress::Ticket(_, handle) = address else { return address.connection() };
         self.pending_calls.calls(handle)?.first().map(|(connection, _)| *connection)
     }
 
-    /// Passes an answer to all its receivers. The answer to a confirmation may add outgoing requests.
+    /// Frees the request's part of its admission window, and passes the answer to all its receivers. The answer to a
+    /// confirmation may add outgoing requests.
     #[inline]
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.scheduler.on_answer(origin.charge, &reply.result);
@@ -29,6 +34,7 @@ impl Dispatcher {
         }
     }
 
+    /// Passes an answer to an ordered connection, or drops it if the connection has ended.
     #[inline]
     pub(super) fn answer_connection(
         &mut self,
@@ -37,12 +43,14 @@ impl Dispatcher {
         mut reply: Reply,
         recipients: &mut impl Recipients,
     ) {
-        // Consensus has finished the request, even if the connection is closed.
+        // The request stops counting against the limit now, even if its connection has closed.
         self.count_reply(&reply, origin.requests, origin.admitted);
         if let Err(error) = &mut reply.result
             && let Some(client) = recipients.ordered(id)
         {
             client.on_error(error.code, &self.shared);
+            // The client has a certificate that names no user. The error must say so, and only the loop knows the
+            // certificate.
             if error.code == ErrorCode::LoginRequired
                 && origin.requester.caller.is_anonymous()
                 && let Some(name) = recipients.certificate_name(id)
@@ -56,12 +64,14 @@ impl Dispatcher {
         }
     }
 
+    /// Passes an answer to all multiplexed calls that share the request.
     fn answer_calls(&mut self, handle: TicketId, reply: Reply, recipients: &mut impl Recipients) {
         let Some(calls) = self.pending_calls.calls(handle).map(|calls| calls.len() as u32) else { return };
         self.count_reply(&reply, calls, calls);
         self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);
     }
 
+    /// Takes the answer to a confirmation, and ends all rounds that can end now.
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.rounds.on_reply(origin, reply);
@@ -70,7 +80,7 @@ impl Dispatcher {
         }
     }
 
-    /// Answers the reads of a round. Those that the state can't answer go to consensus.
+    /// Answers the reads of a round. A read that the state of this node can't answer goes to consensus.
     fn end_round(&mut self, round: Vec<HeldReads>, confirmation: &Confirmation, recipients: &mut impl Recipients) {
         let mut replies = Vec::new();
         for held in round {
@@ -81,7 +91,7 @@ impl Dispatcher {
         }
     }
 
-    /// `replies` is empty scratch space.
+    /// Answers one multiplexed read of a round, or sends it to consensus. `replies` is an empty list for reuse.
     fn end_held_call(
         &mut self,
         call: CallRequest,
@@ -100,7 +110,8 @@ impl Dispatcher {
         }
     }
 
-    /// `replies` is empty scratch space.
+    /// Answers the reads at the front of an ordered connection's batch, and submits the other requests to the
+    /// scheduler. `replies` is an empty list for reuse.
     fn end_held_batch(
         &mut self,
         id: ConnectionId,
@@ -117,6 +128,7 @@ impl Dispatcher {
         let answerable_count = client.answerable_count(&batch);
         let mut answered = 0;
         let mut large = None;
+        // Each pass holds the lock of the state for a limited number of keys.
         while answered < answerable_count {
             let reads = &batch[answered..answerable_count];
             let requests = reads.iter().map(|read| &read.request);
@@ -141,7 +153,8 @@ impl Dispatcher {
         }
     }
 
-    /// Consensus has ended. Answers all open calls of multiplexed connections, and refuses further ones.
+    /// Answers all open calls of multiplexed connections, because consensus has ended, and refuses further calls. A
+    /// write that has left the fair queue may have been applied, so it gets `outcome_unknown`.
     pub fn stop(&mut self, recipients: &mut impl Recipients) {
         self.end_batch();
         self.outgoing.drain();

@@ -1,7 +1,12 @@
-//! Joins small writes into runs, and splits the answer to a run again. Pure. [`WriteRun`] describes runs.
+//! Joins small writes into a *run*, and splits the answer to a run into one answer for each write.
 //!
-//! The *open run* is the one that the next write may join. An ordered connection keeps it in its last slot, because the run may have
-//! to wait for earlier reads. All multiplexed connections share one open run, which leaves at the end of the batch.
+//! A run ([`WriteRun`]) passes consensus as one request, which saves most of the work for each write. The *open run* is
+//! the run that the next write may still join. There are two owners of open runs:
+//!
+//! - An ordered connection keeps its open run in its last slot, because the run may have to wait for earlier reads.
+//! - All multiplexed connections of a loop share one open run, which leaves at the end of the batch.
+//!
+//! The event loops run this code. It is pure.
 
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{Answer, Error, Operation, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, SimpleWrite, WriteRun};
@@ -9,29 +14,32 @@ use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 
 /// Ordered connections make runs from this feature level on.
 pub const ORDERED_LEVEL: u32 = RUNS_LEVEL;
-/// The same for multiplexed connections. An older leader can't read a run that holds their commands.
+/// Multiplexed connections make runs from this feature level on. An older leader can't read a run that holds their
+/// commands.
 pub const MULTIPLEXED_LEVEL: u32 = ETCD_LEVEL;
 
-/// The run that has taken a write.
+/// Says which run has taken a write.
 pub enum Joined {
-    /// The open run, whose memory has grown by this amount.
+    /// The open run has taken the write, and its memory has grown by `added_bytes`.
     Open { added_bytes: usize },
-    /// A new run, which replaces the open one.
+    /// The write begins a new run, because no run was open or the open run was full. The caller makes it the open run.
     New(Box<WriteRun>),
 }
 
-/// Returns the request if no run can hold it.
+/// Adds a write to the `open` run, or begins a new run with it. Gives the request back if no run may hold it, for
+/// example because it is large or a read.
 #[inline(always)]
 pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined, Request> {
     let description = request.describe();
     if !description.is_write() || description.memory_bytes() > SIMPLE_BYTES_MAX {
         return Err(request);
     }
-    // The simple form has the same encoding, and needs half of the instructions.
+    // `join_simple` encodes a put in the same way, and needs only half of the instructions.
     if let Request::Write(Operation::Put { key, value }) = &request {
         return Ok(join_simple(open, &SimpleWrite::Put { key, value }, || 0));
     }
-    // Its answer may take long, and the later writes of a run could not wait for it.
+    // Revoking a lease deletes its keys in several log entries. Later writes must wait for that, which they can't do
+    // within a run.
     if request.ends_lease() {
         return Err(request);
     }
@@ -46,7 +54,8 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     run.push(request).map(|()| Joined::New(Box::new(run)))
 }
 
-/// Like [`join`], for a write that borrows from the input. `writes_ahead` guesses how many such writes come next.
+/// Like [`join`], for a small write that still borrows its bytes from the input buffer. `writes_ahead` estimates how
+/// many such writes follow.
 #[inline(always)]
 pub fn join_simple(
     open: Option<&mut WriteRun>,
@@ -54,6 +63,7 @@ pub fn join_simple(
     writes_ahead: impl Fn() -> usize,
 ) -> Joined {
     if let Some(run) = open {
+        // The second write shows that the client pipelines. One allocation then serves the whole run.
         if run.len() == 1 {
             run.reserve(write.cost_bytes() * (writes_ahead() + 1).min(RUN_WRITES_MAX));
         }
@@ -67,7 +77,8 @@ pub fn join_simple(
     Joined::New(Box::new(run))
 }
 
-/// Takes one result for each of the `writes` out of the answer to their run. `None`: `answer` is now an error for each write.
+/// Takes the results of the single writes out of the `answer` to a run with this many `writes`. Returns `None` if the
+/// run has failed as a whole. `answer` is then the error that each write gets.
 #[inline]
 pub fn split(answer: &mut Answer, writes: usize) -> Option<Vec<Answer>> {
     match answer {

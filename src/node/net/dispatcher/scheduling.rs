@@ -1,4 +1,9 @@
-//! Passes each request through the scheduler: at once if its window has room, and otherwise in its turn. Pure.
+//! Passes the requests of clients through the scheduler.
+//!
+//! A request goes to consensus at once if its admission window has capacity. Otherwise it waits in a fair queue, until
+//! answers have freed capacity and [`Dispatcher::admit_waiting`] takes it out. The module `scheduler` holds the windows
+//! and queues; this file connects them to the connections and the outgoing events. The event loops run this code. It is
+//! pure.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,18 +25,20 @@ impl Dispatcher {
         &self.waiting
     }
 
-    /// The cost that this loop may have with consensus in `class`.
+    /// The size of this loop's admission window for one request class, in bytes of cost.
     pub fn window_of(&self, class: Lane) -> u64 {
         self.scheduler.window_of(class)
     }
 
-    /// A tick of the scheduler follows each change of these figures, so other turns need not publish them.
+    /// Updates the scheduler's metrics. They change only in turns in which the scheduler ticks, so the other turns skip
+    /// this call.
     pub(crate) fn publish_gauges(&self) {
         self.counters.waiting_requests.store(self.waiting.count(), Relaxed);
         self.counters.read_window_bytes.store(self.window_of(Lane::Reads) as usize, Relaxed);
         self.counters.write_window_bytes.store(self.window_of(Lane::Writes) as usize, Relaxed);
     }
 
+    /// The user, address and connection under which a fair queue files this client's work.
     pub fn flow_of(&mut self, requester: Requester, id: ConnectionId) -> Flow {
         self.waiting.flow_of(&self.shared, requester, id)
     }
@@ -41,12 +48,15 @@ impl Dispatcher {
         self.work_bytes_min = bytes;
     }
 
-    /// The work that requests have asked for since the last call, apart from their own bytes.
+    /// Returns the estimated work for the requests since the last call. The bytes of the requests themselves are not
+    /// included.
     #[inline]
     pub fn take_work_bytes(&mut self) -> usize {
         std::mem::take(&mut self.work_bytes)
     }
 
+    /// Estimates the cost of a request, and adds its work to the running total. Returns `None` if the request bypasses
+    /// the scheduler.
     #[inline]
     pub(super) fn assess(&mut self, request: &Request) -> Option<Demand> {
         let demand = Demand::of(request)?;
@@ -54,17 +64,21 @@ impl Dispatcher {
         Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
     }
 
+    /// Tells all loops that a light writer is active, so that they favour latency over throughput for a while.
     #[inline]
     pub(super) fn note_light_write(&self) {
         self.shared.light_writers.note_own(self.shared.status.cluster_second());
     }
 
-    /// `None`: the request must wait.
+    /// Returns the request's charge if it may go now, or `None` if it must wait. A request without a demand may always
+    /// go.
     #[inline]
     fn try_admit(&mut self, demand: Option<Demand>) -> Option<Charge> {
         demand.map_or(Some(Charge::NONE), |demand| self.scheduler.try_admit(demand))
     }
 
+    /// Sends the `pending` requests of an ordered connection on. Once one of them must wait, all later ones wait behind
+    /// it, so that the connection keeps its order.
     pub(super) fn send(
         &mut self,
         client: &mut OrderedClient,
@@ -73,6 +87,7 @@ impl Dispatcher {
     ) {
         let mut queued_at = None;
         let answer_bytes = client.pipeline.requests().last_answer_bytes();
+        // A client with few bytes of open writes and no further input is a light writer.
         if (1..=LIGHT_BYTES_MAX).contains(&client.pipeline.requests().writing_bytes()) && !client.pipeline.has_input() {
             self.note_light_write();
         }
@@ -93,6 +108,7 @@ impl Dispatcher {
         }
     }
 
+    /// Enters the connection into the fair queue, and stops reading from it until its waiting requests are admitted.
     fn enqueue_ordered(&mut self, client: &mut OrderedClient) {
         let id = client.id();
         let flow = self.flow_of(client.requester(), id);
@@ -100,14 +116,14 @@ impl Dispatcher {
         client.pipeline.pause_input();
     }
 
-    /// Only one read of a connection waits here. After its admission, the rest of the room waits for the next turn, which reads the
-    /// connection again. Otherwise a client with many connections would take all the room that a commit frees.
+    /// Lets the fair queues admit requests again, if the last turn has stopped them to wait for a connection's input.
     #[inline]
     pub fn begin_turn(&mut self) {
         self.awaits_input = false;
     }
 
-    /// Admits the waiting requests for which the answers have made room. Call it before each [`Dispatcher::end_batch`].
+    /// Admits requests from the fair queues, as far as the windows have capacity. Reads the `clock` only if a request
+    /// waits or is being timed.
     #[inline]
     pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
         if self.scheduler.needs_tick() {
@@ -125,6 +141,7 @@ impl Dispatcher {
         let objective =
             if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
         self.scheduler.tick(now, second, objective);
+        // Calls that have not waited must not share a request with the calls that are admitted now.
         self.pending_calls.end_batch(&mut self.outgoing);
         let is_contended = self.scheduler.is_contended();
         self.awaits_input &= is_contended;
@@ -143,10 +160,12 @@ impl Dispatcher {
         }
         self.pending_calls.end_batch(&mut self.outgoing);
         self.outgoing.set_queued_at(Moment::ZERO);
+        // The second tick starts the timer of a request that was just admitted.
         self.scheduler.tick(now, second, objective);
     }
 
-    /// Returns whether the connection has no waiting requests left.
+    /// Admits the first `requests` that wait at an ordered connection. Returns true if no request is left, so that the
+    /// loop reads from the connection again.
     fn admit_ordered(
         &mut self,
         id: ConnectionId,
@@ -170,6 +189,7 @@ impl Dispatcher {
         true
     }
 
+    /// Starts a multiplexed call that has left the fair queue, unless its deadline has passed.
     fn admit_call(&mut self, queued: QueuedCall, part: WindowPart, now: Moment, recipients: &mut impl Recipients) {
         self.waiting.forget_call(&queued);
         let (id, tag) = queued.call.address;
@@ -188,7 +208,8 @@ impl Dispatcher {
         }
     }
 
-    /// The node stops. Consensus would refuse the waiting requests too, but it may have ended already.
+    /// Answers all requests in the fair queues with `shutting_down`, because the node stops. Consensus would refuse
+    /// them too, but it may have ended already.
     #[cold]
     pub(super) fn refuse_waiting(&mut self, recipients: &mut impl Recipients) {
         let refusal = || Reply::refused(ErrorCode::ShuttingDown, STOPPED, None);

@@ -241,7 +241,7 @@ fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
     (dispatcher, shared, origins)
 }
 
-/// Answers a write, and returns the requests that take its room.
+/// Answers a write, and returns the requests that take its capacity.
 fn free_capacity(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
     answer(dispatcher, origin, Outcome::Put { revision: Revision(1) });
     dispatcher.admit_waiting(|| Moment(200), connections);

@@ -1,9 +1,14 @@
-//! The requests that wait for the scheduler, and the backpressure that keeps them few. Pure.
+//! Accounts for the memory of the requests that wait for admission, and applies backpressure so that they stay few.
 //!
-//! | connection | its requests wait | the loop stops reading from it |
+//! The event loop asks [`WaitingRequests`] whether it may read from a connection, and how much. The code is pure.
+//!
+//! | connection | where its requests wait | when the loop stops reading from it |
 //! |---|---|---|
-//! | ordered | in its own [`OrderedQueue`]; the scheduler knows only the first ones | while any request waits |
-//! | multiplexed | each in the scheduler, so a small call or a keep-alive can pass | while it has more than its share of the waiting calls |
+//! | ordered | in its own [`OrderedQueue`]; the fair queue has one entry for the first few | while any of its requests waits |
+//! | multiplexed | each in a fair queue, so that a small call or a keep-alive can overtake | while its waiting calls exceed its share of the weight |
+//!
+//! The *weight* of a request is its memory, capped at [`WEIGHT_MAX`]. The cap exists because smaller socket reads help
+//! little against large requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,32 +24,36 @@ use crate::dispatcher::pending_calls::CallAddress;
 use crate::dispatcher::scheduler::demand::Demand;
 use crate::dispatcher::scheduler::{Scheduler, SchedulerPosition};
 
-/// An ordered connection's turn covers its first requests up to this cost.
+/// One entry in the fair queue covers the first requests of an ordered connection, up to this cost.
 const QUANTUM: u64 = 32 * 1024;
-/// A multiplexed connection with more waiting weight is no light writer.
+/// A multiplexed connection whose waiting calls weigh more than this is no light writer.
 const BACKLOG_WEIGHT: usize = 32 * 1024;
-/// The memory of a waiting call in its protocol.
+/// The memory that the protocol holds for a waiting call, beside the request.
 const CALL_OVERHEAD_BYTES: usize = 2048;
-/// The *weight* of a request is its memory up to this size. Reading less helps little against larger requests.
+/// The largest weight of one request.
 const WEIGHT_MAX: usize = 128 * 1024;
-/// The budget for the weight of all waiting requests. The loop stops reading from a multiplexed connection whose weight exceeds a
-/// quarter of the unused budget. See also [`WaitingRequests::read_bytes_max`].
+/// The budget for the weight of all waiting requests. A multiplexed connection's share is a quarter of the unused
+/// budget.
 const SHARED_WEIGHT: usize = 16 * 1024 * 1024;
+/// The lower bound of [`WaitingRequests::read_bytes_max`].
 const READ_BYTES_MIN: usize = 2048;
-/// From this memory on, only connections without waiting calls may begin a large message.
+/// While the waiting requests hold this much memory, a connection with waiting calls may not begin another large
+/// message.
 const LARGE_MESSAGES_BYTES: usize = 8 * 1024 * 1024;
-/// Backpressure can't stop a client that abandons its calls. Reached: further calls get `busy`, unless they fit the reserve.
+/// The hard limit for the memory of the waiting requests. It is needed because backpressure can't stop a client that
+/// abandons its calls. At the limit, further calls get `busy`, unless they fit the reserve.
 const CALLS_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Further room for small calls, and the most memory of one client's small calls with which it may use that room.
+/// Small calls may exceed [`CALLS_BYTES_MAX`] by this much.
 const RESERVE_BYTES: usize = 16 * 1024 * 1024;
+/// A client may use the reserve only while its waiting small calls hold less than this.
 const CLIENT_RESERVE_BYTES: usize = 1024 * 1024;
 const SMALL_CALL_BYTES_MAX: usize = 16 * 1024;
-/// Reached: the cache of users is emptied.
+/// The cache from callers to users is emptied when it has this many entries.
 const KNOWN_CALLERS_MAX: usize = 16 * 1024;
 
-/// An item in the scheduler.
+/// An entry in a fair queue.
 pub(super) enum QueuedWork {
-    /// The first `requests` of an [`OrderedQueue`].
+    /// The first `requests` in the [`OrderedQueue`] of this connection.
     Ordered {
         id: ConnectionId,
         requests: usize,
@@ -59,6 +68,7 @@ pub(super) struct CallRequest {
     pub request: Request,
 }
 
+/// A request of a multiplexed connection that has waited in the fair queue `since` this time.
 pub(super) struct QueuedCall {
     pub call: CallRequest,
     pub demand: Demand,
@@ -72,17 +82,21 @@ impl QueuedCall {
     }
 }
 
+/// A request of an ordered connection that has waited for admission `since` this time.
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub pending: PendingRequest,
-    /// `None`: it waits only for the earlier requests of its connection.
+    /// It is `None` for a request that needs no part of a window. Such a request waits only for the earlier requests of
+    /// its connection.
     pub demand: Option<Demand>,
     pub since: Moment,
 }
 
+/// The waiting requests of one ordered connection, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct OrderedQueue {
     requests: VecDeque<QueuedRequest>,
+    /// The connection's entry in the fair queue, if it has one.
     position: Option<SchedulerPosition>,
 }
 
@@ -92,7 +106,7 @@ impl OrderedQueue {
         self.requests.is_empty()
     }
 
-    /// The newest request passes the waiting ones.
+    /// A planted bug: the newest request overtakes the waiting requests.
     #[cfg(feature = "mutants")]
     fn mutant_overtake(&mut self) {
         use raftkv_base::guard::{Guard, holds};
@@ -102,7 +116,8 @@ impl OrderedQueue {
         }
     }
 
-    /// Asks for a turn for the first requests, unless the connection waits for one. The first request has a demand.
+    /// Adds an entry for the first requests to the fair queue, unless the connection has one already. The entry covers
+    /// requests of one class, up to [`QUANTUM`].
     pub fn schedule(&mut self, id: ConnectionId, flow: Flow, scheduler: &mut Scheduler<QueuedWork>) {
         let Some(first) = self.requests.front().filter(|_| self.position.is_none()) else { return };
         let first = first.demand.expect("a request without a demand leaves with the one before it");
@@ -119,17 +134,21 @@ impl OrderedQueue {
     }
 }
 
+/// Totals over the requests that wait for admission at one loop.
 #[derive(Default)]
 pub struct WaitingRequests {
     count: usize,
     bytes: usize,
     weight: usize,
-    /// By connection, call and part.
+    /// The position of each waiting multiplexed request, by its connection, call and part.
     calls: BTreeMap<(ConnectionId, u32, u16), SchedulerPosition>,
+    /// The weight of the waiting calls of each multiplexed connection that has any.
     connection_weights: BTreeMap<ConnectionId, usize>,
-    /// By client, because each new connection would otherwise get a part of the reserve.
+    /// The memory of each client's waiting small calls. It is counted by client, because a client could otherwise get
+    /// more of the reserve by opening more connections.
     small_call_bytes: BTreeMap<Requester, usize>,
-    /// A user may have many credentials. The look-up needs the lock of the state.
+    /// Caches the user of each caller, because the look-up needs the lock of the state. The fair queue needs the user,
+    /// since one user may have many credentials.
     users: BTreeMap<Caller, UserId>,
 }
 
@@ -162,7 +181,9 @@ impl WaitingRequests {
         self.weight -= bytes.min(WEIGHT_MAX);
     }
 
-    /// Each connection may bring one read more than its share. So with thousands of waiting connections, the reads must be small.
+    /// The most bytes that the loop may take from a socket in one read. Backpressure acts only after a read, so each
+    /// connection can exceed its share by one read. With thousands of waiting connections, the reads must therefore be
+    /// small.
     #[inline]
     pub fn read_bytes_max(&self) -> usize {
         ((2 * SHARED_WEIGHT).saturating_sub(self.weight) / 256).max(READ_BYTES_MIN)
@@ -177,7 +198,8 @@ impl WaitingRequests {
         queue.mutant_overtake();
     }
 
-    /// Ends the connection's wait for a turn. Takes its first `requests`, and those after them that need no turn.
+    /// Removes the first `requests` of a connection whose entry has left the fair queue. Also removes the requests
+    /// directly behind them that need no part of a window.
     pub(super) fn take_ordered(&mut self, queue: &mut OrderedQueue, requests: usize) -> VecDeque<QueuedRequest> {
         queue.position = None;
         let unmetered = queue.requests.iter().skip(requests).take_while(|next| next.demand.is_none()).count();
@@ -192,6 +214,7 @@ impl WaitingRequests {
         taken
     }
 
+    /// Removes all waiting requests of a connection, and its entry in the fair queue.
     pub(super) fn take_all_ordered(
         &mut self,
         queue: &mut OrderedQueue,
@@ -205,7 +228,10 @@ impl WaitingRequests {
 
     // ---- multiplexed connections ---------------------------------------------------------------------------
 
-    /// Nobody repeats a refused clean-up. Each one follows an admitted request of an open call, so their number is bounded.
+    /// Whether the memory limit lets this call wait.
+    ///
+    /// The clean-up request of a failed call is always accepted, because no client would repeat it. Each clean-up
+    /// follows an admitted request of an open call, so their number is bounded.
     pub(super) fn accepts(&self, queued: &QueuedCall) -> bool {
         let (_, tag) = queued.call.address;
         self.bytes < CALLS_BYTES_MAX || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
@@ -230,7 +256,7 @@ impl WaitingRequests {
         self.calls.insert((id, tag.call, tag.part), position);
     }
 
-    /// The call has left the scheduler.
+    /// Subtracts a call that has left the fair queue from all totals.
     pub(super) fn forget_call(&mut self, queued: &QueuedCall) {
         let (id, tag) = queued.call.address;
         let bytes = queued.demand.memory_bytes + CALL_OVERHEAD_BYTES;
@@ -242,12 +268,12 @@ impl WaitingRequests {
         }
     }
 
-    /// The position of a waiting request of this call.
+    /// The position of one waiting request of this call, if it has any.
     pub(super) fn find_call(&self, id: ConnectionId, call: u32) -> Option<SchedulerPosition> {
         self.calls.range((id, call, 0)..=(id, call, u16::MAX)).next().map(|(_, position)| *position)
     }
 
-    /// Whether the loop must not read from this multiplexed connection.
+    /// Whether the waiting calls of a multiplexed connection exceed its share. The loop then does not read from it.
     #[inline]
     pub fn is_over_share(&self, id: ConnectionId) -> bool {
         self.connection_weights.get(&id).is_some_and(|weight| *weight > SHARED_WEIGHT.saturating_sub(self.weight) / 4)
@@ -269,7 +295,7 @@ impl WaitingRequests {
     }
 }
 
-/// Removes a total that reaches zero.
+/// Subtracts `amount` from the total of `key`, and removes the entry when it reaches zero.
 fn reduce_total<K: Ord>(totals: &mut BTreeMap<K, usize>, key: K, amount: usize) {
     let total = totals.get_mut(&key).expect("the call has added its amount");
     *total -= amount;

@@ -1,15 +1,24 @@
-//! Tells a light writer from a bulk writer on a multiplexed connection. Pure. See [`raftkv_interthread::light_writers`].
+//! Decides whether a multiplexed connection is a light writer or a bulk writer.
 //!
-//! A single call does not show the depth of its client's pipeline. The writes of one step of the protocol usually do. The connection
-//! also remembers its last bulk step, because a flood sometimes brings only a few calls.
+//! A *light writer* has only a few small writes open, and cares about latency. While one is active, the scheduler keeps
+//! the queues short (see [`raftkv_interthread::light_writers`]). A *bulk writer* floods the node, and cares about
+//! throughput.
+//!
+//! A single call does not show how many writes its client has open, but the writes of one step of the protocol usually
+//! do. Even a flood sometimes brings only a few calls in a step. So a connection counts as a bulk writer for a while
+//! after each large step.
+//!
+//! The loops of the HTTP port run this code. It is pure.
 
-/// A write is light if its connection has at most this many bytes of writes open, or brings at most this many in one step.
+/// A light writer has at most this many bytes of writes open, or brings at most this many in one step.
 pub(super) const LIGHT_BYTES_MAX: usize = 16 * 1024;
-/// A service that sometimes writes a large value is no bulk writer.
+/// A step needs this many writes to mark a bulk writer. So a service that sometimes writes one large value stays a
+/// light writer.
 const BULK_WRITES_MIN: usize = 4;
+/// How long a connection counts as a bulk writer after a large step.
 const BULK_SECONDS: u64 = 2;
 
-/// The writes of one step.
+/// The number and the cost of the writes in one step of a protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StepWrites {
     pub count: usize,
@@ -18,12 +27,12 @@ pub(crate) struct StepWrites {
 
 #[derive(Debug, Default)]
 pub(crate) struct WritePattern {
-    /// In seconds of cluster time.
+    /// The connection counts as a bulk writer until this second of the cluster time.
     bulk_until: u64,
 }
 
 impl WritePattern {
-    /// Returns whether the writes are light.
+    /// Notes the writes of a step at this `second` of the cluster time. Returns whether they come from a light writer.
     pub fn on_step(&mut self, writes: StepWrites, second: u64) -> bool {
         let is_small = writes.cost_bytes <= LIGHT_BYTES_MAX;
         if !is_small && writes.count >= BULK_WRITES_MIN {

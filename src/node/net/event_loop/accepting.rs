@@ -1,4 +1,10 @@
-//! Accepts connections within the limit of the port, and moves them to the loop that serves them.
+//! Accepts new connections within the limit of the port, and moves each connection to the loop that serves it.
+//!
+//! Only the first loop of a port has listeners. If the port has several loops, connections travel between them as
+//! [`GroupMessage`]s, which this file handles too.
+//!
+//! The two ports behave differently when they are full. The node's own port has a few more connections as a reserve for
+//! peers, and answers `busy` to a client there. The HTTP port closes its longest idle connection instead.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -22,13 +28,14 @@ use crate::{LoopRole, Net};
 const LOG_TARGET: &str = "raftkv_server::net::clients::accepting";
 
 impl Net {
-    /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
-    /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
-    /// may need two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too,
-    /// because only an accepted client can get this answer.
+    /// Whether the port may accept another connection.
     ///
-    /// The HTTP port has no reserve. There, the longest idle connection gives way. The first loop of a group can't see the
-    /// idle connections, so it accepts one more and then searches.
+    /// The reserve of the node's own port ensures that clients never keep a cluster from forming. Each peer may need
+    /// two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too, because
+    /// it must accept a client to answer `busy`.
+    ///
+    /// A full HTTP port accepts a connection only if it can close an idle one. With several loops, the first loop can't
+    /// see the idle connections. So it accepts one connection too many, and then asks the other loops.
     fn may_take_another(&self) -> bool {
         let reserve = match (self.port.kind, &self.group) {
             (PortKind::Ordered, _) => 2 * self.peers.count().max(1),
@@ -45,7 +52,8 @@ impl Net {
         pool == ConnectionPool::Monitoring || self.may_take_another()
     }
 
-    /// A connection waits to be accepted. At a full port, its client sees no difference from a refusal.
+    /// Notes that a connection waits at a listener. If the port is full, this counts as a refusal, because the client
+    /// can't tell its wait from one.
     pub(super) fn on_listener_event(&mut self, listener: usize) {
         self.listeners.on_ready(listener);
         if !self.has_capacity(self.listeners.get(listener).pool) {
@@ -53,6 +61,7 @@ impl Net {
         }
     }
 
+    /// Whether a connection may wait that the loop can accept now. The loop must not sleep then.
     #[inline]
     pub(super) fn may_accept(&self) -> bool {
         self.listeners.is_any_ready() && self.next_listener().is_some()
@@ -100,7 +109,8 @@ impl Net {
         }
     }
 
-    /// These few connections stay in the loop that accepts them. A new one never waits, so silent ones can't block a probe.
+    /// Adds a connection of the monitoring pool, which stays in this loop. If the pool is full, the oldest idle
+    /// connection closes, or else the oldest connection. So silent connections can't block a health probe.
     fn take_monitoring(&mut self, connection: OpenConnection) {
         self.monitoring.retain(|id| self.table.get(*id).is_some());
         if self.monitoring.len() >= MONITORING_CONNECTIONS_MAX {
@@ -113,6 +123,7 @@ impl Net {
         self.monitoring.extend(id);
     }
 
+    /// Counts a new connection against the limit of the port, and passes it to the loop that will serve it.
     fn take_client(&mut self, mut connection: OpenConnection) {
         self.port.counts.add_client();
         if self.port.kind == PortKind::Multiplexed && self.port.counts.clients() >= self.port.limits.connections_max {
@@ -131,6 +142,7 @@ impl Net {
             self.add_client(connection);
         }
         if !self.may_take_another() {
+            // The port is full now. A new event of the poll then shows whether a further client waits.
             self.listeners.rearm(self.table.registry());
             self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
         }
@@ -156,6 +168,7 @@ impl Net {
 
     // ---- idle connections of the HTTP port -----------------------------------------------------------------
 
+    /// Closes the longest idle connection of the port. With several loops, only begins the search for it.
     fn displace_idle_connection(&mut self) {
         if let Some(group) = &mut self.group {
             group.begin_idle_search(self.table.now() + self.port.limits.accept_retry);
@@ -171,7 +184,8 @@ impl Net {
         }
     }
 
-    /// The last search of a group may have found no idle connection. The first loop searches again at this time, while a connection waits.
+    /// The time at which the first loop repeats its search for an idle connection. It does so while the HTTP port is
+    /// overfull and a new connection waits, because the last search may have found none.
     #[inline]
     pub(super) fn next_idle_search(&self) -> Option<Instant> {
         let group = self.group.as_ref()?;
@@ -209,6 +223,8 @@ impl Net {
         }
     }
 
+    /// Adds an accepted connection to this loop. The connection gets its protocol here, unless this loop only does
+    /// handshakes.
     fn add_client(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
         if let ConnectionRole::Arriving { listener, .. } = connection.role
             && self.role() != Some(LoopRole::Handshakes)
@@ -221,14 +237,14 @@ impl Net {
     fn add_connection(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
         let is_checked = connection.transport.is_checked_with_current_files();
         let id = self.table.add_accepted(connection)?;
-        // A reload has come while no loop had the connection.
+        // The certificates were reloaded while the connection was between two loops, so no loop has rechecked it.
         if !is_checked {
             self.certificate_checks.check_soon(id);
         }
         Some(id)
     }
 
-    /// Passes the connection to a loop of clients once its TLS handshake is complete.
+    /// Continues a TLS handshake, and passes the connection to a loop for clients once the handshake is complete.
     #[inline(never)]
     pub(super) fn serve_arriving(&mut self, id: ConnectionId) {
         if self.clients.serve_arriving(&mut self.table, id)
@@ -239,6 +255,7 @@ impl Net {
         }
     }
 
+    /// Passes a connection that has sent a peer's hello to the peers' code, which runs on the first loop.
     #[cold]
     pub(super) fn on_hello(&mut self, id: ConnectionId, hello: Box<Hello>) {
         let Some(group) = &self.group else {

@@ -1,4 +1,7 @@
-//! Takes the events of a turn from the poll and from the inbox, and passes each to its component.
+//! Takes the events at the start of a turn, and passes each event to the component that handles it.
+//!
+//! An event loop has two sources of events. The poll reports sockets that have become readable or writable. The inbox
+//! holds the messages from other threads: answers for clients, messages for peers, and connections from other loops.
 
 use mio::event::Event;
 use mio::{Events, Token};
@@ -11,7 +14,9 @@ use crate::connections::id_of;
 use crate::peers::ForwardedRequest;
 
 impl Net {
+    /// Notes the events of the poll. Later steps of the turn read and write the sockets.
     pub(super) fn note_events(&mut self) {
+        // The list is moved out for the loop, because the handlers borrow all of `self`.
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         for event in &events {
             self.saturation.counts.events += 1;
@@ -24,10 +29,12 @@ impl Net {
         self.events = events;
     }
 
-    /// Does nothing if the connection has closed, even if another connection uses its slot.
+    /// Sets the flags of a connection, and puts it on the ready list. Does nothing if the connection has closed, even
+    /// if another connection uses its slot now.
     fn note_event(&mut self, id: ConnectionId, event: &Event) {
         let Some(connection) = self.table.get_mut(id) else { return };
-        // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
+        // The loop neither reads nor writes a watcher that has ended its input and gets no changes. So only this event
+        // shows that its connection has broken.
         if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }
@@ -38,6 +45,7 @@ impl Net {
         self.table.make_ready(id);
     }
 
+    /// Handles the messages in the inbox, up to the limit for one turn.
     pub(super) fn take_messages(&mut self) {
         self.messages_taken = 0;
         if !self.inbox.is_empty() {

@@ -1,17 +1,22 @@
-//! The loops of one port, if the operator has asked for several. Without that, a port has one loop and no group.
+//! Connects the event loops of one port, if the operator has asked for several. Such loops form a *group*.
 //!
-//! | loop | work |
+//! By default, a port has one loop, which does all the work, and no group. In a group, each loop has its own thread and
+//! one role:
+//!
+//! | role | work |
 //! |---|---|
-//! | the first | accepts connections, and keeps the links of peers |
-//! | for handshakes, only with TLS | does the handshakes at a low priority, so that a storm of them delays no client |
-//! | for clients | serve the clients. A new connection goes to the loop with the fewest |
+//! | first | accepts connections, and keeps the links to peers |
+//! | handshakes (only with TLS) | does the TLS handshakes at a low priority, so that a burst of them delays no client |
+//! | clients | serves clients; a new connection goes to the loop that has the fewest |
+//!
+//! A connection moves between the loops in this order:
 //!
 //! ```text
 //! first --> (handshakes) --> clients --> first, if the first frame is a peer's hello
 //! ```
 //!
-//! All loops are a [`Net`](crate::Net). They share the limit on connections, and the budgets for requests and buffers (`shared_budget`).
-//! A connection moves to another loop only while it has no open request.
+//! It moves only while it has no open request. Each loop is a [`Net`](crate::Net). The loops share the limit on
+//! connections, and the budgets for requests and buffers (`shared_budget`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,6 +38,7 @@ pub enum LoopRole {
     Clients,
 }
 
+/// The handles through which the other loops reach one loop.
 pub struct GroupMember {
     pub role: LoopRole,
     pub mailbox: Mailbox,
@@ -41,10 +47,12 @@ pub struct GroupMember {
 
 /// The group, as one of its loops sees it.
 pub struct LoopGroup {
-    /// In the order of [`LoopRole`].
+    /// All loops of the group, ordered by their [`LoopRole`]. So the first loop has index 0.
     members: Arc<[GroupMember]>,
     own_index: usize,
 
+    /// This loop's own read lock on the applied state, until its thread starts. With separate locks, the loops don't
+    /// contend when they read.
     shard: Option<ShardKey>,
     /// The first loop begins no further search for an idle connection before this time.
     next_search: Instant,
@@ -53,15 +61,16 @@ pub struct LoopGroup {
 /// A message between two loops of a group.
 #[derive(Debug)]
 pub enum GroupMessage {
-    /// A connection whose requests no loop has read.
+    /// A new connection from which no loop has read a request yet.
     Client(Box<OpenConnection>),
-    /// A connection that has sent this hello.
+    /// A connection that has sent this hello, for the first loop.
     Peer(Box<OpenConnection>, Box<Hello>),
-    /// The port was full, and a connection has closed. The message only wakes the first loop.
+    /// The port was full, and a connection has closed. This message wakes the first loop, so that it accepts again.
     ConnectionFreed,
-    /// Goes from loop to loop. It has the time since which the longest idle connection so far is idle, and the place of its loop.
+    /// The search for the longest idle connection, which passes from each loop to the next. It carries the best result
+    /// so far: the time since which that connection has been idle, and the index of its loop.
     FindIdle(Option<(Moment, usize)>),
-    /// The receiver has the longest idle connection.
+    /// Ends the search: the receiver has the longest idle connection, and must close it.
     CloseIdle,
 }
 
@@ -79,7 +88,7 @@ impl LoopGroup {
         self.members[index].mailbox.send(LoopMessage::FromGroup(message));
     }
 
-    /// The loop calls this on its own thread, before its first turn.
+    /// Sets up the calling thread for this loop. The loop calls it before its first turn.
     pub fn prepare_thread(&mut self) {
         if let Some(shard) = self.shard.take() {
             shard.use_on_this_thread();
@@ -89,7 +98,8 @@ impl LoopGroup {
         }
     }
 
-    /// The connection counts at its new loop at once, so that a burst of connections spreads over all loops.
+    /// Sends a connection to the loop with this `role` that has the fewest connections. The connection counts there at
+    /// once, so that a burst of connections spreads over all loops.
     pub fn send_client(&self, role: LoopRole, connection: OpenConnection) {
         let candidates = self.members.iter().enumerate().filter(|(_, member)| member.role == role);
         let load = |(_, member): &(usize, &GroupMember)| member.counters.open.load(Ordering::Relaxed);
@@ -98,14 +108,15 @@ impl LoopGroup {
         self.send(index, GroupMessage::Client(Box::new(connection)));
     }
 
-    /// The first loop has accepted `connection`. While TLS is optional, a connection has no deadline for its first byte. So it
-    /// goes straight to a loop of clients, which can do a handshake too.
+    /// Sends on a connection that the first loop has just accepted. Only a connection with a deadline for its handshake
+    /// goes to the loop for handshakes. While TLS is optional, a client may stay silent for any time. So its connection
+    /// goes straight to a loop for clients, which can do a handshake too.
     pub fn send_accepted(&self, connection: OpenConnection) {
         let needs_handshake = connection.transport.deadline().is_some();
         self.send_client(if needs_handshake { LoopRole::Handshakes } else { LoopRole::Clients }, connection);
     }
 
-    /// The first loop decides about each hello.
+    /// Sends a peer's connection to the first loop, which checks all hellos.
     pub fn send_peer(&self, connection: OpenConnection, hello: Box<Hello>) {
         self.send(0, GroupMessage::Peer(Box::new(connection), hello));
     }
@@ -114,13 +125,15 @@ impl LoopGroup {
         self.next_search
     }
 
-    /// The first loop asks the others for their longest idle connection, and may do so again at `next_search`.
+    /// Makes the other loops search for the longest idle connection. The first loop may repeat the search at
+    /// `next_search`.
     pub fn begin_idle_search(&mut self, next_search: Instant) {
         self.next_search = next_search;
         self.send(1, GroupMessage::FindIdle(None));
     }
 
-    /// `own`: the time since which this loop's longest idle connection is idle.
+    /// Adds this loop's result to the search, and passes the search on. `own` is the time since which this loop's
+    /// longest idle connection has been idle. The last loop tells the winner to close its connection.
     pub fn continue_idle_search(&self, longest: Option<(Moment, usize)>, own: Option<Moment>) {
         let longest = longest.into_iter().chain(own.map(|since| (since, self.own_index))).min();
         if self.own_index + 1 < self.members.len() {

@@ -1,9 +1,11 @@
-//! Accepts connections, and pauses when the process has no free file descriptor. Net thread.
+//! The listening sockets of a port, on its first event loop.
 //!
-//! Without a free descriptor, `accept` fails at once and the connection stays in the backlog. A loop that tries again
-//! at once would spin. So the listener pauses until this thread closes a connection. It also tries again after a short
-//! time, because another thread may have closed a file. The poll reports a waiting connection only once, so the
-//! listener remembers that event during the pause.
+//! This file calls `accept`, and pauses when the process has no free file descriptor. Without a descriptor, `accept`
+//! fails at once and the connection stays in the backlog, so a loop that tried again at once would spin.
+//!
+//! The pause lasts until this loop closes a connection. It also ends after a short time, because another thread may
+//! have closed a file. The poll reports a waiting connection only once, so the listener remembers that event during the
+//! pause.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,16 +31,16 @@ pub struct Listener {
     pub pool: ConnectionPool,
 }
 
-/// The listeners of a loop. Each is known by its index.
+/// The listeners of a loop. The other code names a listener by its index.
 pub struct Listeners {
     /// Empty after the loop has stopped.
     all: Vec<Listener>,
     /// The listeners at which connections may wait, in round-robin order. An event adds a listener, and it stays until `accept`
     /// returns `WouldBlock`.
     ready: VecDeque<usize>,
-    /// No descriptor was free. The listeners try again at this time.
+    /// It is set after `accept` has found no free descriptor. The listeners try again at this time.
     paused_until: Option<Instant>,
-    /// The log already has a warning about the missing descriptor. The next successful `accept` resets this flag.
+    /// The log has a warning about the present shortage of descriptors. The next successful `accept` resets this flag.
     has_logged_shortage: bool,
 }
 
@@ -76,7 +78,8 @@ impl Listeners {
         }
     }
 
-    /// Makes the poll report anew whether a connection waits. Only `accept` could tell that otherwise.
+    /// Forgets the ready listeners, and makes the poll report each one again if a connection waits there. A full port
+    /// needs this, because it can't call `accept` to find out.
     pub fn rearm(&mut self, registry: &Registry) {
         self.ready.retain(|index| {
             let descriptor = self.all[*index].socket.as_fd().as_raw_fd();
@@ -94,12 +97,13 @@ impl Listeners {
         self.paused_until.filter(|_| self.is_any_ready())
     }
 
-    /// Whether a connection may wait.
+    /// Whether a connection may be waiting at any listener.
     pub fn is_any_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// The next listener at which a connection may wait and can be accepted.
+    /// The next listener at which a connection may be waiting, and whose pool has capacity. Returns `None` during a
+    /// pause.
     pub fn next_ready(&self, now: Instant, has_capacity: impl Fn(ConnectionPool) -> bool) -> Option<usize> {
         if self.paused_until.is_some_and(|until| now < until) {
             return None;
@@ -107,6 +111,8 @@ impl Listeners {
         self.ready.iter().copied().find(|index| has_capacity(self.all[*index].pool))
     }
 
+    /// Accepts one connection. The listener then goes to the back of the ready list, so that all listeners get their
+    /// share. `retry` is the length of a pause.
     pub fn accept(&mut self, index: usize, now: Instant, retry: Duration) -> Accepted {
         self.ready.retain(|ready| *ready != index);
         let accepted = loop {
@@ -118,7 +124,7 @@ impl Listeners {
                 }
                 Err(error) => match error.kind() {
                     io::ErrorKind::WouldBlock => return Accepted::Nothing,
-                    // The connection ended before it was accepted. The next one may be intact.
+                    // This connection has ended before it was accepted. Try the next one.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset => {}
                     // EMFILE, ENFILE, ENOBUFS or ENOMEM. For an unknown error, a pause does no harm either.
                     _ => break self.pause_for_shortage(&error, now, retry),

@@ -1,26 +1,31 @@
-//! The event loop of the net thread: the steps of a turn and their order.
+//! The event loop of a net thread: the steps of one turn, and their order.
+//!
+//! A [`Net`] owns the poll, its sockets and its inbox, and runs on one thread. It blocks only in the poll: never on a
+//! disk, a name server or another thread. A *turn* is one pass through the loop. Each step of a turn does a limited
+//! amount of work, and leaves the rest to the next turn.
 //!
 //! ```text
-//! one turn:  poll without sleeping for a short time, if the load is light (`spin`)
-//!            sleep in poll until an event or the next deadline; don't sleep while the lists hold work
-//!            note which sockets became readable or writable
-//!            take events from the inbox (answers, messages for peers)      bounded
-//!            peers: read and deliver; connect, check deadlines; write        bounded for each peer
-//!            check open connections against reloaded certificates            bounded
-//!            accept connections                                              bounded
-//!            clients: read and deliver; under overload, in fair shares       bounded for all clients together
+//! one turn:  poll without sleeping for a short time, if the load is light
+//!            sleep in the poll until an event or the next deadline, unless work is left
+//!            note which sockets have become readable or writable
+//!            take events from the inbox (answers, messages for peers)          bounded
+//!            peers: read and deliver; connect, check deadlines; write          bounded for each peer
+//!            check open connections against reloaded certificates              bounded
+//!            accept connections                                                bounded
+//!            clients: read and deliver; under overload, in fair shares         bounded for all clients together
+//!            subscribers: queue their messages                                 bounded
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
-//!            watchers: read their pages from the history                     bounded
-//!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
-//!            watchers: write these pages
+//!            watchers: read their pages from the history                       bounded
+//!            clients: encode answers and write; deliver released requests      bounded for all clients together
+//!            watchers: write their pages
 //!            close the largest clients, if the buffers were nearly full for too long
 //!            wake consensus, if anything was delivered since
-//!            make connections ready that waited for memory or credit, if there is enough now
+//!            resume the connections that wait for memory or credit, if there is enough now
 //! ```
 //!
-//! Other orders gain at most 5 % of the write rate: answers before requests, appends between two clients, or a wake of
-//! consensus after each 16 KiB of requests.
+//! The order matters little for the write rate. Answers before requests, appends between two clients, or a wake of
+//! consensus after each 16 KiB of requests gain at most 5 %.
 //!
 //! | file | content |
 //! |---|---|
@@ -28,12 +33,9 @@
 //! | `sleeping` | waits for the next event or deadline |
 //! | `events` | takes the events of the poll and of the inbox |
 //! | `serving` | chooses the connections to read and to write |
-//! | `accepting`, `listener` | accepts connections, and moves them to their loop |
+//! | `accepting`, `listener` | accepts connections, and moves them to their loop; the listening sockets |
 //! | `group` | several loops for one port, if the operator asks for them |
 //! | `saturation` | tells the operator when a port needs more loops |
-//!
-//! The loop owns the poll, all sockets and the inbox. It waits only in the poll: never for a disk, a name server, a
-//! lock or another thread. Each step does a limited amount of work and leaves the rest to the next turn.
 
 mod accepting;
 mod events;
@@ -71,19 +73,21 @@ use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
+/// The token with which the inbox wakes the poll.
 const WAKER: Token = Token(usize::MAX);
 /// The tokens of the listeners begin here.
 const FIRST_LISTENER: usize = WAKER.0 - LISTENERS_MAX;
-/// The loop asks whether it is saturated only in one of this many turns.
+/// The loop checks for saturation only once in this many turns.
 const TURNS_PER_SAMPLE: u64 = 256;
-/// A turn for deferred clients has this fraction of the budgets, because each write waits for about four turns.
+/// A turn that serves deferred clients gets only a quarter of the budgets. A write request passes about four turns, so
+/// shorter turns keep its latency low under overload.
 pub(crate) const DEFERRED_TURN_PARTS: usize = 4;
 
 /// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
 pub struct Net {
     id: LoopId,
     port: PortHandles,
-    /// `None`: this is the only loop of its port.
+    /// The other loops of the port. It is `None` if the port has only this loop.
     group: Option<Box<LoopGroup>>,
     table: ConnectionTable,
     peers: Peers,
@@ -97,7 +101,7 @@ pub struct Net {
     events: Events,
     spin: Spin,
     listeners: Listeners,
-    /// The connections of the pool for monitoring, the oldest first. Some may have closed.
+    /// The connections of the monitoring pool, oldest first. Some of them may have closed.
     monitoring: Vec<ConnectionId>,
     full_warnings: WarningLimit,
     certificate_checks: CertificateChecks,
@@ -135,7 +139,7 @@ impl Net {
         Ok(())
     }
 
-    /// `None`: this is the only loop of its port.
+    /// This loop's role in its group. Returns `None` if the port has only this loop.
     pub fn role(&self) -> Option<LoopRole> {
         self.group.as_ref().map(|group| group.role())
     }
@@ -145,6 +149,7 @@ impl Net {
         &self.table
     }
 
+    /// Runs one turn. The table at the top of this file explains the steps.
     pub(crate) fn turn(&mut self) -> io::Result<()> {
         self.sleep()?;
         self.begin_turn();
@@ -163,7 +168,8 @@ impl Net {
         if self.table.has_lasting_pressure() {
             self.clients.evict_largest(&mut self.table);
         }
-        // Some requests waited for an answer that came in this turn. `write_clients` has released them just now.
+        // `write_clients` has released the requests that waited for the answers of this turn. They must leave before
+        // the loop sleeps.
         self.end_batch();
         self.end_turn();
         Ok(())
@@ -186,7 +192,7 @@ impl Net {
         self.clients.begin_turn(now);
     }
 
-    /// Passes on all that the clients have brought, and lets consensus wake.
+    /// Passes on the hellos and requests that the connections have brought, and wakes consensus if it has got anything.
     #[inline(always)]
     fn end_batch(&mut self) {
         while let Some((id, hello)) = self.clients.take_hello() {
@@ -196,8 +202,8 @@ impl Net {
         self.consensus.turn_ends();
     }
 
-    /// The waiting connections resume last, so that they see all memory that this turn has freed. Otherwise, the thread could sleep
-    /// although they have work.
+    /// Resumes the connections that wait for memory or credit. This comes last, so that they see all memory that the
+    /// turn has freed. Otherwise the loop could go to sleep although they could be served.
     fn end_turn(&mut self) {
         let has_closed = self.table.take_has_closed();
         if has_closed {
@@ -214,13 +220,15 @@ impl Net {
         self.counters.set_buffered(self.table.memory().buffered_bytes());
     }
 
+    /// Publishes this loop's claims on the budgets for buffers and requests, and reads the claims of the port's other
+    /// loops.
     #[inline(never)]
     fn exchange_budget_claims(&mut self) {
         self.table.exchange_memory_claims();
         self.clients.update_memory_pressure(&self.table);
     }
 
-    /// Closes the connections that have lost their right since their handshake.
+    /// Closes the connections whose certificates have expired or were revoked since their handshake.
     fn recheck_certificates(&mut self) {
         if self.port.tls.settings().is_none() {
             return;
@@ -252,7 +260,8 @@ impl Net {
         }
     }
 
-    /// Closes a connection at once. While the loop runs, a link ends by [`Peers::lose_link`] instead.
+    /// Closes a connection at once. While the loop runs, don't use it for a dialed link: only [`Peers::lose_link`]
+    /// tells consensus and connects again.
     fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         if self.table.get(id).is_some_and(OpenConnection::is_peer) {
             self.peers.close(&mut self.table, &mut *self.consensus, id, reason);
@@ -261,6 +270,8 @@ impl Net {
         }
     }
 
+    /// Stops accepting and reading, because consensus has ended. The loop goes on until the remaining output is
+    /// written, or a short deadline passes.
     fn on_stop(&mut self) {
         log::debug!(target: LOG_TARGET, "net: stopping");
         self.listeners.stop(self.table.registry());

@@ -1,7 +1,10 @@
-//! Tells the operator when a loop is saturated although the process could use more cores.
+//! Warns the operator when an event loop is saturated while the machine has a free core, so that a further loop would
+//! help.
 //!
-//! The processor time of the thread alone proves nothing, because a loop polls for one client's next request. So the loop must
-//! also find several sockets ready in each turn, or have work left from the turn before. Deep pipelines cause few events.
+//! Each loop that serves clients samples its own thread. High processor time alone proves nothing, because a loop also
+//! spins while it waits for a single client's next request. So the loop must also have a backlog. Either it finds
+//! several sockets ready in each turn, or most turns end with work left. The second test is needed because deep
+//! pipelines cause few events.
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
@@ -9,15 +12,16 @@ use std::time::{Duration, Instant};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::loop_group::saturation";
 
+/// The time over which the loop must be saturated.
 const WINDOW: Duration = Duration::from_secs(10);
 const HINT_PAUSE: Duration = Duration::from_secs(3600);
-/// A saturated loop uses this part of a core.
+/// A saturated loop uses at least this fraction of a core.
 const BUSY_MIN: f64 = 0.9;
 const EVENTS_PER_TURN_MIN: u64 = 2;
-/// A further loop needs this part of a core.
+/// A further loop helps only if at least this fraction of a core is free.
 const FREE_CORES_MIN: f64 = 0.75;
 
-/// Counted since the start of the loop.
+/// The signs of a backlog, counted since the start of the loop.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogCounts {
     /// The events of sockets.
@@ -41,12 +45,12 @@ pub struct Saturation {
     pub counts: BacklogCounts,
     cores: usize,
     sample_at: Instant,
-    /// `None`: the next sample begins a window.
+    /// The usage at the start of the present window. It is `None` until a sample begins a window.
     before: Option<Usage>,
 }
 
 impl Saturation {
-    /// This reads files, so call it before the loop runs.
+    /// Finding the number of cores reads files, so call this before the loop runs.
     pub fn new(now: Instant) -> Saturation {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Saturation { counts: BacklogCounts::default(), cores, sample_at: now, before: None }
@@ -65,6 +69,7 @@ impl Saturation {
         }
     }
 
+    /// Ends a window, and returns the advice for the operator if the loop was saturated in it.
     fn assess(&mut self, now: Usage) -> Option<String> {
         self.sample_at = now.at + WINDOW;
         let before = self.before.replace(now)?;

@@ -1,6 +1,8 @@
-//! Serves the connections that have work, within the budgets of a turn.
+//! Chooses which connections an event loop reads and writes in a turn, within the budgets of the turn.
 //!
-//! Each step handles only the connections that are on its list at the start. Those that join later wait for the next turn.
+//! The connections with work are on the lists of `connections::work_queues`. Each step handles only the connections
+//! that are on its list when the step begins. A connection that joins the list later waits for the next turn. The role
+//! of a connection decides whether `clients` or `peers` does the work.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::ConnectionId;
@@ -10,6 +12,7 @@ use crate::connections::connection::ConnectionRole;
 use crate::connections::work_queues::QueueKind;
 
 impl Net {
+    /// Reads from the peers, handles the deadlines of the links, and writes to the peers.
     pub(super) fn serve_peers(&mut self) {
         for _ in 0..self.table.ready_count(QueueKind::Peers) {
             self.read_next(QueueKind::Peers);
@@ -22,6 +25,7 @@ impl Net {
         }
     }
 
+    /// Reads from the clients on the ready list. The clients for which no budget is left go to the fair queue.
     pub(super) fn read_clients(&mut self) {
         if self.table.has_deferred() {
             return self.serve_deferred();
@@ -35,6 +39,7 @@ impl Net {
         }
     }
 
+    /// Writes to the clients on the write list. The clients for which no budget is left go to the fair queue.
     pub(super) fn write_clients(&mut self) {
         self.clients.budget().renew();
         for finished in 0..self.table.to_write_count(QueueKind::Clients) {
@@ -46,7 +51,8 @@ impl Net {
         }
     }
 
-    /// The clients have more work than one turn can do. Each is read and written in its turn.
+    /// Serves the clients in the order of the fair queue, because they have more work than one turn can do. Each client
+    /// is read and then written at once.
     #[inline(never)]
     fn serve_deferred(&mut self) {
         self.table.defer_all(&mut |id, connection| self.clients.flow_of(id, connection));
@@ -77,7 +83,8 @@ impl Net {
         }
     }
 
-    /// The role decides, because it may have changed while the connection was on its list.
+    /// Reads from a connection according to its present role. The role may have changed while the connection was on its
+    /// list.
     #[inline]
     fn read_from(&mut self, id: ConnectionId) {
         let Some(connection) = self.table.get(id) else { return };
@@ -96,6 +103,7 @@ impl Net {
         }
     }
 
+    /// Writes to a connection according to its present role, and updates its memory and its deadlines.
     #[inline]
     fn write_to(&mut self, id: ConnectionId) {
         let Some(connection) = self.table.get(id) else { return };

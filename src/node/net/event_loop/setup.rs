@@ -1,4 +1,8 @@
-//! Builds the loops of a port, before any of them runs.
+//! Builds the event loops of a port.
+//!
+//! The thread that starts the node runs this code, before any loop has its own thread. [`Net::new`] and
+//! [`Net::multiplexed`] build the first loop of the two ports. [`Net::add_loops`] then adds further loops, if the
+//! operator has asked for them.
 
 use std::io;
 use std::sync::Arc;
@@ -26,6 +30,7 @@ use crate::tls::{CertificateChecks, TlsPolicy};
 use crate::warning_limit::WarningLimit;
 use crate::{BudgetShare, HostParts, LoopRole, Mailbox, Me, Net, NetConfig, SharedRoster};
 
+/// The most events that one call of the poll returns.
 const EVENTS_AT_ONCE: usize = 1024;
 
 /// The settings in which the loops of a port differ.
@@ -41,7 +46,7 @@ struct LoopSettings {
 }
 
 impl Net {
-    /// The first loop of the node's own port. It calls `consensus`, which must not block.
+    /// Builds the first loop of the node's own port. The loop passes its events to `consensus`, which must never block.
     pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
         let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
         let NetConfig { me, optional_addresses, listeners, spin, seed, shared, redis, .. } = config;
@@ -58,8 +63,8 @@ impl Net {
         Ok((net, mailbox))
     }
 
-    /// The first loop of the HTTP port. `config` names no peers and no listeners. Each loop of the port calls `after_drain` once, and
-    /// the last call must make the node stop.
+    /// Builds the first loop of the HTTP port. `config` must name no peers and no listeners. Each loop of the port
+    /// calls `after_drain` once when it has drained, and the last of these calls must make the node stop.
     pub fn multiplexed(
         config: NetConfig,
         listeners: Vec<ListenerSettings>,
@@ -73,6 +78,8 @@ impl Net {
         let listener = |ListenerSettings { socket, tls, pool }| {
             let tls = match pool {
                 ConnectionPool::Clients => port.tls.for_listener(tls),
+                // With a policy of its own, this listener does not use up an address's share of the clients'
+                // connections.
                 ConnectionPool::Monitoring => TlsPolicy::new(tls),
             };
             Listener { socket, tls, pool }

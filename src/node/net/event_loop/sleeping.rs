@@ -1,4 +1,7 @@
-//! The wait between two turns. The loop blocks nowhere else.
+//! The wait of an event loop between two turns. The loop blocks nowhere else.
+//!
+//! Under light load, the loop first spins for a short time, because waking a sleeping thread is slow. Then it sleeps in
+//! the poll until a socket or the inbox has an event, or until the next deadline.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -7,6 +10,7 @@ use super::Net;
 use crate::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
 
 impl Net {
+    /// Fills `self.events` from the poll. Waits only if the loop has no work left.
     pub(super) fn sleep(&mut self) -> io::Result<()> {
         let has_work_left = !self.table.is_idle() || self.clients.has_work();
         if !has_work_left && self.spin()? {
@@ -14,7 +18,8 @@ impl Net {
         }
         self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
         let idle = !has_work_left && !self.may_accept();
-        // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
+        // `may_sleep` raises the sleeping flag before it checks the inbox, so no message can arrive unnoticed: see
+        // `threads::sleeper`.
         let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
         let polled = self.table.poll(&mut self.events, timeout);
         self.inbox.awake();

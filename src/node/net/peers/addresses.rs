@@ -1,4 +1,5 @@
-//! The addresses of one peer, and which of them this node dials next. Pure.
+//! The known addresses of one peer, and the choice of the address that this node dials next. The first event loop runs
+//! this code. It is pure.
 //!
 //! The log names an address for each member. After a member has moved, the operator may name its new address in the options
 //! of the other nodes. The member itself announces its address when it connects to this node. If this node has moved too, the
@@ -10,8 +11,8 @@
 //! | an attempt fails | the next of these: in the options, in the log, announced, passed on |
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
 //!
-//! SAFETY: an announced or passed-on address counts only while nobody answers at the others. An old copy of a data directory
-//! announces itself in the same way, and its votes could cost acknowledged writes.
+//! SAFETY: an announced or passed-on address is used only while no process answers at the other addresses. An old copy
+//! of a data directory announces itself in the same way, and its votes could cost acknowledged writes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -31,7 +32,7 @@ pub struct PeerAddresses {
     further: Vec<Arc<str>>,
     /// The address in the options.
     given: Option<Arc<str>>,
-    /// The peer's own statement.
+    /// The address that the peer has named for itself in its hello.
     announced: Option<Arc<str>>,
     /// The address at which another node has reached the peer last.
     passed_on: Option<Arc<str>>,
@@ -48,13 +49,14 @@ impl PeerAddresses {
         &self.listed
     }
 
-    /// The same address as [`PeerAddresses::listed`] in another form.
+    /// Replaces the listed address by another spelling of the same address.
     pub fn rewrite(&mut self, listed: Arc<str>) {
         self.listed = listed;
     }
 
-    /// The log names another address, which replaces the one in the options. The peer may have moved on since that entry, so
-    /// the other addresses stay. `dialed` is the address of the last attempt.
+    /// Returns the addresses after the log has named a new address, which also replaces the address from the options.
+    /// The peer may have moved again since that entry, so the announced and passed-on addresses stay. `dialed` is the
+    /// address of the last attempt.
     pub fn relisted(&self, listed: Arc<str>, dialed: &Arc<str>) -> PeerAddresses {
         let announced = self.announced.clone().or_else(|| Some(Arc::clone(dialed)));
         PeerAddresses { announced, passed_on: self.passed_on.clone(), ..PeerAddresses::new(listed) }
@@ -99,7 +101,7 @@ impl PeerAddresses {
         self.failures += 1;
     }
 
-    /// Two processes run as this peer. Returns to the operator's choice.
+    /// Returns to the operator's choice, because two processes run as this peer.
     pub fn reset(&mut self) {
         self.failures = 0;
         self.announced = None;

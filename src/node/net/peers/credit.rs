@@ -1,5 +1,7 @@
-//! The backpressure on peers. While their messages in the inbox of consensus fill [`crate::NetLimits::peer_credit_bytes_max`], the loop
-//! reads from no peer.
+//! The backpressure on peers, which keeps their messages from filling the inbox of consensus.
+//!
+//! The first event loop takes *credit* for each message that it delivers, and consensus gives the credit back when it
+//! handles the message. While [`crate::NetLimits::peer_credit_bytes_max`] is taken, the loop reads from no peer.
 
 use std::time::Instant;
 

@@ -1,4 +1,5 @@
-//! The pauses between attempts to connect to a peer, and the look-up of its name.
+//! The pauses between attempts to connect to a peer, and the look-up of the peer's host name. The first event loop uses
+//! both.
 //!
 //! [`Backoff`] is pure. [`resolve`] starts a short-lived thread for each look-up. So a name server that does not answer
 //! delays the connection to one peer, but neither the loop nor the other peers.
@@ -12,8 +13,9 @@ use raftkv_base::{NodeId, Random};
 
 use crate::{LoopMessage, Mailbox};
 
-/// The mean pause while a peer's process is missing. The process may return without its data, and must hear of its cluster
-/// before it serves a cluster of its own: see `PEERS_AWAITED` in `replica/cluster/wrong_cluster.rs`.
+/// The mean pause while no process answers at a peer's address. That process may come back without its data. It must
+/// then hear of its cluster soon, before it begins to serve a cluster of its own: see `PEERS_AWAITED` in
+/// `replica/cluster/wrong_cluster.rs`.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause before the next attempt to connect. It doubles each time, from `min` to `max`. The real pause is a random

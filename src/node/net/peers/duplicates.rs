@@ -1,4 +1,5 @@
-//! Two processes that run as one node: how a peer notices, and which of the two it listens to. Pure.
+//! Detects two processes that run under one node id, and chooses the process to which this node listens. The first
+//! event loop runs this code. It is pure.
 //!
 //! A node may restart or move while its old connection still looks open to the peer. So a new link replaces the older
 //! link of the same node. One replacement does not prove that there are two processes, because the old process may have
@@ -90,7 +91,8 @@ pub struct DuplicateDetector {
 }
 
 impl DuplicateDetector {
-    /// `newcomer` asks for the link that `holder` has. `reached`: the process that answers at the node's address.
+    /// Decides whether `newcomer` gets the link that `holder` has. `reached` is the process that answers when this node
+    /// dials the peer's address.
     pub fn choose_owner(
         &mut self,
         now: Instant,
@@ -125,6 +127,7 @@ impl DuplicateDetector {
         self.returns >= RIVAL_RETURNS_MIN
     }
 
+    /// Counts a request for the link. `is_return` says that the process which lost the link last asks again.
     fn count(&mut self, now: Instant, is_return: bool) {
         let is_in_time = self.counted_since.is_some_and(|since| now < since + RIVAL_RETURNS_TIME);
         if is_return && is_in_time {
@@ -158,7 +161,7 @@ pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> S
     )
 }
 
-/// If a peer's reason is that another process runs as this node: the first sentence, without the advice.
+/// If a peer's reason for a refusal describes two processes, returns its first sentence, which leaves out the advice.
 pub fn fact(reason: &str) -> Option<&str> {
     reason.starts_with(OPENING).then(|| reason.split(". ").next().unwrap_or(reason))
 }

@@ -1,10 +1,12 @@
-//! The rules for a link between two nodes. The node that connects and the node that accepts check the same rules. Pure.
+//! The rules that a handshake between two nodes must pass. The dialing node and the accepting node check the same
+//! rules, each on its first event loop. The code is pure.
 //!
 //! A link is only for two nodes of the same cluster, and each must expect the other. Both sides check this before the
 //! first message, so that no message can reach another cluster, another node or an incompatible version. The refused
 //! node logs the reason. So each reason names the mistake and the node that made it.
 //!
-//! A *guest* is a node that this one does not expect, because its log lacks the latest members. A guest gets a link, too.
+//! A *guest* is a member that this node does not know yet, because this node's log lacks the latest members. A guest
+//! gets a link too.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -46,12 +48,13 @@ impl Me {
         self.known.members.all().filter(|member| member.id != self.id)
     }
 
-    /// Empty for a node without a profile, and for a guest.
+    /// The peer URLs of a member. The list is empty for a node without a profile, and for a guest.
     pub fn peer_urls(&self, id: NodeId) -> &[Url] {
         self.known.members.peer_urls(id)
     }
 
-    /// Whether this node has computed its id from its options, or has got it from the cluster.
+    /// Whether this node is a member with a name and URLs, as under etcd's flags. Such a node has computed its id from
+    /// its options, or has got it from the cluster.
     fn has_profile(&self) -> bool {
         self.known.members.profiles.contains_key(&self.id)
     }
@@ -73,7 +76,7 @@ impl Me {
         HelloReply { from: self.identity(), refusal: Some(why), removed_at: LogIndex::ZERO }
     }
 
-    /// A process without the right certificate learns nothing about the cluster.
+    /// A refusal for a process without the right certificate. It reveals nothing about the cluster.
     pub fn refusal_of_unauthenticated(&self, why: String) -> HelloReply {
         let (cluster_name, address, founders, members_index) = Default::default();
         let from = Identity {
@@ -90,12 +93,12 @@ impl Me {
         HelloReply { from, ..self.refusal(why) }
     }
 
-    /// Refuses `hello`, and tells a node that was removed since when.
+    /// Refuses `hello`. If its sender was removed from the cluster, the refusal names the log entry of the removal.
     pub fn refusal_of(&self, hello: &Hello, why: String) -> HelloReply {
         HelloReply { removed_at: self.removed_at(&hello.from).unwrap_or_default(), ..self.refusal(why) }
     }
 
-    /// The ids in the options of a node whose cluster has not formed.
+    /// The ids of the first members according to this node's options. The list is empty once the cluster has formed.
     fn founders(&self) -> Vec<NodeId> {
         let KnownMembers { members, index, .. } = &self.known;
         if *index > LogIndex::ZERO || members.voters.is_empty() || self.cluster.is_some() {
@@ -113,7 +116,8 @@ impl Me {
         self.cluster.is_none() && self.known.index == LogIndex::ZERO && self.known.members.voters.is_empty()
     }
 
-    /// The committed entry since which another node of this cluster is no member. `None`: it is one, or may become one.
+    /// The committed log entry since which `other` is no longer a member of this cluster. Returns `None` if it is a
+    /// member, or may become one.
     fn removed_at(&self, other: &Identity) -> Option<LogIndex> {
         let is_known =
             self.known.members.all().any(|member| (member.id, member.instance) == (other.id, Some(other.instance)));
@@ -124,13 +128,14 @@ impl Me {
             .then_some(committed)
     }
 
-    /// Whether another node knows later members than this one, and is one of them. This node may need it: perhaps only that
-    /// node can lead.
+    /// Whether `other` is a member according to a later log entry than this node knows. This node must listen to it,
+    /// because it may be the only node that can lead.
     fn is_guest(&self, other: &Identity) -> bool {
-        // A new node records its cluster only when its log names it as a member.
+        // A new node records its cluster id only when its log names it as a member. Until then, the id in the log
+        // counts.
         let in_log = (self.known.index > LogIndex::ZERO).then_some(self.known.members.cluster);
         let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
-        // A removed node can claim any index, but its certificate fixes its id.
+        // A removed node could claim any index. But its certificate fixes its id, so a retired id can be refused.
         let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
         is_same && other.members_index > self.known.committed && !is_retired
     }
@@ -148,7 +153,7 @@ impl Me {
             members_index: match self.known.members.get(self.id) {
                 Some(own) if own.instance == Some(self.instance) => self.known.index,
                 Some(_) => LogIndex::ZERO,
-                // The log may name the node no longer. It was a member before that entry.
+                // The latest entry has removed this node, so it was a member before that entry.
                 None => self.known.index.prev(),
             },
             founders: self.founders(),
@@ -194,18 +199,20 @@ impl Me {
         self.check_common(&hello.from)
     }
 
-    /// Whether a member of another cluster takes this node for its peer, while this node is alone in its own cluster.
+    /// Detects a node that has lost its data. Returns a report if this node is alone in its cluster, while a member of
+    /// another cluster dials it as a peer.
     pub fn other_cluster(&self, hello: &Hello) -> Option<OtherCluster> {
         let from = &hello.from;
         let cluster = from.cluster.filter(|cluster| Some(*cluster) != self.cluster)?;
         let is_alone = self.peers().next().is_none() && !self.is_joining();
         let names_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
-        // A member with a profile loses its id and its cluster's name with its directory. Only its address stays.
+        // A member with a profile loses its id and its cluster's name together with its directory. So the other node
+        // can recognize it only by its address.
         let means_this_node = names_this_node || (self.has_profile() && hello.expects_directory);
         if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
             return None;
         }
-        // The directory records its cluster a moment after the log does.
+        // This is the own cluster after all: the directory records the cluster id a moment later than the log does.
         if self.known.index > LogIndex::ZERO && self.known.members.cluster == cluster {
             return None;
         }
@@ -232,7 +239,8 @@ impl Me {
         self.check_common(&reply.from)
     }
 
-    /// Nodes with different lists of members could form two clusters, or one that nobody wanted.
+    /// Checks that both nodes were started with the same first members. Otherwise they could form two clusters, or a
+    /// cluster that the operator did not want.
     fn check_founders(&self, other: &Identity) -> Result<(), String> {
         let (ours, theirs) = (self.founders(), &other.founders);
         if ours.is_empty() || theirs.is_empty() || ours == *theirs || !holds(Guard::SameFounders) {
@@ -253,6 +261,7 @@ impl Me {
         Err(format!("the nodes don't agree on the members, so no cluster forms: {}", sides.join(", and ")))
     }
 
+    /// The checks that both sides make: the protocol levels, the cluster, and the data directory.
     fn check_common(&self, other: &Identity) -> Result<(), String> {
         let (me, id) = (self.id, other.id);
         if other.level < self.level_min() || other.level_min > PEER_PROTOCOL_LEVEL {
@@ -285,8 +294,9 @@ impl Me {
         Ok(())
     }
 
-    /// The address to which `other` has moved, if this process does not know of the move. Its directory may lack entries that
-    /// the node has acknowledged at its new address, so its vote could cost them.
+    /// Detects an old copy of a moved node. Returns the node's new address, if `other` runs at the old address and does
+    /// not know of the move. Its directory may lack entries that the node has acknowledged at the new address, so its
+    /// vote could lose them.
     fn new_address_of(&self, other: &Identity) -> Option<&str> {
         let members = &self.known.members;
         let moved = members.moved.iter().find(|moved| moved.id == other.id)?;

@@ -1,4 +1,5 @@
-//! Receives messages from peers, and decides which connections belong to peers. Net thread.
+//! Accepts the connections that peers open to this node, and passes their messages to consensus. The first event loop
+//! runs this code.
 //!
 //! A peer sends on a connection that it has opened to this node. The loop treats each accepted connection as a client's
 //! until its first frame is a peer's hello. This node sends on connections of its own: see
@@ -31,7 +32,7 @@ const LOG_TARGET: &str = "raftkv_server::net::peers";
 const REFUSALS_LOGGED_MAX: usize = 64;
 
 impl Peers {
-    /// Handles the hello of a process that claims to be a peer.
+    /// Checks the hello of a process that claims to be a peer, and accepts or refuses its connection.
     pub fn on_hello(
         &mut self,
         table: &mut ConnectionTable,
@@ -40,7 +41,8 @@ impl Peers {
         hello: &Hello,
     ) {
         let Some(connection) = table.get_mut(id) else { return };
-        // In this order, a node that catches up between the two checks still refuses.
+        // The order of these two checks matters. A node may finish replaying its log between them, and find that
+        // authentication is on. The second check then refuses the peer.
         let too_early = self.why_too_early(connection);
         let missing_certificate = self.why_certificate_needed(connection);
         let remote = connection.remote;
@@ -66,7 +68,8 @@ impl Peers {
             self.log_refusal_once(remote, &why);
             return self.refuse_hello(table, id, &self.me.refusal_of(hello, why));
         }
-        // The signs of another cluster count even now, because a single member waits for them before it leads.
+        // This refusal comes after the report of another cluster, because a single member waits for such reports before
+        // it leads.
         if let Some(why) = too_early {
             return self.refuse_hello(table, id, &self.me.refusal(why));
         }
@@ -125,6 +128,7 @@ impl Peers {
         self.take_peer_frames(table, consensus, id);
     }
 
+    /// Records a restart of the peer if its hello comes from another process than the last one.
     fn note_process(&mut self, hello: &Hello) {
         if let Some(attempt) = hello.attempt
             && self.links.contains_key(&hello.from.id)
@@ -134,7 +138,8 @@ impl Peers {
         }
     }
 
-    /// A node that knows later members than this one gets a link, too, so that this node can answer it.
+    /// Notes the address that a peer names in its hello. A guest has no link yet, and gets one, so that this node can
+    /// answer it.
     fn note_address(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, from: &Identity) {
         let now = table.now();
         if let Some(link) = self.links.get_mut(&from.id) {
@@ -159,8 +164,9 @@ impl Peers {
         table.linger(id, output, CloseReason::HelloRefused);
     }
 
-    /// Decides between `hello` and a connection of the same peer that is still open. Returns that connection, with the reason
-    /// for its end. The error is the reason for which `hello` is refused.
+    /// Decides between a new `hello` and an older connection of the same peer that is still open. If the hello wins,
+    /// returns the older connection, if any, with the reason for ending it. The error is the reason for refusing the
+    /// hello.
     fn arbitrate(
         &mut self,
         table: &mut ConnectionTable,
@@ -175,12 +181,14 @@ impl Peers {
             return Ok(None);
         };
         let replaced = format!("another connection of node {from} replaces this one");
+        // Both connections come from one process, so the later attempt wins.
         if let Some((held, new)) = input.attempt.zip(hello.attempt).filter(|(held, new)| held.process == new.process) {
             return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
         }
         let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
         let owner = self.choose_owner(table, consensus, from, &holder, process);
-        // The delayed hello of a process that has ended looks like a second process, but only once.
+        // The delayed hello of a process that has ended can have the same identity as its successor. That is no reason
+        // to report two processes, unless it happens repeatedly.
         let has_duplicate =
             holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
         let why = if has_duplicate { duplicates::describe(from, &holder.process, process) } else { replaced };
@@ -230,6 +238,7 @@ impl Peers {
         table.linger(older, output, CloseReason::Superseded);
     }
 
+    /// Reads a peer's messages and delivers them, within the peer's budget for this turn.
     pub fn read_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let now = table.now();
         let mut read_bytes = 0;
@@ -241,7 +250,7 @@ impl Peers {
             if self.credit.must_wait(id) {
                 return;
             }
-            // The link may be older than the authentication.
+            // Authentication may have been turned on since this link came up.
             if let Some(why) = self.why_certificate_needed(connection) {
                 self.tls.report(connection.remote, &std::io::Error::other(why));
                 return self.close(table, consensus, id, CloseReason::Unauthenticated);
@@ -309,7 +318,8 @@ impl Peers {
         consensus.deliver(event);
     }
 
-    /// Each peer sends a few fitness reports a second, so no request pays for this reading of the clock.
+    /// Measures the round trip to a peer by the echo in its fitness report. A peer sends only a few reports a second,
+    /// so no request pays for this reading of the clock.
     fn measure_round_trip(&self, from: NodeId, note: &PeerNote) {
         if let PeerNote::FitnessReport(report) = note
             && let Some(echo) = report.echo
@@ -319,7 +329,7 @@ impl Peers {
         }
     }
 
-    /// Another node says where it reaches its peers.
+    /// Notes the addresses at which another node reaches its peers.
     fn on_reached(&mut self, peers: Vec<(NodeId, Arc<str>)>) {
         for (peer, address) in peers {
             if let Some(link) = self.links.get_mut(&peer)
@@ -330,6 +340,7 @@ impl Peers {
         }
     }
 
+    /// Writes the answer to a peer's hello, and schedules another read if input is left.
     pub fn write_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {

@@ -1,4 +1,5 @@
-//! The queue of messages for one peer. Plain data; the net thread uses it.
+//! The queue of encoded messages that wait to be sent to one peer. The first event loop fills it and writes it to the
+//! socket.
 //!
 //! Control messages (votes, heartbeats, acknowledgements) overtake data (entries, forwarded requests). So a heartbeat
 //! waits for at most two chunks of data, never for a whole window of entries. Messages of the same kind keep their
@@ -117,6 +118,7 @@ impl LinkQueue {
         }
     }
 
+    /// Removes the `written` bytes from the front of `sending`.
     fn forget(&mut self, mut written: usize) {
         self.bytes -= written;
         while let Some(chunk) = self.sending.front_mut() {

@@ -1,4 +1,7 @@
-//! This node's connections to and from its peers. Only the first loop of the node's own port has peers.
+//! This node's connections to and from its peers, which carry the messages of consensus and the forwarded requests.
+//!
+//! [`Peers`] runs on the first event loop of the node's own port. The other loops have no peers. This file keeps the
+//! links in step with the members and the cluster id that consensus reports.
 //!
 //! | file | content |
 //! |---|---|
@@ -72,13 +75,13 @@ pub struct Peers {
     /// The buffer for one read. All peers share it.
     chunk: Vec<u8>,
     links: BTreeMap<NodeId, Link>,
-    /// Identifies the last hello that this node has sent.
+    /// Identifies the last hello that this node has sent, by this process and a running number.
     attempt: HelloId,
     /// The newest accepted connection of each peer.
     inbound: BTreeMap<NodeId, ConnectionId>,
     /// The process behind the last accepted hello of each peer. Another process means a restart.
     processes: BTreeMap<NodeId, NonZeroU64>,
-    /// The reasons for refused handshakes that the log has already.
+    /// The reasons for refused handshakes that have been logged already.
     refusals: BTreeSet<String>,
     /// For each peer that connected again while its older connection was open: the processes that may run under its id.
     duplicates: BTreeMap<NodeId, DuplicateDetector>,
@@ -120,7 +123,8 @@ impl Peers {
         peers
     }
 
-    /// Only adds, because the loops without peers share the roster.
+    /// Adds the counters of the links to the roster. It removes none, because the loops without peers share the roster
+    /// and call this too.
     fn publish_counters(&self) {
         let counters = self.links.iter().map(|(id, link)| (*id, Arc::clone(&link.counters)));
         self.roster.change(|roster| roster.peer_counters.extend(counters));
@@ -160,6 +164,7 @@ impl Peers {
 
     // ---- changes of the peers and of the cluster id --------------------------------------------------------
 
+    /// Ends the links to former members, and adds or updates the links to the present members.
     pub fn on_set_members(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, known: KnownMembers) {
         self.roster.change(|roster| roster.known = known.clone());
         let before = self.me.set_known(known);

@@ -1,8 +1,12 @@
-//! Adapts the members of the log before the links follow them. Pure.
+//! Corrects the members from the log for two special cases, before the links use them. The first event loop runs this
+//! code. It is pure.
 //!
-//! A joining member replays the log from its start, and so meets peer URLs that an update has replaced since. With those URLs,
-//! it would dial a dead address, or demand the wrong scheme or the wrong host in a certificate. It would then never get the update.
-//! So it keeps the URLs that the cluster has named at its start, until the log names its own data directory. That entry is newer.
+//! A joining member replays the log from its start, and so meets peer URLs that an update has replaced since. With
+//! those URLs, it would dial a dead address, or demand the wrong scheme or the wrong host in a certificate. It would
+//! then never receive the update. So it keeps the URLs that the cluster has told it at its start. The log takes over
+//! once it names this node's data directory, because that entry is newer.
+//!
+//! The second case is an update of this node's own peer URL. The node then announces the new address in its hellos.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -22,7 +26,7 @@ impl Me {
         self.cluster.is_none() && !is_named && !members.is_voter(self.id)
     }
 
-    /// Replaces the known profiles, and the addresses of their members.
+    /// Replaces the profiles of the known members by `newer` ones, and updates the members' addresses to match.
     pub fn prefer_profiles(&mut self, newer: &BTreeMap<NodeId, MemberProfile>) {
         let Members { voters, outgoing, learners, profiles, .. } = Arc::make_mut(&mut self.known.members);
         for member in voters.iter_mut().chain(outgoing).chain(learners) {
@@ -40,7 +44,8 @@ impl Me {
         if was_catching_up && self.is_catching_up() && before.members.profiles.contains_key(&self.id) {
             self.prefer_profiles(&before.members.profiles);
         }
-        // A node that lacks the update reaches this one only at the address in its hello.
+        // A peer that lacks the update can reach this node only at the address in its hello. So that address follows
+        // the update, unless the options have named another address.
         if let Some(url) = self.peer_urls(self.id).first()
             && before.members.get(self.id).is_some_and(|own| own.address == self.advertise)
         {

@@ -1,4 +1,7 @@
-//! Asks a node for its members, under the rules for peers and without a login. It blocks, so no event loop may call it.
+//! Asks another node for the members of its cluster, for example before this node joins.
+//!
+//! The query is a special hello. So it needs no login, but must pass the TLS rules for peers. The file `report` gives
+//! the answer. These functions block, so no event loop may call them.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -38,7 +41,7 @@ pub struct QueryAnswer {
 #[derive(Debug)]
 pub enum QueryError {
     Unreachable(io::Error),
-    /// A process has accepted the connection.
+    /// A process has accepted the connection, but has given no valid answer.
     Unanswered(io::Error),
 }
 
@@ -64,7 +67,8 @@ impl MemberQuery {
         })
     }
 
-    /// An older node refuses this hello, because sender and receiver have the same id.
+    /// The hello that asks for the members. It names the same id as sender and receiver, so that a version without this
+    /// query refuses it.
     fn hello(&self) -> Hello {
         let me = Me {
             id: self.id,
@@ -121,7 +125,7 @@ fn not_raftkv(why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("it does not answer like raftkv ({why}), and raftkv can't join members of etcd"))
 }
 
-/// All reads share one deadline. The few written bytes fit the socket's buffer.
+/// A socket whose reads all share one deadline. Writes need none, because the few bytes fit the socket's buffer.
 struct TimedSocket {
     socket: TcpStream,
     deadline: Instant,

@@ -1,4 +1,7 @@
-//! Answers a hello that asks for the members. The asking process has passed the checks of TLS for peers, and gets no link.
+//! Answers a hello that only asks for the members of the cluster (see `query`). The first event loop runs this code.
+//!
+//! The asking process has passed the TLS checks for peers. It gets the report and no link, and its connection then
+//! closes.
 
 use std::sync::Arc;
 

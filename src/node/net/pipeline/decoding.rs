@@ -1,7 +1,14 @@
-//! Takes the requests off the input, and gives each a place in the queue. Pure.
+//! Decodes the requests in a connection's input, and gives each request a slot in the request queue.
 //!
-//! The form of a request decides who parses it: `Protocol::simple` and `Protocol::compound` borrow the words of frequent requests, and
-//! `Protocol::next` reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
+//! A protocol has three parsers, which this file tries in order:
+//!
+//! 1. `Protocol::simple` reads the most frequent requests, such as a get or a small put. It borrows the key and the
+//!    value from the input.
+//! 2. `Protocol::compound` reads small transactions and writes in a session, and borrows too.
+//! 3. `Protocol::next` reads all other requests, and allocates them.
+//!
+//! Consecutive small writes join a run, which has one slot, if all members can read runs. Every other request gets a
+//! slot of its own. The connection's event loop runs this code. It is pure.
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
@@ -12,7 +19,8 @@ use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{Admission, RequestPipeline};
 
 impl RequestPipeline {
-    /// Returns the hello if the other side is a peer.
+    /// Decodes requests until the input is incomplete or no slot is free. Returns the hello if the other side turns out
+    /// to be a peer.
     pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
         while !self.phase.is_closing() && self.may_decode() {
             if !self.input.is_empty() {
@@ -44,6 +52,7 @@ impl RequestPipeline {
                     self.requests.pacing = protocol.pacing();
                     self.protocol = protocol;
                     self.protocol.on_user_state(self.requests.user.state());
+                    // Only Redis's protocol closes at a stop, so this test finds its clients.
                     if !self.admits_redis && self.closes_at_stop() {
                         self.refuse_as_removed();
                     }
@@ -59,6 +68,7 @@ impl RequestPipeline {
         Ok(None)
     }
 
+    /// Queues a request from `Protocol::next`.
     #[inline]
     fn take_request(
         &mut self,
@@ -76,6 +86,7 @@ impl RequestPipeline {
         }
     }
 
+    /// Queues all simple requests at the front of the input.
     fn take_simple_requests(&mut self, admission: &mut Admission) {
         if self.requests.user.home().is_none() {
             self.take_simple_with(admission, |action, _| Ok(action));
@@ -85,7 +96,8 @@ impl RequestPipeline {
         self.take_simple_with(admission, |action, whole_key| home.enter_simple(action, whole_key));
     }
 
-    /// `enter` moves a request into the user's home, with the help of a buffer for its key.
+    /// `enter` prefixes the request's key with the user's home, and gets a buffer for the longer key. It is a closure
+    /// so that the compiler makes a separate loop for users without a home.
     #[inline(always)]
     fn take_simple_with(
         &mut self,
@@ -113,7 +125,8 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len());
     }
 
-    /// Returns whether it has taken any. A compound write can only join a run as it is, so a user with a home gets none.
+    /// Joins the compound writes at the front of the input to a run, and returns whether there were any. Such a write
+    /// joins with its keys unchanged, so the writes of a user with a home go through `Protocol::next` instead.
     #[inline(never)]
     fn take_compound_writes(&mut self, admission: &mut Admission) -> bool {
         if !self.joins_writes || !self.requests.user.home().is_none() {
@@ -132,7 +145,8 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len())
     }
 
-    /// Drops all input but the last `rest_bytes`. Returns whether it has dropped any.
+    /// Removes the decoded requests from the input, so that only the last `rest_bytes` stay. Returns whether it has
+    /// removed any.
     #[inline]
     fn finish_borrowing(&mut self, rest_bytes: usize) -> bool {
         let taken_bytes = self.input.len() - rest_bytes;
@@ -143,7 +157,8 @@ impl RequestPipeline {
         taken_bytes > 0
     }
 
-    /// Returns the request if it needs a slot of its own. In a run, a keep-alive would lose its lane.
+    /// Joins a small write to a run. Gives the request back if it needs a slot of its own. A keep-alive does, because
+    /// in a run it would lose its request class, and wait behind other writes.
     #[inline]
     fn join_if_small(
         &mut self,
@@ -164,6 +179,7 @@ impl RequestPipeline {
         self.begin_close(CloseReason::Dismissed);
     }
 
+    /// Queues an answer that the protocol has made itself. An empty answer needs no slot.
     fn push_encoded(&mut self, answer: Bytes) {
         if !answer.is_empty() {
             self.requests.push_encoded(answer);

@@ -1,5 +1,8 @@
-//! The protocol of a connection that has not shown its protocol yet. The first byte decides, or the byte-order mark
-//! that begins with it. All bytes stay in the input for the protocol that follows.
+//! Finds out which protocol a new connection speaks, because one port serves them all.
+//!
+//! [`Detection`] is the first [`Protocol`] of each pipeline. It inspects the first byte, or the byte-order mark that
+//! begins with it, and then replaces itself with the real protocol. All bytes stay in the input for that protocol. The
+//! connection's event loop runs this code. It is pure.
 //!
 //! | first byte | protocol |
 //! |---|---|
@@ -30,7 +33,12 @@ pub struct Detection {
     wait: PipeWait,
 }
 
-/// The wait for the bytes that would show `redis-cli --pipe`.
+/// The wait for the bytes that tell `redis-cli --pipe` from a client of the line protocol. Both may begin with `SET `.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `Unbegun` | the input fits both protocols | `Running` |
+/// | `Running` | the loop's short deadline passes | `Over`; the connection speaks lines |
 #[derive(Debug, PartialEq, Eq)]
 enum PipeWait {
     Unbegun,
@@ -39,7 +47,8 @@ enum PipeWait {
 }
 
 impl Detection {
-    /// `answering`: this node. `page_keys`: the most keys in one part of a listing. `connection`: see [`Resp::new`].
+    /// `answering` is the id of this node, and `page_keys` the most keys in one page of a listing. For `connection`,
+    /// see [`Resp::new`].
     pub fn new(answering: NodeId, page_keys: usize, resp_host: Arc<dyn RespHost>, connection: u64) -> Detection {
         Detection { answering, page_keys, resp_host, connection, wait: PipeWait::Unbegun }
     }
@@ -48,6 +57,7 @@ impl Detection {
         Next::Speak(Box::new(Resp::new(self.resp_host.clone(), self.connection)))
     }
 
+    /// Chooses the protocol for input that is text. `is_whole` says that no more input follows.
     fn text(&mut self, input: &[u8], is_whole: bool) -> Next {
         match is_pipe(input) {
             Some(true) => self.resp(),
@@ -59,7 +69,7 @@ impl Detection {
         }
     }
 
-    /// An incomplete mark waits for its other bytes.
+    /// Chooses the protocol for input that may begin with a byte-order mark. Waits for the rest of an incomplete mark.
     fn by_mark(&mut self, input: &[u8], is_whole: bool) -> Next {
         if input.starts_with(BYTE_ORDER_MARK) {
             return match input.get(BYTE_ORDER_MARK.len()) {

@@ -1,12 +1,19 @@
-//! One ordered connection without its socket: bytes become requests, and answers become bytes. Pure, so the
-//! simulator runs it too.
+//! The request pipeline of one ordered connection: it turns the input bytes into requests, and the answers into output
+//! bytes.
 //!
-//! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
-//! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
-//! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes.
+//! An *ordered* connection speaks the line protocol, frames or Redis's RESP. Its client may send many requests without
+//! waiting. They must take effect in that order, and their answers must leave in that order.
+//!
+//! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
+//! which keeps the order. While all slots are taken, the input stays undecoded, and the loop stops reading
+//! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each released request goes.
+//!
+//! The connection's event loop runs the pipeline, and does all reads and writes of the socket. The pipeline itself is
+//! pure, so the simulator runs it too.
 //!
 //! | file | content |
 //! |---|---|
+//! | `state` | whether the input is open, and how far the connection is from its close |
 //! | `detection` | chooses the protocol by the first bytes |
 //! | `decoding` | gives each request in the input a slot |
 //! | `request_queue` | the order of requests and answers |
@@ -38,38 +45,42 @@ use crate::pipeline::detection::Detection;
 use crate::pipeline::state::{InputState, Phase};
 use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
 
-/// The kind of the other side.
+/// The kind of program at the other end of the connection.
 #[derive(Debug)]
 pub enum OtherSide {
-    /// A client, or a side that has not shown its kind yet.
+    /// A client, or a program that has not shown its kind yet.
     Client,
-    /// A peer, which has sent this hello. The conversation is over. [`RequestPipeline::take_rest`] returns the bytes after
-    /// the hello.
+    /// A peer, which has sent this hello. The pipeline has no further use. [`RequestPipeline::take_rest`] returns the
+    /// bytes after the hello.
     Peer(Box<Hello>),
 }
 
+/// The buffers, the protocol and the open requests of one ordered connection.
 #[derive(Debug)]
 pub struct RequestPipeline {
     limits: Arc<NetLimits>,
     protocol: Box<dyn Protocol>,
     input: BytesMut,
-    /// The number of complete requests so far.
+    /// The number of requests that have been decoded so far.
     decoded_requests: u64,
     requests: RequestQueue,
     input_state: InputState,
     phase: Phase,
+    /// It is false on a removed node, which refuses the clients of Redis.
     admits_redis: bool,
-    /// Every leader knows runs, so consecutive writes become one.
+    /// All members can read runs, so consecutive small writes are joined into a run.
     joins_writes: bool,
-    /// A batch of reads is open, and the output from this place on must not leave yet.
+    /// The offset in the output at which the answers of an unconfirmed batch of reads begin. They must not leave until
+    /// the lease is checked.
     unconfirmed_from: Option<usize>,
 
-    /// A key with the user's home before it.
+    /// A reusable buffer for a key with the prefix of the user's home.
     whole_key: Vec<u8>,
 }
 
 impl RequestPipeline {
-    /// `answering`: the id of this node. Answers in frames contain it. `connection` names the conversation in its subscriptions.
+    /// `answering` is the id of this node, which answers in frames contain. `connection` is the number under which the
+    /// connection subscribes to Redis's channels.
     pub fn new(
         answering: NodeId,
         limits: Arc<NetLimits>,
@@ -92,7 +103,8 @@ impl RequestPipeline {
         }
     }
 
-    /// Takes the bytes of one read. [`RequestPipeline::advance`] decodes them.
+    /// Appends the bytes of one read to the input. [`RequestPipeline::advance`] decodes them. A closing connection
+    /// drops the bytes.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
         if !self.phase.is_closing() {
             let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
@@ -100,19 +112,19 @@ impl RequestPipeline {
         }
     }
 
-    /// The other side has ended its output. It still gets its answers. A last line without an LF runs, too, unless it
-    /// is a write.
+    /// Notes that the client has shut down its sending side. The client still gets its answers. A last line without an
+    /// LF is executed too, unless it is a write.
     pub fn on_end(&mut self) {
         self.input_state = InputState::Ended;
     }
 
-    /// All members of the cluster can read this feature level.
+    /// Sets the feature level that all members of the cluster can read.
     pub fn set_feature_level(&mut self, level: u32) {
         self.joins_writes = level >= runs::ORDERED_LEVEL;
     }
 
-    /// Follows the changes of the cluster's users. `certificate_name` gives the common name of the client's verified certificate.
-    /// Returns the caller if the certificate has just logged it in.
+    /// Updates the connection's user if the cluster's users have changed. `certificate_name` returns the common name in
+    /// the client's verified certificate. Returns the new caller if that certificate has just logged a user in.
     #[inline(always)]
     pub fn refresh_user(
         &mut self,
@@ -138,6 +150,7 @@ impl RequestPipeline {
         Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
     }
 
+    /// Tells the protocol about a change of the user.
     #[inline]
     fn update_protocol_user(&mut self) {
         if let Some(state) = self.requests.user.take_change() {
@@ -149,12 +162,12 @@ impl RequestPipeline {
         self.requests.user.caller()
     }
 
-    /// The answer to the [`PendingRequest`] with this `sequence`.
+    /// Takes the answer to the [`PendingRequest`] with this `sequence`.
     pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &Admission) {
         self.requests.on_reply(sequence, reply, admission);
     }
 
-    /// Writes a message for a subscriber, after the answers to all earlier requests.
+    /// Writes a message to a subscriber of Redis's channels, after the answers to all earlier requests.
     pub fn push(&mut self, delivery: &Delivery<'_>) {
         if self.phase.is_closing() {
             return;
@@ -172,11 +185,12 @@ impl RequestPipeline {
         self.requests.push_encoded(written.freeze());
     }
 
-    /// See [`Protocol::awaits_detection`].
+    /// Whether the first bytes fit two protocols, so that the detection waits briefly for more input.
     pub fn awaits_detection(&self) -> bool {
         self.protocol.awaits_detection()
     }
 
+    /// Ends that wait. The next [`RequestPipeline::advance`] chooses the protocol by the input that is there.
     pub fn decide(&mut self) {
         self.protocol.decide();
     }
@@ -186,12 +200,14 @@ impl RequestPipeline {
         self.protocol.on_node_stopping();
     }
 
-    /// Ends the conversation between two requests, so that the client has nothing to repeat.
+    /// Makes the connection close as soon as it is between two requests. The client then has no unanswered request to
+    /// repeat.
     pub fn begin_drain(&mut self) {
         self.phase.begin_drain();
     }
 
-    /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for an intact node.
+    /// Makes the pipeline refuse a client of Redis at once, because this node is removed. A connection pool would
+    /// otherwise get `PONG`, and take the node for healthy.
     pub fn admit_only_operators(&mut self) {
         self.admits_redis = false;
     }
@@ -201,8 +217,8 @@ impl RequestPipeline {
         self.protocol.closes_at_stop()
     }
 
-    /// Decodes input, encodes answers, and appends requests for the node to `pending`, as far as possible. Call it after
-    /// input, and while the queue has work. After `Err`, close the connection at once.
+    /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call it
+    /// after new input, and whenever [`RequestQueue::has_work`]. After an error, close the connection at once.
     pub fn advance(
         &mut self,
         admission: &mut Admission,
@@ -218,7 +234,7 @@ impl RequestPipeline {
                 self.update_protocol_user();
                 break;
             }
-            // Answers may free slots, and more input may wait for them.
+            // Encoded answers free their slots. If the input has waited for a slot, another pass decodes more of it.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
             self.update_protocol_user();
@@ -236,9 +252,10 @@ impl RequestPipeline {
     /// Whether the caller should read more input now.
     pub fn wants_input(&self) -> bool {
         let bytes_max = self.limits.connection_buffered_bytes_max;
-        // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
+        // A single frame may be larger than the bound. If no answer is open, waiting would never free any space for it.
         let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
-        // Otherwise both sides would wait until the other one reads.
+        // A client of Redis may write its whole pipeline before it reads an answer. If the node stopped reading because
+        // of unread answers, each side would wait for the other.
         let reads_ahead =
             || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
         match self.input_state {
@@ -253,7 +270,7 @@ impl RequestPipeline {
         !self.input.is_empty()
     }
 
-    /// Leaves further requests in the socket.
+    /// Makes the loop leave further requests in the socket, because earlier requests wait for admission.
     pub(crate) fn pause_input(&mut self) {
         self.input_state.pause();
     }
@@ -262,14 +279,16 @@ impl RequestPipeline {
         self.input_state.resume();
     }
 
+    /// Whether a slot is free, and the protocol needs no open answer before it decodes the next request.
     fn may_decode(&self) -> bool {
         self.requests.has_capacity_for_request() && !self.protocol.is_paused()
     }
 
-    /// The number of the request whose first bytes have come, if the client owes the rest.
+    /// If the node waits for the rest of a request, returns a number that identifies this request. The deadline for
+    /// slow senders starts again whenever the number changes.
     pub fn incomplete_request(&self) -> Option<u64> {
         (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
-            // Each further byte begins the wait for the detection of the protocol anew.
+            // During the detection of the protocol, each further byte restarts the wait.
             self.decoded_requests + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
         })
     }
@@ -289,12 +308,14 @@ impl RequestPipeline {
         self.protocol.is_watching()
     }
 
-    /// See [`Protocol::cut_watch`]. Don't use the conversation after a result.
+    /// Returns a short last output for a watcher that must be closed: see [`Protocol::cut_watch`]. After `Some`, don't
+    /// use the pipeline any more.
     pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
         self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
     }
 
-    /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
+    /// Whether the poll with this `sequence` may go on waiting for a change. It may not if it would delay the answer to
+    /// a later request, or the close of the connection.
     pub fn may_wait(&self, sequence: u64) -> bool {
         self.requests.is_last(sequence) && (!self.phase.is_closing() || self.is_watching())
     }
@@ -307,12 +328,12 @@ impl RequestPipeline {
         self.requests.has_output()
     }
 
-    /// The memory of this connection, as the bounds count it.
+    /// The memory of this connection that counts against the buffer budget.
     pub fn buffered_bytes(&self) -> usize {
         self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
     }
 
-    /// The reason to close, once all answers are written and no more input counts.
+    /// Returns the reason to close the connection, once it has written its last answer. The module `state` has the rules.
     pub fn finished(&self) -> Option<CloseReason> {
         let is_between_requests = || self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused();
         match self.phase {
@@ -325,12 +346,13 @@ impl RequestPipeline {
         }
     }
 
-    /// Requests that `Admission` counts, but that consensus never got.
+    /// The number of requests that [`Admission`] counts, but that the queue has not released yet.
     pub fn undispatched(&self) -> usize {
         self.requests.undispatched()
     }
 
-    /// The answer to a client that the node does not serve. Consensus must have none of its requests.
+    /// Returns the last output for a client that the node does not serve. None of the client's requests may have
+    /// reached consensus.
     pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
         let refusal = Reply::refused(code, message, None);
         match self.protocol.refuse(&refusal) {
@@ -343,7 +365,8 @@ impl RequestPipeline {
         self.input_state == InputState::Ended
     }
 
-    /// The answer to a client that did not complete its first request in time, if the input shows the cause.
+    /// Returns an explanation for a client that did not complete its first request in time, if the input shows the
+    /// cause.
     pub fn why_too_slow(&self) -> Option<BytesMut> {
         self.protocol.why_incomplete(&self.input)
     }
@@ -353,12 +376,13 @@ impl RequestPipeline {
         std::mem::take(&mut self.input)
     }
 
+    /// Drops all further input. The connection closes after its last answer.
     fn begin_close(&mut self, reason: CloseReason) {
         self.phase.begin_close(reason);
         self.input = BytesMut::new();
     }
 
-    /// Releases memory that an idle connection does not need. Call it after output was taken.
+    /// Frees the memory that an idle connection does not need. Call it after each write to the socket.
     pub fn shrink_buffers(&mut self) {
         input::release_drained(&mut self.input);
         self.protocol.release_drained();

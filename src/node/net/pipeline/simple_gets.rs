@@ -1,7 +1,11 @@
-//! Decodes the simple gets at the front of the input, and encodes their answers, in one pass and without slots. Pure.
+//! The fast path for reads by lease: decodes the simple gets at the front of the input, and encodes their answers, in
+//! one pass.
 //!
-//! The dispatcher supplies the state, and checks the lease afterwards. Until then, the gets stay in the input, and their answers must
-//! not leave the output.
+//! These gets need no slot and no allocation. The dispatcher (`local_reads`) supplies the state, and checks the lease
+//! afterwards. Until that check, the gets stay in the input, and their answers must not be written to the socket. If
+//! the lease has expired, the answers are cut off again, and the gets take the ordinary way.
+//!
+//! The connection's event loop runs this code. It is pure.
 
 use bytes::BytesMut;
 use raftkv_api::access::Home;
@@ -13,14 +17,15 @@ use raftkv_wire::protocol::Protocol;
 use crate::RequestPipeline;
 use crate::dispatcher::local_reads::BATCH_KEYS_MAX;
 
-/// The gets whose answers are in the output.
+/// The gets whose provisional answers are in the output.
 #[derive(Debug, Default)]
 pub struct AnsweredGets {
     pub count: usize,
+    /// Their length in the input.
     input_bytes: usize,
 }
 
-/// The simple gets at the front of the input.
+/// Borrows the parts of a pipeline that are needed to answer its simple gets.
 pub struct SimpleGets<'a> {
     codec: GetCodec<'a>,
     home: &'a Home,
@@ -28,6 +33,7 @@ pub struct SimpleGets<'a> {
     unconfirmed_from: &'a mut Option<usize>,
 }
 
+/// Reads gets from `input`, beginning with `first`, and writes their answers until `out` holds `bytes_target`.
 struct GetCodec<'a> {
     protocol: &'a mut dyn Protocol,
     input: &'a [u8],
@@ -37,13 +43,13 @@ struct GetCodec<'a> {
 }
 
 impl RequestPipeline {
-    /// Whether the oldest open request is still in the input.
+    /// Whether the connection has input, and no earlier request is open. Only then may gets bypass the request queue.
     #[inline]
     pub(crate) fn may_have_simple_gets(&self) -> bool {
         !self.input.is_empty() && self.requests.is_idle()
     }
 
-    /// `None`: the oldest open request is no simple get in the input.
+    /// Returns `None` unless the connection's oldest open request is a simple get that is still in the input.
     #[inline(always)]
     pub(crate) fn simple_gets(&mut self) -> Option<SimpleGets<'_>> {
         if self.phase.is_closing() || !self.requests.is_idle() {
@@ -57,7 +63,7 @@ impl RequestPipeline {
         Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
     }
 
-    /// The answers may leave. Takes their gets off the input.
+    /// Removes the gets from the input, because the lease has covered them. Their answers may now be written.
     #[inline]
     pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
         self.unconfirmed_from = None;
@@ -65,7 +71,8 @@ impl RequestPipeline {
         self.decoded_requests += gets.count as u64;
     }
 
-    /// The answers may be out of date. Their gets will get slots like other requests.
+    /// Removes the provisional answers from the output, because the lease has expired. The gets stay in the input, and
+    /// will get slots like other requests.
     pub(crate) fn withdraw_gets(&mut self) {
         if let Some(start) = self.unconfirmed_from.take() {
             self.requests.output().truncate(start);
@@ -74,13 +81,15 @@ impl RequestPipeline {
 }
 
 impl SimpleGets<'_> {
-    /// Answers as many gets as fit one batch. `None`: the first get needs a slot.
+    /// Answers as many gets as fit one batch. Returns `None` if the first get must take the ordinary way.
     #[inline(always)]
     pub fn answer(self, view: &CallerView<'_>, samples: &ReadSamples) -> Option<AnsweredGets> {
         let SimpleGets { codec, home, whole_key, unconfirmed_from } = self;
         let output_start = codec.out.len();
         let is_sampled = samples.are_wanted();
         let is_plain = home.is_none() && !is_sampled;
+        // The three cases are: no checks at all; a check of the caller's rights; and also a home or the sampling of
+        // keys.
         let answered = match view.unguarded().filter(|_| is_plain) {
             Some(whole) => codec.answer(view, |key| Some(whole.get(key))),
             None if is_plain => codec.answer(
@@ -102,7 +111,8 @@ impl SimpleGets<'_> {
 }
 
 impl GetCodec<'_> {
-    /// `find` is like [`CallerView::get`]. Each closure gets its own loop, so a cluster without users pays for no check.
+    /// `find` looks up a key like [`CallerView::get`]. The compiler makes a separate loop for each closure, so a
+    /// cluster without users pays for no check of rights.
     #[inline(always)]
     fn answer<'r>(
         self,
@@ -125,7 +135,8 @@ impl GetCodec<'_> {
             batch.count += 1;
             batch.input_bytes += input_bytes;
             if batch.count == 1 {
-                // The next requests and answers are probably like the first. The output would otherwise move many times.
+                // Reserve the output once, assuming that the other gets and answers are like the first. The buffer
+                // would otherwise grow and move many times.
                 let gets_ahead = (input.len() - input_bytes) / input_bytes;
                 let free_bytes = bytes_target.saturating_sub(out.len());
                 out.reserve(free_bytes.min(gets_ahead * (out.len() - output_start)));

@@ -1,14 +1,19 @@
-//! The user of one connection. Pure.
+//! Tracks the user as which an ordered connection's requests run.
 //!
-//! | user | event | next user |
+//! A login or the client's certificate sets the user, and a login counts more:
+//!
+//! | present user | event | next user |
 //! |---|---|---|
 //! | any | a login succeeds | the user of the login |
-//! | any | a login without effect, or an empty one | the user of the certificate, or none |
+//! | any | a login is empty, or has no effect | the user of the certificate, or none |
 //! | none | a login fails | [`Caller::FAILED`] |
-//! | of the certificate, or none | the cluster's users change | the user that the certificate has now |
+//! | from the certificate, or none | the cluster's users change | the user that the certificate names now |
 //!
-//! The user changes only while no other request is open. So a login waits until all earlier requests have their answers, and the
-//! connection takes no later request until the login has its own.
+//! The user changes only while no other request is open. So a login waits until all earlier requests have their
+//! answers, and the connection decodes no later request until the login is answered.
+//!
+//! A user may have a *home*: a prefix that the node adds to all its keys, and removes from the keys in its answers. The
+//! connection's event loop runs this code. It is pure.
 
 use std::sync::Arc;
 
@@ -17,7 +22,8 @@ use raftkv_api::{Answer, Error, Outcome, Reply, Request};
 use raftkv_interthread::SharedState;
 use raftkv_wire::protocol::UserState;
 
-/// Whether `request` carries a password or a token. An empty login only ends the connection's login.
+/// Whether `request` carries a password or a token. An empty login carries none, because it only logs the connection
+/// out.
 #[inline]
 pub fn has_secret(request: &Request) -> bool {
     match request {
@@ -30,11 +36,13 @@ pub fn has_secret(request: &Request) -> bool {
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
     state: UserState,
-    /// The protocol does not know `state` yet.
+    /// `state` has changed since the protocol was told last.
     has_changed: bool,
+    /// The user that the client's certificate names. It is anonymous if there is no such user.
     certificate_user: Arc<Identity>,
-    /// The value of `Served::access_changes` for which `certificate_user` holds.
+    /// The number of changes to the cluster's users that `certificate_user` reflects.
     seen_access_changes: u64,
+    /// The present user comes from a login, not from the certificate.
     has_login: bool,
 }
 
@@ -59,12 +67,13 @@ impl ConnectionUser {
         std::mem::take(&mut self.has_changed).then_some(&self.state)
     }
 
-    /// Each request of the protocol passes this before it gets a slot.
+    /// Prefixes the keys of a request with the user's home. Each request must pass this before it gets a slot.
     #[inline]
     pub fn enter_home(&self, request: Request) -> Result<Request, Error> {
         if self.home().is_none() { Ok(request) } else { self.home().enter(request) }
     }
 
+    /// Removes the prefix of the user's home from the keys in an answer.
     #[inline]
     pub fn leave_home(&self, reply: &mut Reply) {
         if !self.home().is_none() {
@@ -72,12 +81,14 @@ impl ConnectionUser {
         }
     }
 
+    /// Whether the cluster's users have changed since the last complete [`ConnectionUser::refresh`].
     #[inline]
     pub fn is_outdated(&self, shared: &SharedState) -> bool {
         self.seen_access_changes != shared.served.access_changes()
     }
 
-    /// Follows a change of the cluster's users. A new user waits for a later call while the connection `has_requests`.
+    /// Applies a change of the cluster's users. The connection's user must not change while the connection
+    /// `has_requests`. In that case, the state stays outdated, and a later call completes the change.
     pub fn refresh(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
         let changes = shared.served.access_changes();
         self.state.has_users = changes > 0;
@@ -99,6 +110,7 @@ impl ConnectionUser {
         }
     }
 
+    /// Applies the answer to a login, by the table at the top of this file.
     pub fn on_login(&mut self, answer: &Answer) {
         let identity = match answer {
             Ok(Outcome::LoggedIn(identity)) => {

@@ -483,7 +483,7 @@ fn clients_never_keep_a_peer_out_and_are_refused_in_the_reserve_for_peers() {
     let (mut first, mut second) = (node.connect(), node.connect());
     assert_eq!((first.ask("PING"), second.ask("PING")), ("PONG".into(), "PONG".into()));
     let mut third = node.connect();
-    assert!(third.ask("PUT a 1").starts_with("ERR busy all 2 connections"), "a client in the room for peers");
+    assert!(third.ask("PUT a 1").starts_with("ERR busy all 2 connections"), "a client in the reserve for peers");
     third.end();
     third.rest();
     let (mut peer, reply) = node.greet(&node.hello_from(2));
@@ -492,7 +492,7 @@ fn clients_never_keep_a_peer_out_and_are_refused_in_the_reserve_for_peers() {
     assert_eq!(node.message(), heartbeat(2, 1, 1));
     drop(first);
     node.await_count(&mut second, "an end", |counters| counters.closed(CloseReason::Finished) == 1);
-    assert_eq!(node.connect().ask("PING"), "PONG", "a peer takes no client's place");
+    assert_eq!(node.connect().ask("PING"), "PONG", "a peer takes no client's slot");
 }
 
 #[test]

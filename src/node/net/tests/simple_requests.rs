@@ -1,4 +1,4 @@
-//! Each simple request means what the general way finds in the same bytes, and gets the same answer.
+//! Each simple request means the same as the general parser finds in its bytes, and gets the same answer.
 
 use std::sync::Arc;
 

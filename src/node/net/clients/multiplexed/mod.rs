@@ -1,9 +1,11 @@
-//! The steps of one multiplexed connection on the HTTP port, which has loops of its own. The caller reads and writes the socket.
+//! Runs one multiplexed connection (HTTP or gRPC) on an event loop of the HTTP port.
 //!
-//! A [`MultiplexedProtocol`] turns the bytes of a connection into requests for the dispatcher, and their answers into bytes.
+//! A [`MultiplexedProtocol`] turns the bytes of the connection into requests for the dispatcher, and their answers into
+//! bytes. This file decides when the protocol takes a step, and keeps its output buffer and its timer. The files
+//! `reading` and `writing` do the socket's input and output.
 //!
-//! A clean stop has two steps. While the port *drains*, its connections send their clients elsewhere, and finish the requests that
-//! they have. Consensus stops after that.
+//! A clean stop of the node has two parts. First the port *drains*: its connections tell their clients to go elsewhere,
+//! and finish their open requests. Consensus stops only after that.
 
 pub(crate) mod protocol;
 
@@ -30,37 +32,43 @@ use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits
 
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
-/// The work of a protocol for one call, which the few bytes of its answer do not show.
+/// The work of a protocol for one call. The turn's budget counts it in addition to the output, because most answers are
+/// small.
 const CALL_COST_BYTES: usize = 3 * 1024;
-/// A connection keeps a written buffer up to this size for its next answers.
+/// A connection reuses its output buffer for the next answers, if the buffer is at most this large.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
-/// It keeps none while the buffers of the port hold more. Otherwise thousands of quiet connections would fill the budget.
+/// While the buffers of the port hold more than this, no connection keeps an empty output buffer. Otherwise thousands
+/// of quiet connections would fill the budget.
 const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
-/// Makes the protocol of a connection that the listener with this index has accepted at this running time.
+/// Creates the protocol of a new connection. The arguments are the index of its listener, and the [running
+/// time](PortState::running_time).
 pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
 
+/// The settings of the HTTP port.
 pub struct MultiplexedSettings {
     pub listeners: Vec<ListenerSettings>,
     pub limits: NetLimits,
-    /// The first loop of the port writes them.
+    /// The counters of the port's first loop.
     pub counters: Arc<NetCounters>,
     pub open: ProtocolFactory,
 }
 
+/// The state that the multiplexed connections of one loop share.
 #[derive(Clone)]
 pub struct MultiplexedPort {
     open: ProtocolFactory,
     counts: Arc<PortCounts>,
     tls: TlsPolicy,
     clock: fn() -> Moment,
-    /// The start of this turn, on the node's clock and on the loop's.
+    /// The start of this turn, on the node's clock.
     now: Moment,
+    /// The same time, on the clock of the loop's deadlines.
     turn_began: Instant,
     /// See [`PortState::paused`].
     paused: Duration,
     drain: Drain,
-    /// Each loop of the port calls it once.
+    /// Each loop of the port calls this function once, when its drain is over.
     after_drain: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -77,21 +85,25 @@ enum Drain {
     Over,
 }
 
+/// The protocol and the output of one multiplexed connection.
 pub struct MultiplexedClient {
     protocol: Box<dyn MultiplexedProtocol>,
     pub output: BytesMut,
-    /// The written part of the output. Its memory stays until the rest is written.
+    /// The size of the output's front part that is written already. Its memory is freed only when the rest is written
+    /// too.
     written_bytes: usize,
-    /// [`MultiplexedProtocol::wakes_at`], on both clocks.
+    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), as a running time and as a deadline of the loop.
     wake: Option<(Moment, Instant)>,
-    /// The caller of its last request. The loop's work for the connection counts against that user's share.
+    /// The caller of the last request. The loop's work for the connection counts against that user's share.
     pub caller: Caller,
-    /// Too many of its calls wait for the scheduler.
+    /// Too many calls of this connection wait in the fair queues, so the loop does not read from it.
     is_input_paused: bool,
-    /// The answers from consensus since the last step.
+    /// The number of answers from consensus since the protocol's last step.
     new_answers: usize,
     write_pattern: WritePattern,
+    /// The protocol must take a step, even if it reports no work.
     is_due: bool,
+    /// The port counts this connection among its long-lived connections.
     is_long_lived: bool,
     input_ended: bool,
 }
@@ -111,7 +123,7 @@ impl MultiplexedClient {
         self.wake.map(|(_, at)| at)
     }
 
-    /// Returns whether the protocol's timer is due.
+    /// Schedules a step if the protocol's timer has expired, and returns whether it has.
     pub fn wake_if_due(&mut self, now: Instant) -> bool {
         let is_due = self.wake.take_if(|(_, at)| *at <= now).is_some();
         self.is_due |= is_due;
@@ -122,12 +134,12 @@ impl MultiplexedClient {
         !self.is_input_paused && self.protocol.wants_input()
     }
 
-    /// The protocol takes a step even without an event, so that it notices a change of the node.
+    /// Schedules a step without an event, so that the protocol notices a change of the node's state.
     pub fn wake(&mut self) {
         self.is_due = true;
     }
 
-    /// `None`: a close could lose a request or an answer.
+    /// The time since which the connection has been idle. Returns `None` if a close could lose a request or an answer.
     pub fn idle_since(&self) -> Option<Moment> {
         match self.protocol.phase() {
             ConnectionPhase::Idle { since } if self.output.is_empty() => Some(since),
@@ -135,12 +147,13 @@ impl MultiplexedClient {
         }
     }
 
-    /// Without bytes, the client has ended its output.
+    /// Passes the bytes of one read to the protocol. An empty slice means that the client has ended its input.
     pub fn on_input(&mut self, bytes: &[u8], socket: &Socket) {
         if bytes.is_empty() {
             self.input_ended = true;
             self.protocol.on_end();
         } else if let Some(successor) = self.protocol.on_bytes(bytes) {
+            // The client speaks HTTP/2.
             self.protocol = successor;
             socket.prepare_multiplexing();
         }
@@ -156,10 +169,13 @@ impl MultiplexedClient {
         self.protocol.announce_close(&mut self.output);
     }
 
+    /// Whether the protocol should take a step now. It takes none until its earlier output is written.
     fn has_work(&self) -> bool {
         self.output.is_empty() && (self.is_due || self.protocol.has_work())
     }
 
+    /// Frees the output buffer once it is empty, unless it is worth keeping. `port_bytes` is the size of all buffers of
+    /// the port.
     fn on_written(&mut self, bytes: usize, port_bytes: usize) {
         self.written_bytes += bytes;
         if self.output.is_empty() {
@@ -206,6 +222,7 @@ impl MultiplexedPort {
         }
     }
 
+    /// Reads the node's clock, and notes a pause of the process since the last turn.
     pub fn begin_turn(&mut self, now: Instant) {
         let previous = std::mem::replace(&mut self.now, (self.clock)());
         if let Some(pause) = pause_in(self.now.since(previous)) {
@@ -239,7 +256,8 @@ impl MultiplexedPort {
         }
     }
 
-    /// Lets the protocol work, if it has work. Returns the cost of that work, with the size of the new output.
+    /// Lets the protocol take one step, if it has work. Returns the cost of that step, which includes the size of the
+    /// new output.
     pub fn advance(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> usize {
         let mut cost_bytes = 0;
         if table.get_mut(id).and_then(OpenConnection::multiplexed).is_some_and(|client| client.has_work()) {
@@ -255,7 +273,8 @@ impl MultiplexedPort {
         cost_bytes + dispatcher.take_work_bytes()
     }
 
-    /// The connection is about to close, or to linger. Returns its unwritten output.
+    /// Ends the protocol of a connection that is about to close or to linger. Returns the output that is not written
+    /// yet.
     pub fn end(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> BytesMut {
         self.with_context(table, id, dispatcher, |client, context| client.protocol.on_close(context));
         dispatcher.close_multiplexed(id);
@@ -266,6 +285,8 @@ impl MultiplexedPort {
         std::mem::take(&mut client.output)
     }
 
+    /// Runs `work` with a new [`RequestContext`] for the connection. Afterwards, records the facts that the context has
+    /// collected, and updates the protocol's timer.
     fn with_context(
         &self,
         table: &mut ConnectionTable,
@@ -315,7 +336,8 @@ impl MultiplexedPort {
         }
     }
 
-    /// The socket has taken `written_bytes`, and takes no more in this turn. `port_bytes`: the buffers of the whole port.
+    /// Decides what the connection does next, after its socket has taken `written_bytes`. `port_bytes` is the size of
+    /// all buffers of the port.
     pub fn next_step(
         connection: &mut OpenConnection,
         written_bytes: usize,
@@ -343,7 +365,8 @@ impl MultiplexedPort {
     }
 }
 
-/// The clients' connections that may give way to a new one, each with the time since which it is idle.
+/// The idle connections of clients, each with the time since which it has been idle. A full port closes the longest
+/// idle one for a new client.
 pub fn idle_connections(table: &ConnectionTable) -> impl Iterator<Item = (Moment, ConnectionId)> {
     let of_clients = table.iter().filter(|(_, connection)| connection.pool == ConnectionPool::Clients);
     of_clients.filter_map(|(id, connection)| Some((connection.idle_since()?, id)))

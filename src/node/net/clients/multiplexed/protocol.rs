@@ -1,4 +1,7 @@
-//! The contract between the event loop and a protocol whose requests may be answered in any order. Pure.
+//! The interface between an event loop and a protocol whose requests may be answered in any order, such as HTTP/2.
+//!
+//! The crate `http` implements [`MultiplexedProtocol`]. The loops of the HTTP port own the sockets, and call the
+//! protocol. The protocol itself does no input or output.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -8,51 +11,63 @@ use raftkv_base::Moment;
 
 use crate::RequestContext;
 
-/// Names a request within its connection. A call has at most one request that waits for a change.
+/// Names one request within its connection. A *call* is one exchange with the client, such as an HTTP request or a gRPC
+/// stream. A call may make several requests to the node, but at most one of them may wait for a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallTag {
     pub call: u32,
+    /// Tells the requests of one call apart.
     pub part: u16,
 }
 
-/// One connection without its socket. Only [`MultiplexedProtocol::advance`] does work that is not linear in the input.
+/// The protocol of one connection, without its socket. Only [`MultiplexedProtocol::advance`] may do expensive work. The
+/// other methods take at most linear time in their input.
 pub trait MultiplexedProtocol: Send {
-    /// Returns a protocol that replaces this one, if the bytes show one with several streams.
+    /// Takes the bytes of one read. If they show that the client speaks a protocol with several streams, returns that
+    /// protocol, which replaces this one.
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>>;
-    /// The client has ended its output.
+    /// Notes that the client has shut down its sending side.
     fn on_end(&mut self);
+    /// Takes the answer to the request that was submitted with this `tag`.
     fn on_answer(&mut self, tag: CallTag, answer: Answer);
-    /// Does a bounded amount of work. The loop calls this only when it has written all earlier output.
+    /// Takes one *step*: a bounded amount of decoding, submitting and encoding. The loop calls this only after it has
+    /// written all earlier output.
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>);
-    /// Appends the protocol's notice of a close, if it has one. A client that does not read may never get it.
+    /// Appends the protocol's message that announces a close, if it has one. A client that does not read may never get
+    /// it.
     fn announce_close(&mut self, _out: &mut BytesMut) {}
-    /// The connection is closed. The answers to further requests are dropped.
+    /// Ends all calls, because the connection closes. The loop drops the answers to any requests that this method
+    /// submits.
     fn on_close(&mut self, context: &mut RequestContext<'_>);
 
     /// Whether [`MultiplexedProtocol::advance`] would do something now.
     fn has_work(&self) -> bool;
     /// The [running time](crate::PortState::running_time) at which [`MultiplexedProtocol::advance`] has work without a further event.
     fn wakes_at(&self) -> Option<Moment>;
+    /// Whether the loop may read more from the socket.
     fn wants_input(&self) -> bool;
+    /// The memory of the protocol that counts against the buffer budget.
     fn held_bytes(&self) -> usize;
     fn phase(&self) -> ConnectionPhase;
-    /// Whether the node should wait a little before it stops, because the client could not repeat a request.
+    /// Whether the node should wait a little before it stops, because the client could not safely repeat an open
+    /// request.
     fn delays_drain(&self) -> bool {
         false
     }
 }
 
+/// Tells the loop whether it may or must close a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionPhase {
-    /// A close would lose no request. The longest idle connection gives way to a new one.
-    Idle {
-        since: Moment,
-    },
+    /// A close would lose no request. A full port closes its longest idle connection for a new client.
+    Idle { since: Moment },
+    /// A request is in progress.
     Working,
-    /// It may wait for any time, as a watch does. Such connections must leave slots for probes.
+    /// A request may stay open for any time, as a watch does. The port limits such connections, so that health probes
+    /// can still connect.
     LongLived,
-    /// The connection ends after its output.
+    /// The loop must close the connection after it has written the output.
     Finished,
-    /// The connection ends at once.
+    /// The loop must close the connection at once.
     Broken(CloseReason),
 }

@@ -1,42 +1,38 @@
-//! Sizes a window by the delay of its requests, like the delay-based congestion controls of TCP. Pure.
+//! Sizes an admission window by the delay of its requests, like the delay-based congestion controls of TCP.
 //!
-//! The *base delay* is the time of a request that waits for no others: round trips and an fsync. A request of a busy cluster also
-//! waits for the running fsync, and for the work on its own batch. So the *target* is a multiple of the base delay. The control
-//! times one request in each round trip, and scales the window by the ratio of the target to that delay.
+//! The *base delay* is the time that a request takes when it waits for no other request: the round trips and one fsync.
+//! In a busy cluster, a request also waits for the running fsync, and for the work on its own batch. So the *target*
+//! delay is a multiple of the base delay. The control times one request in each round trip, and scales the window by
+//! the ratio of the target to the measured delay.
 //!
 //! A busy disk reaches its full rate only with large batches. So the target is higher while no light client writes.
 //!
-//! A lasting load hides the base delay. So once in each *period*, a *calibration* shrinks the window for two round trips. All loops of
-//! all nodes take their periods from the cluster time, and so calibrate together. Otherwise each would take the others' queue for
-//! the base delay, and the windows would push each other up.
+//! Under a lasting load, all requests meet a queue, and none shows the base delay. So once in each *period*, a
+//! *calibration* shrinks the window for two round trips. All loops of all nodes derive their periods from the cluster
+//! time, and so calibrate together. Otherwise each loop would count the queue of the others as base delay, and the
+//! windows would push each other up.
 //!
-//! | timer | event | next state |
-//! |---|---|---|
-//! | idle | a request is admitted under load, or in a calibration | started |
-//! | started | a tick, in the same turn | running |
-//! | any other | a request nearly fills the window, unlike the timed one | started |
-//! | running | the answer | stopped; idle if the request was not served |
-//! | stopped | a tick, which resizes the window | idle |
+//! The event loops run this code. It is pure.
 
 use std::time::Duration;
 
 use raftkv_base::Moment;
 use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
 
-/// The window of a calibration, and the smallest one. It holds about 600 small writes, so ordinary loads never wait.
+/// The smallest window, which calibrations use too. It holds about 600 small writes, so ordinary loads never wait.
 pub const WINDOW_MIN: u64 = 256 * 1024;
-/// A larger window would meet the limits of the links and of the log, which refuse requests.
+/// With a larger window, requests would reach the limits of the links and of the log, and be refused there.
 const WINDOW_MAX: u64 = UNCOMMITTED_BYTES_MAX as u64 / 8 * 3;
 /// Each resize adds this much, which lets the windows of competing loops converge.
 const WINDOW_INCREMENT: u64 = 16 * 1024;
-/// The bounds of one resize. A single slow fsync must not empty the window.
+/// One resize scales the window by a factor within these bounds, so that a single slow fsync can't empty the window.
 const SCALE_PERCENT_MIN: u64 = 75;
 const SCALE_PERCENT_MAX: u64 = 200;
 const CALIBRATION_SAMPLES: u8 = 2;
-/// A period lasts at least this many target delays, which bounds the share of the calibrations.
+/// A period lasts at least this many target delays, so that calibrations take only a small part of the time.
 const PERIOD_TARGETS: u32 = 32;
 const PERIOD_SECONDS_MAX: u64 = 16;
-/// After such a pause in the load, the first request shows the base delay without a calibration.
+/// After the load has paused for this long, the next request shows the base delay, and no calibration is needed.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// The quantity that a window favours.
@@ -56,6 +52,16 @@ impl Objective {
     }
 }
 
+/// The timer for one request. Admissions and answers read no clock, so the next tick supplies the time for both.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | `Idle` | a request is admitted under load, or in a calibration | `Started` |
+/// | `Started` | a tick, in the same turn | `Running`, with the start time |
+/// | not `Idle` | a later request takes over the timer (see [`SampleKind`]) | `Started` |
+/// | `Running` | the request succeeds | `Stopped` |
+/// | `Running` | the request fails | `Idle` |
+/// | `Stopped` | a tick, which resizes the window | `Idle` |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timer {
     Idle,
@@ -83,14 +89,14 @@ enum SampleKind {
 pub struct DelayControl {
     window: u64,
     objective: Objective,
-    /// The window has lacked room since its last resize. Only then may it grow.
+    /// A request has found the window full since the last resize. Only then may the window grow.
     was_full: bool,
     timer: Timer,
     sample_kind: SampleKind,
-    /// The unanswered requests that have had the timer: at most two.
+    /// How many timed requests have no answer yet. There are two after a later request has taken over the timer.
     timed_requests: u8,
     last_sample_at: Moment,
-    /// The least delays of this period and of the one before.
+    /// The shortest delay in this period, and in the period before.
     least_delays: [Option<Duration>; 2],
     /// The cluster time of the last tick.
     cluster_second: u64,
@@ -131,8 +137,8 @@ impl DelayControl {
         self.was_full |= !self.is_calibrating();
     }
 
-    /// A request has raised the cost in flight to `in_flight`. Returns whether its answer must reach [`DelayControl::on_answer`].
-    /// A light load is not timed, and so needs no clock.
+    /// Decides whether to time the request that has just raised the window's cost to `in_flight`. If so, its answer
+    /// must reach [`DelayControl::on_answer`]. A light load is not timed, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
         if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
@@ -157,6 +163,7 @@ impl DelayControl {
         true
     }
 
+    /// Takes the answer to this many timed requests; a run can contain both. The timer stops with the last of them.
     pub fn on_answer(&mut self, timed_requests: u8, is_served: bool) {
         self.timed_requests -= timed_requests;
         if self.timed_requests > 0 {
@@ -168,7 +175,8 @@ impl DelayControl {
         };
     }
 
-    /// A lower target shrinks the window at once, so that only the first write of a light client meets the long queue.
+    /// A change to [`Objective::Latency`] shrinks the window at once. So only the first write of a light client meets
+    /// the long queue.
     pub fn set_objective(&mut self, objective: Objective) {
         let before = std::mem::replace(&mut self.objective, objective);
         if (before, objective) == (Objective::Throughput, Objective::Latency) {
@@ -204,7 +212,8 @@ impl DelayControl {
         self.least_delays.into_iter().flatten().min().unwrap_or_default()
     }
 
-    /// The lengths are powers of two, so a long period begins together with the short periods of other loops.
+    /// Whether a new period has begun since the last tick. The length of a period is a power of two in seconds. So a
+    /// long period of one loop begins together with a short period of another loop.
     fn enters_period(&mut self, cluster_second: u64) -> bool {
         let before = std::mem::replace(&mut self.cluster_second, cluster_second);
         if before == cluster_second {
@@ -216,6 +225,7 @@ impl DelayControl {
         before / seconds != cluster_second / seconds
     }
 
+    /// Takes the delay of a timed request, and resizes the window.
     fn on_sample(&mut self, delay: Duration) {
         self.least_delays[0] = Some(self.least_delays[0].map_or(delay, |least| least.min(delay)));
         if self.sample_kind == SampleKind::Calibration {

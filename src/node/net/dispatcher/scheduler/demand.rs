@@ -1,4 +1,7 @@
-//! The lane and the cost of each request. Pure. Costs have the unit of bytes: other work counts as the bytes that take as long.
+//! Assigns each request its class and its cost, by which the scheduler shares the node among clients.
+//!
+//! All costs are in bytes. Work that moves no data, such as a look-up, counts as the number of bytes that take the same
+//! time. The event loops run this code. It is pure.
 
 use raftkv_api::{Handling, LeaseCommand, Request, Subject};
 use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
@@ -9,24 +12,30 @@ use crate::limits::TURN_CLIENT_BYTES_MAX;
 
 /// The work for one key that a request names.
 const KEY_COST_BYTES: usize = 256;
-/// The typical work for a version that may be compressed.
+/// The typical work for reading a past version, which the store may have to decompress.
 const PAST_GET_COST_BYTES: usize = 4096;
 /// The work for one page of a scan.
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
-/// A run knows only an upper bound of its keys, which is far too high for most ranges.
+/// Caps the estimated keys for each write of a run. A run knows only an upper bound for its keys, and that bound is far
+/// too high for most ranges.
 const RUN_KEYS_PER_WRITE_MAX: usize = 16;
-/// A routine knows only an upper bound of the bytes that it copies. The smallest window holds as many as the leader proposes at once.
+/// This many bytes that a routine may copy count as one byte of cost, because a routine knows only an upper bound for
+/// its copies. With this ratio, the smallest window holds as many copies as the leader proposes at once.
 const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) as usize;
 
+/// The share of the node that one request needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
     pub class: Lane,
+    /// The size of the request.
     pub memory_bytes: usize,
+    /// The estimated work for executing it.
     pub work_bytes: usize,
 }
 
 impl Demand {
-    /// `None`: the request waits for no other client. Logins, probes, watches and backups have bounds of their own.
+    /// Returns `None` for a request that bypasses the scheduler. Logins, probes, watches and backups do so, because
+    /// they have bounds of their own.
     #[inline]
     pub fn of(request: &Request) -> Option<Demand> {
         let description = request.describe();
@@ -55,7 +64,8 @@ impl Demand {
         Some(Demand { class, memory_bytes: description.memory_bytes(), work_bytes })
     }
 
-    /// A forwarded read loads the links with its answer, which is probably as large as the connection's last one.
+    /// Raises the work of a read to the expected size of its answer. If a follower forwards the read, that answer loads
+    /// the link. The caller passes the size of the connection's last answer.
     #[inline]
     pub fn expecting(mut self, answer_bytes: usize) -> Demand {
         if self.class == Lane::Reads {
@@ -70,7 +80,7 @@ impl Demand {
     }
 }
 
-/// Locks and elections renew their leases with this request, too.
+/// Whether the request renews a lease. Locks and elections send such requests too.
 #[inline]
 pub fn is_keep_alive(request: &Request) -> bool {
     let write = if let Request::Once { write, .. } = request { write } else { request };

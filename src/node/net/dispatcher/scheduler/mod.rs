@@ -1,14 +1,16 @@
-//! Decides when a request may go to consensus. Pure.
+//! Decides when a request may go to consensus, so that all clients get a fair share under overload.
 //!
-//! Consensus, the disks and the links serve requests in the order of their arrival. So each loop admits only the *window* of work
-//! that keeps them busy. Further requests wait here in a [`FairQueue`], and their connections stay unread. A follower forwards only
-//! admitted requests, so the leader never has to stop reading a link.
+//! Consensus, the disks and the links serve requests in the order of their arrival, so no request can overtake there.
+//! Each event loop therefore admits only enough work to keep them busy. This amount is its *admission window*. Further
+//! requests wait here in a [`FairQueue`], and the loop stops reading from their connections. A follower forwards only
+//! admitted requests, so the leader never has to stop reading from a link.
 //!
-//! Each [`Lane`] has its own window and queue. While a lane's window has room, a request touches neither the queue nor the clock.
+//! Each request class ([`Lane`]) has its own window and queue. While the window has capacity, a request touches neither
+//! the queue nor the clock. The code is pure.
 //!
 //! | file | content |
 //! |---|---|
-//! | `demand` | the lane and the cost of a request |
+//! | `demand` | the class and the cost of a request |
 //! | `window` | counts the admitted cost |
 //! | `delay_control` | sizes a window by measured delays |
 
@@ -30,22 +32,25 @@ use self::demand::Demand;
 use self::window::AdmissionWindow;
 pub use self::window::WindowPart;
 
-/// A multiplexed connection's turn covers its first calls up to this cost. With a quarter of it, a flood of gRPC has 0.92 times the
-/// rate, and a light writer beside it has 1.4 times the p99.
+/// The fair queue releases the first calls of a multiplexed connection together, up to this cost. With a quarter of
+/// this value, a flood of gRPC calls has 0.92 times the rate, and a light writer beside it has 1.4 times the p99.
 const CALLS_QUANTUM: u64 = 128 * 1024;
-/// A lane has *stalled* if it has served nothing for this long, and a request fails for want of a leader or of time. All its waiting
-/// requests then go on. Otherwise, each window of them would wait for a timeout of its own.
+/// A request class has *stalled* if no request has succeeded for this long, and a request then fails for lack of a
+/// leader or by a timeout. The scheduler then admits all waiting requests of the class. Otherwise each full window of
+/// requests would wait for its own timeout, one after the other.
 const STALL_TIME: Duration = Duration::from_millis(500);
-/// Consensus hangs if the cluster time stands still for this long. All lanes have then stalled, so that the protocols time out.
+/// If the cluster time stands still for this long, consensus hangs. All classes then count as stalled, so that the
+/// requests leave the queues and their protocols time them out.
 const HANG_TIME: Duration = Duration::from_secs(8);
 
-/// The position of a waiter in the scheduler.
+/// Names an entry in one of the fair queues.
 pub type SchedulerPosition = (Lane, QueuePosition);
 
+/// The windows and fair queues of one loop. `W` is the type of a queue's entries, the *waiters*.
 pub struct Scheduler<W> {
     classes: [ClassState<W>; Lane::ALL.len()],
     needs_tick: bool,
-    /// The last cluster time, and the first tick that has seen it.
+    /// The latest second of the cluster time, and the time of the first tick that has seen it.
     cluster_second: Option<(u64, Moment)>,
 }
 
@@ -53,6 +58,7 @@ struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
     recent_answers: RecentAnswers,
+    /// The time of the last tick that has followed a successful request.
     served_at: Moment,
     is_stalled: bool,
 }
@@ -85,7 +91,8 @@ impl<W> Default for Scheduler<W> {
 }
 
 impl<W> Scheduler<W> {
-    /// `None`: the request must wait.
+    /// Admits a new request if its window has capacity and no other request of its class waits. Returns the charge, or
+    /// `None` if the request must wait.
     #[inline]
     pub fn try_admit(&mut self, demand: Demand) -> Option<Charge> {
         let ClassState { window, queue, .. } = &mut self.classes[demand.class as usize];
@@ -93,7 +100,7 @@ impl<W> Scheduler<W> {
         Some(self.admit(part, demand))
     }
 
-    /// Admits a request of the waiter for which [`Scheduler::next`] has found `part`.
+    /// Charges a request to the `part` of its window that [`Scheduler::next`] has chosen.
     #[inline]
     pub fn admit(&mut self, part: WindowPart, demand: Demand) -> Charge {
         let charge = self.classes[demand.class as usize].window.take(part, demand.cost());
@@ -110,7 +117,7 @@ impl<W> Scheduler<W> {
         self.classes[class as usize].queue.remove(position)
     }
 
-    /// Each charge must return here once.
+    /// Frees the capacity that a request has held. Each charge must be passed to this method exactly once.
     #[inline]
     pub fn on_answer(&mut self, charge: Charge, answer: &Answer) {
         if charge == Charge::NONE {
@@ -130,13 +137,14 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Whether a request waits or is timed.
+    /// Whether a request waits in a queue, or is being timed. Otherwise the caller can skip [`Scheduler::tick`], and
+    /// needs no clock.
     #[inline]
     pub fn needs_tick(&self) -> bool {
         self.needs_tick
     }
 
-    /// Call it before and after the calls of [`Scheduler::next`] in a batch.
+    /// Resizes the windows, and detects stalls. Call it before and after each series of calls to [`Scheduler::next`].
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
         self.needs_tick = false;
         self.cluster_second.take_if(|(second, _)| *second != cluster_second);
@@ -152,13 +160,14 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Whether several users or addresses compete for a window that still serves.
+    /// Whether several users or addresses wait in one queue, and no class has stalled.
     pub fn is_contended(&self) -> bool {
         self.classes.iter().all(|class| !class.is_stalled)
             && self.classes.iter().any(|class| !class.queue.is_empty() && class.queue.has_several_clients())
     }
 
-    /// The next waiters whose window has room. They belong to one connection.
+    /// Removes the next waiters for which a window has capacity. They all belong to one connection. Also returns the
+    /// part of the window that takes them.
     pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
         self.classes.iter_mut().find_map(|class| {
             let free_part = class.window.find_capacity(class.queue.next_cost()?);
@@ -168,7 +177,7 @@ impl<W> Scheduler<W> {
         })
     }
 
-    /// The next waiter, without regard to the windows.
+    /// Removes any waiter, even if its window is full.
     pub fn take_any(&mut self) -> Option<W> {
         self.classes.iter_mut().find_map(|class| class.queue.pop()).map(|(_, waiter)| waiter)
     }

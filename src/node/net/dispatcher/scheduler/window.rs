@@ -1,25 +1,30 @@
-//! Counts and limits the cost of one lane's requests in flight. Pure.
+//! An admission window: it counts and limits the cost of the requests that one request class has in flight.
 //!
-//! Beside the window, a small *express* allowance takes small requests while large ones fill the window. So a light client waits
-//! for no answer of another client.
+//! Large requests can fill the window. A small *express* allowance beside the window then still takes small requests.
+//! So a light client need not wait until another client's request is answered.
+//!
+//! The scheduler of each event loop has one window for each class. The code is pure.
 
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, Lane};
 
 use super::delay_control::{DelayControl, Objective, WINDOW_MIN};
 
+/// The largest cost of a request that may use the express allowance.
 const EXPRESS_COST_MAX: u64 = 8 * 1024;
 const EXPRESS_ALLOWANCE: u64 = 48 * 1024;
-/// This many requests of any size fit a window, so that receiving, replicating and applying overlap.
+/// At least this many requests fit a window, however large they are. The node can then receive, replicate and apply at
+/// the same time.
 const LARGE_REQUESTS_MIN: u64 = 3;
-/// A script's delay is mostly its own time, so this window only bounds their bytes. The worker shares its time fairly.
+/// The fixed window for scripts only bounds their memory. A script's delay is mostly its own running time, so it says
+/// nothing about a queue. The script worker shares its time fairly by itself.
 const SCRIPTS_WINDOW: u64 = 4 * 1024 * 1024;
-/// About 2,500 keep-alives for each round trip. Each is so small that they delay other writes little.
+/// The fixed window for keep-alives holds about 2,500 of them. They are so small that they hardly delay other writes.
 const KEEP_ALIVES_WINDOW: u64 = 1024 * 1024;
 
 const _: () = assert!(EXPRESS_ALLOWANCE <= u16::MAX as u64);
 
-/// The part of a window that has room.
+/// The part of a window to which a request is charged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowPart {
     Regular,
@@ -30,11 +35,11 @@ pub enum WindowPart {
 pub struct AdmissionWindow {
     class: Lane,
     limit: u64,
-    /// No request counts as more.
+    /// The largest charge for one request, so that [`LARGE_REQUESTS_MIN`] requests always fit.
     charge_max: u64,
     in_flight: u64,
     express_in_flight: u64,
-    /// `None`: the limit is fixed.
+    /// Adapts the limit to the measured delays. It is `None` for a window with a fixed limit.
     control: Option<DelayControl>,
 }
 
@@ -63,6 +68,7 @@ impl AdmissionWindow {
         self.limit
     }
 
+    /// The part of the window that can take a request with this cost, or `None` if the request must wait.
     #[inline]
     pub fn find_capacity(&mut self, cost: u64) -> Option<WindowPart> {
         if self.in_flight + cost.min(self.charge_max) <= self.limit {
@@ -74,7 +80,8 @@ impl AdmissionWindow {
         (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(WindowPart::Express)
     }
 
-    /// Only [`WindowPart::Regular`] may be overdrawn.
+    /// Charges a request to `part`. The caller may overdraw the regular part, but must have found capacity for the
+    /// express part.
     #[inline]
     pub fn take(&mut self, part: WindowPart, cost: u64) -> Charge {
         if part == WindowPart::Express {
@@ -87,7 +94,8 @@ impl AdmissionWindow {
         Charge { lane: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
-    /// `is_served`: the delay of the request says something about the load, because the request has not failed early or timed out.
+    /// Frees a charge. `is_served` says whether the request has succeeded. The delay of an early failure or a timeout
+    /// says nothing about the load.
     #[inline]
     pub fn give_back(&mut self, charge: Charge, is_served: bool) {
         self.in_flight -= u64::from(charge.regular);
@@ -99,10 +107,12 @@ impl AdmissionWindow {
         }
     }
 
-    /// Returns whether the window needs the next call, too.
+    /// Adapts the limit to the measured delays. Returns whether a request is being timed, so that the window needs
+    /// another tick.
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) -> bool {
         let Some(control) = &mut self.control else { return false };
-        // Light readers are not tracked, and reads gain little from large batches.
+        // The window for reads always favours latency. The node does not track light readers, and reads gain little
+        // from large batches.
         control.set_objective(if self.class == Lane::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();

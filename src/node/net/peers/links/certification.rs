@@ -1,4 +1,5 @@
-//! Decides whether a link uses TLS, which name binds a certificate to a member, and when a peer needs a certificate. Net thread.
+//! The TLS rules for links: when a link uses TLS, which name a member's certificate must have, and when a peer needs a
+//! certificate. The first event loop runs this code.
 //!
 //! | the node has | it dials with TLS | the peer's certificate needs |
 //! |---|---|---|
@@ -39,7 +40,8 @@ impl Peers {
         transport.admit_peer(peer, peer_name(split, self.me.id, peer, &addresses))
     }
 
-    /// A peer names the callers of its requests. So while authentication is on, most peers need a certificate.
+    /// Returns the reason for refusing a peer without a certificate, if authentication is on. A peer names the users of
+    /// the requests that it forwards, so an unverified peer could act as any user.
     #[inline]
     pub fn why_certificate_needed(&self, peer: &OpenConnection) -> Option<String> {
         if self.shared.served.access_mode() != AccessMode::On || !self.needs_certificate(peer) {
@@ -49,7 +51,8 @@ impl Peers {
         Some(format!("authentication is on, so this peer must connect by TLS with a certificate; {advice}"))
     }
 
-    /// A single member that replays its log may yet find that authentication is on. It needs no peer to catch up.
+    /// Returns the reason for refusing a peer without a certificate, if this node is a single member that still replays
+    /// its log. The node may yet find that authentication is on, and it needs no peer to catch up.
     pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
         let rule = self.tls.unverified_peers();
         let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
@@ -67,7 +70,8 @@ impl Peers {
             && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))
     }
 
-    /// The members have changed. A guest may have become a member with another host, or a member may have moved.
+    /// Checks the certificate of a peer's inbound connection again, after the members have changed. A guest may have
+    /// become a member with another host, or a member may have moved.
     pub(super) fn certify_again(
         &mut self,
         table: &mut ConnectionTable,

@@ -1,5 +1,5 @@
-//! Opens the links to peers: the look-up, the connection and the handshake. Opens them again after a failure. Net
-//! thread.
+//! Opens the links to peers: it looks up the name, connects, and sends the hello. After a failure, it opens the link
+//! again. The first event loop runs this code.
 //!
 //! [`resolve`] looks up names on threads of its own, because this thread must never wait for a name server. This file
 //! sends no messages of consensus: see [`super::sending`].
@@ -50,8 +50,8 @@ impl Peers {
         self.links.insert(peer, new);
     }
 
-    /// Two processes run as `peer`. All nodes must choose the same one, so they return to the address that the operator
-    /// has named.
+    /// Makes the link return to the address that the operator has named, because two processes run as `peer`. All nodes
+    /// do so, and thereby choose the same process.
     pub fn on_duplicate(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         link.addresses.reset();
@@ -192,7 +192,7 @@ impl Peers {
 
     // ---- the handshake, and other input --------------------------------------------------------------------
 
-    /// The socket of a link has become readable or writable.
+    /// Handles an event of a link's socket: the end of the attempt to connect, or input from the peer.
     pub fn read_dialed(
         &mut self,
         table: &mut ConnectionTable,

@@ -1,4 +1,6 @@
-//! The state of the links to peers. Net thread. `connecting` opens the links, and `sending` writes messages to them.
+//! The state of the links on which this node sends to its peers. The first event loop runs this code.
+//!
+//! The file `connecting` opens the links, `sending` writes messages to them, and `certification` has their TLS rules.
 //! This file itself touches no socket.
 //!
 //! Two nodes have two connections, one for each direction. Each node connects to every peer, and *sends* on this
@@ -53,9 +55,10 @@ pub struct Link {
     flaps: u32,
     /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
     has_tried_tls: bool,
-    /// The last answer came from a node that has formed a cluster of its own. It must hear of this one after each start.
+    /// The last answer came from a node that has formed a cluster of its own. Such a node must hear of this cluster
+    /// soon after each start, so the pauses stay short.
     has_own_cluster: bool,
-    /// Which of this node's subscriptions the present connection has reported.
+    /// How far this node has reported its subscriptions on the present connection.
     counts: CountCursor,
     pub counters: Arc<PeerCounters>,
 }
@@ -108,7 +111,7 @@ impl Link {
         }
     }
 
-    /// Adds the address from the options. It counts more than the address in the log.
+    /// Sets the address from the options. It is tried before the address in the log.
     pub fn set_configured_address(&mut self, address: Arc<str>) {
         self.addresses.add(address);
     }
@@ -132,7 +135,8 @@ impl Link {
         self.addresses.pass_on(address);
     }
 
-    /// The peer has connected to this node, so it runs. A restarted follower would otherwise wait for the end of the pause.
+    /// Ends the pause before the next attempt, because the peer has connected to this node and so is running. A
+    /// restarted follower would otherwise get no messages until the pause ends.
     pub fn on_inbound_hello(&mut self, now: Instant) {
         if let LinkState::Waiting { until } = &mut self.state
             && self.flaps < LINK_FLAPS_MAX

@@ -1,4 +1,5 @@
-//! Sends messages to peers: consensus messages, forwarded requests and the answers to them. Net thread.
+//! Sends messages to peers: the messages of consensus, forwarded requests, and the answers to them. The first event
+//! loop runs this code.
 //!
 //! Each message goes into the queue of its link, and the loop writes the queues to the sockets. If the link is down, the
 //! message is dropped, because consensus allows for lost messages. This file opens no connection: see
@@ -21,6 +22,7 @@ use crate::connections::ConnectionTable;
 use crate::peers::{ForwardedRequest, Peers};
 
 impl Peers {
+    /// Queues a message of consensus. Drops it if the peer's version does not know this kind of message.
     pub fn on_send(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, message: Message) {
         let (to, urgency) = (message.to, Urgency::of(&message));
         if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
@@ -50,6 +52,8 @@ impl Peers {
         }
     }
 
+    /// The error for a request that can't be forwarded to the leader `to`: the link is down or half full, or the
+    /// leader's version is too old.
     #[inline]
     fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
         match self.links.get(&to).filter(|link| link.is_up()) {
@@ -111,7 +115,8 @@ impl Peers {
         self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
     }
 
-    /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request shares its queue, and so keeps its place.
+    /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request has the same urgency as that
+    /// request, so the two keep their order.
     pub fn on_tell(
         &mut self,
         table: &mut ConnectionTable,
@@ -129,7 +134,8 @@ impl Peers {
             | PeerNote::FitnessReport(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } | PeerNote::HistoryBlock { .. } => Urgency::Data,
         };
-        // A block must not bring down a link. The peer asks again.
+        // Drop a block of the history if it would fill more than half of the queue. A full queue would end the link,
+        // and the peer asks again anyway.
         let queued = to.and_then(|to| self.links.get(&to)).map_or(0, |link| link.queue.bytes());
         if let PeerNote::HistoryBlock { block, .. } = &note
             && queued > 0
@@ -153,7 +159,8 @@ impl Peers {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
             let changes = channels.take_changes();
             for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {
-                // Subscribers must not bring down a link. It misses these changes, and so begins again later.
+                // A full queue would end the link, so skip this report. The peer misses these changes, and later gets
+                // all counts again.
                 if link.queue.bytes() > self.limits.link_queue_bytes_max / 4 * 3 {
                     link.counts = CountCursor::default();
                 } else if let Some(report) = channels.report(&changes, &mut link.counts) {

@@ -1,4 +1,7 @@
-//! The answers.
+//! Stores the answers to a connection's requests in their slots, and encodes them in the order of the slots.
+//!
+//! An answer waits in its slot as a value. The protocol encodes it only while the output buffer holds little, so a
+//! client that reads slowly causes few copies. The connection's event loop runs this code. It is pure.
 
 use bytes::BytesMut;
 use raftkv_api::{ErrorCode, Reply};
@@ -13,7 +16,8 @@ use crate::{Admission, MemoryPressure, RequestQueue};
 const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
 
 impl RequestQueue {
-    /// The answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`.
+    /// Stores the answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under critical memory
+    /// pressure, a large answer to a read is replaced by `busy`.
     pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
         self.user.leave_home(&mut reply);
         let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
@@ -32,7 +36,8 @@ impl RequestQueue {
             self.expected_answer_bytes = reply_bytes.max(self.expected_answer_bytes / 2);
             self.last_answer_bytes = reply_bytes;
         }
-        // A write has taken effect. Answers in parts continue with small parts.
+        // A write has taken effect, so its answer must reach the client. An answer in parts is not refused either,
+        // because its further parts will be small.
         let may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
         if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
             admission.count_refused_answer();
@@ -51,7 +56,8 @@ impl RequestQueue {
         }
     }
 
-    /// Encodes the oldest answers while the output holds little.
+    /// Encodes the answers at the front of the queue and removes their slots, until the output has reached its target
+    /// size.
     pub(super) fn write_answers(&mut self, protocol: &mut dyn Protocol) {
         while self.output.len() < self.limits.encoded_bytes_target
             && let Some(slot) = self.slots.front_mut()
@@ -82,6 +88,7 @@ impl RequestQueue {
                             let request = match self.user.enter_home(request) {
                                 Ok(request) => request,
                                 Err(error) => {
+                                    // The next pass encodes this error as the last part of the answer.
                                     reply.result = Err(error);
                                     *cost_bytes = 0;
                                     continue;
@@ -97,9 +104,11 @@ impl RequestQueue {
                             break;
                         }
                     }
-                    // A request that was refused as busy never was in flight.
+                    // An answer in parts stops counting as a read in flight only now. If it was refused as `busy`, it
+                    // has never counted.
                     self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
-                    // An open login is the last request.
+                    // No request is decoded behind a login. So if a login is open and this is the only request, this is
+                    // the login's answer.
                     if self.requests_max == 0 && self.requests == 1 {
                         self.requests_max = self.depth_max;
                         self.user.on_login(&reply.result);
@@ -113,8 +122,8 @@ impl RequestQueue {
         }
     }
 
-    /// Answers every open request with `refusal`, and returns all remaining output. Consensus must have none of these
-    /// requests. Don't use the queue afterwards.
+    /// Answers every open request with `refusal`, and returns all remaining output. None of these requests may have
+    /// reached consensus. Don't use the queue afterwards.
     pub fn refuse_all(&mut self, refusal: &Reply, protocol: &mut dyn Protocol) -> BytesMut {
         for slot in &mut self.slots {
             if matches!(

@@ -1,25 +1,30 @@
-//! The requests of one connection in their order: when each may go to consensus, and how the answers leave. Pure.
+//! Keeps the requests of one ordered connection in their order, from their decoding until their answers are encoded.
 //!
-//! Each request has a slot in a queue. Requests are dispatched to consensus in the order of their slots. Writes may be
-//! in flight together, and so may reads. But a read waits until every earlier write has its answer, and a write waits
-//! for every earlier read. Reads by the leader and reads by any node don't overlap either, because the earlier read
-//! might show the later state. So the requests of one connection take effect in the order in which the client sent
-//! them, although consensus knows no connections. Answers arrive in any order, and leave in the order of the slots.
+//! Each request has a slot in a queue. The queue *dispatches* the requests in the order of their slots, which means
+//! that it releases them to the dispatcher. Answers arrive in any order, and leave in the order of the slots.
 //!
 //! ```text
-//! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, and room--> written, gone
+//! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, output has space--> encoded, removed
 //!                                        ^                     | the answer has another part
-//!                                        +---- room ---- NextPart
+//!                                        +-- has space -- NextPart
 //! ```
 //!
-//! The end of a lease deletes its keys in several log entries. So later writes wait for its answer, unless they end leases too.
+//! Consensus knows no connections, so the queue itself makes the requests take effect in the client's order:
 //!
-//! Consecutive writes share one slot: see `run_slots`. All open requests belong to one user: see `user`.
-//! `ordering` decides when a request may go.
+//! - Several writes may be in flight together, and so may several reads.
+//! - A read waits for the answers to all earlier writes, and a write waits for all earlier reads.
+//! - Reads that any node may answer don't overlap with reads by the leader, because the earlier read might show the
+//!   later state.
+//! - Revoking a lease deletes its keys in several log entries. So later writes wait for that answer, unless they revoke
+//!   leases too.
 //!
-//! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
-//! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
-//! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
+//! The connection's event loop runs this code. It is pure.
+//!
+//! | file | content |
+//! |---|---|
+//! | `ordering` | decides when a request may be dispatched |
+//! | `answers` | stores the answers, and encodes them in order |
+//! | `run_slots` | gives consecutive writes one slot |
 
 mod answers;
 mod ordering;
@@ -39,98 +44,97 @@ use raftkv_wire::protocol::{AnswerLength, Pacing, Protocol};
 use crate::pipeline::user::ConnectionUser;
 use crate::{Admission, NetLimits};
 
-/// A request for the node. Its answer comes back with the same sequence.
+/// A request that the queue has released to the dispatcher. Its answer comes back with the same `sequence`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PendingRequest {
     pub sequence: u64,
     pub request: Request,
     pub if_not_leading: IfNotLeading,
-    /// See [`Origin::requests`](raftkv_interthread::events::Origin::requests).
+    /// How many requests of the client this one contains. Only a run contains more than one.
     pub requests: u32,
-    /// See [`Origin::admitted`](raftkv_interthread::events::Origin::admitted).
+    /// How many requests [`Admission`] counts for it.
     pub admitted: u32,
-    /// Every earlier read of this connection is answered, or is dispatched in the same turn. So the net thread may
-    /// answer this read itself, unless it has passed one of the earlier reads to consensus. That read could show a
-    /// later state.
+    /// No earlier read of this connection is with consensus, so the loop may answer this read itself. Otherwise that
+    /// earlier read could be answered later, and show a newer state. The caller must keep the same rule among the
+    /// requests of one `pending` list.
     pub may_read_locally: bool,
 }
 
 #[derive(Debug)]
 enum RequestState {
-    Waiting {
-        request: Request,
-        if_not_leading: IfNotLeading,
-    },
-    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `reserved_answer_bytes`: the room for its answer.
-    /// `copied_bytes`: its share of [`RequestQueue::copying_bytes`].
+    /// The request waits for earlier requests, or for buffer space for its answer.
+    Waiting { request: Request, if_not_leading: IfNotLeading },
+    /// The request is in flight. The fields are its parts of the queue's totals, which its answer subtracts again.
     Dispatched {
         is_write: bool,
+        /// The memory of the request.
         cost_bytes: usize,
         reserved_answer_bytes: usize,
         copied_bytes: usize,
     },
-    Answered {
-        reply: Reply,
-        cost_bytes: usize,
-    },
-    /// The protocol has answered without consensus.
+    /// The answer waits to be encoded. `cost_bytes` is its memory.
+    Answered { reply: Reply, cost_bytes: usize },
+    /// The protocol has made this answer itself, for example to `PING`.
     Encoded(Bytes),
-    /// The protocol ends the connection in place of this answer. The slot stays the oldest one.
+    /// The protocol closes the connection instead of giving this answer. The slot is never removed, so it blocks all
+    /// later answers.
     Aborted,
-    /// The answer goes on with this request once there is room for the next part.
-    NextPart {
-        request: Request,
-        if_not_leading: IfNotLeading,
-    },
+    /// A part of a long answer is encoded. This request fetches the next part once the output has space.
+    NextPart { request: Request, if_not_leading: IfNotLeading },
 }
 
 #[derive(Debug)]
 struct Slot {
     state: RequestState,
     length: AnswerLength,
-    /// An answer in parts counts as a read in flight from its first dispatch to its last part.
+    /// This is a dispatched request whose answer comes in parts. It counts as one read in flight until its last part is
+    /// encoded.
     has_parts_in_flight: bool,
-    /// The number of the client's writes that this queue has joined into a run. 0: the slot has a request as it came.
+    /// How many writes of the client the queue has joined into the run in this slot. It is 0 if the slot holds an
+    /// ordinary request.
     run_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
     admitted: u32,
 }
 
+/// The open requests of one ordered connection, and the output buffer for their answers.
 #[derive(Debug)]
 pub struct RequestQueue {
     limits: Arc<NetLimits>,
     slots: VecDeque<Slot>,
-    /// The number of the client's requests in `slots`.
+    /// The number of the client's requests in `slots`. Each write of a run counts.
     requests: usize,
-    /// The limit for `requests`. It is 0 while a login is open.
+    /// The limit for `requests`. It is `depth_max`, or 0 while a login is open. So one comparison on the path of each
+    /// request covers both rules.
     requests_max: usize,
-    /// The value of `requests_max` after a login.
+    /// The most open requests that the connection may have under the present load.
     depth_max: usize,
     pub user: ConnectionUser,
-    /// The sequence of the oldest slot.
+    /// The sequence number of the oldest slot.
     first_sequence: u64,
-    /// All slots before this one are dispatched, or need no dispatch.
+    /// The index of the first slot that may still need a dispatch.
     next_to_dispatch: usize,
     reads_in_flight: usize,
-    /// Whether any node may answer the last dispatched reads. Reads in flight are all of one kind.
+    /// Whether any node may answer the reads in flight, and not only the leader. All reads in flight agree in this.
     reads_allow_any_node: bool,
     writes_in_flight: usize,
-    /// Whether the last dispatched write [ends a lease](Request::ends_lease).
+    /// Whether the last dispatched write [revokes a lease](Request::ends_lease).
     is_revoking_lease: bool,
-    /// Memory of the writes in flight.
+    /// The memory of the writes in flight.
     writing_bytes: usize,
-    /// The bytes that the writes in flight may copy. Such writes delay all later writes, also the keep-alives of other
-    /// clients. So a connection may have
-    /// [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX) in flight.
+    /// The bytes that the writes in flight may copy within the store, as `APPEND` does. Such writes delay all later
+    /// writes, even the keep-alives of other clients. So the queue dispatches no write while this total is at
+    /// [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX).
     copying_bytes: usize,
-    /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
+    /// The total size of the largest possible answers to the requests in flight.
     reserved_answer_bytes: usize,
     pub pacing: Pacing,
-    /// How many further puts outside of runs count as one request with the last one.
+    /// How many further puts [`Admission`] need not count: see [`RequestQueue::shares_admission_with_last_put`].
     free_puts_left: usize,
-    /// Memory of the requests and answers in slots.
+    /// The memory of the requests and answers in the slots.
     held_bytes: usize,
-    /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
+    /// The expected size of the next answer to a read. A large answer raises it at once, and each small answer only
+    /// halves it.
     expected_answer_bytes: usize,
     last_answer_bytes: usize,
     output: BytesMut,
@@ -163,7 +167,7 @@ impl RequestQueue {
         }
     }
 
-    /// See [`Admission::pipeline_depth_max`].
+    /// Applies [`Admission::pipeline_depth_max`].
     #[inline]
     pub(super) fn limit_depth(&mut self, depth_max: usize) {
         self.depth_max = depth_max.min(self.limits.connection_requests_max);
@@ -182,7 +186,7 @@ impl RequestQueue {
         self.last_answer_bytes
     }
 
-    /// Whether the connection may have one more open request.
+    /// Whether the connection may decode one more request.
     #[inline]
     pub fn has_capacity_for_request(&self) -> bool {
         let is_overfull =
@@ -200,12 +204,13 @@ impl RequestQueue {
         sequence + 1 == self.first_sequence + self.slots.len() as u64
     }
 
-    /// Everything is answered and written.
+    /// Whether all requests are answered, and all answers are written.
     pub fn is_drained(&self) -> bool {
         self.slots.is_empty() && self.output.is_empty()
     }
 
-    /// Whether the protocol has ended the connection. No further request is dispatched or answered.
+    /// Whether the protocol has ended the connection in place of an answer. No further request is dispatched or
+    /// answered.
     pub fn is_aborted(&self) -> bool {
         self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Aborted))
     }
@@ -227,29 +232,30 @@ impl RequestQueue {
         self.output.capacity() + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
     }
 
-    /// Releases memory that an idle connection does not need.
+    /// Frees the memory that an idle connection does not need.
     pub fn shrink_buffers(&mut self) {
         input::release_drained(&mut self.output);
         input::release_drained_queue(&mut self.slots);
     }
 
-    /// Memory of the requests and answers in slots.
+    /// The memory of the requests and answers in the slots.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// Answers that this process holds because the client has not read them.
+    /// The memory that the node holds because the client does not read. The slots count only while output is stuck
+    /// before them.
     pub fn unread_bytes(&self) -> usize {
         let held = if self.has_output() { self.held_bytes } else { 0 };
         self.output.len() + held
     }
 
-    /// The output, and the requests and answers in slots.
+    /// The size of the output, plus the memory of the requests and answers in the slots.
     pub fn pending_bytes(&self) -> usize {
         self.output.len() + self.held_bytes
     }
 
-    /// An answer that the protocol has written without consensus.
+    /// Queues an answer that the protocol has made itself.
     pub fn push_encoded(&mut self, answer: Bytes) {
         self.held_bytes += answer.len();
         self.push(RequestState::Encoded(answer), AnswerLength::Whole, 0);
@@ -260,6 +266,8 @@ impl RequestQueue {
         self.requests += 1;
     }
 
+    /// Gives a request its own slot. If the node has too many requests in progress, the slot gets the answer `busy`
+    /// instead.
     pub fn push_request(
         &mut self,
         request: Request,
@@ -281,7 +289,7 @@ impl RequestQueue {
         self.push_refusal(Error::new(ErrorCode::Busy, message), length);
     }
 
-    /// The request gets its answer without consensus.
+    /// Queues an error as the answer to a request that never leaves the connection.
     pub fn push_refusal(&mut self, error: Error, length: AnswerLength) {
         let refusal = Reply { result: Err(error), leader: None };
         let cost_bytes = reply_cost_bytes(&refusal);
@@ -289,7 +297,8 @@ impl RequestQueue {
         self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
     }
 
-    /// Whether an answer can be encoded or a request dispatched now, because the socket has taken output.
+    /// Whether an answer can be encoded or a request dispatched now. New answers and written output can both cause
+    /// this.
     pub fn has_work(&self, admission: &Admission) -> bool {
         let ready = |slot: &Slot| {
             matches!(
@@ -307,7 +316,7 @@ impl RequestQueue {
         answers || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
     }
 
-    /// Requests that `Admission` counts, but that consensus never got.
+    /// The number of requests that [`Admission`] counts, but that the queue has not released yet.
     pub fn undispatched(&self) -> usize {
         self.slots
             .iter()
@@ -316,7 +325,8 @@ impl RequestQueue {
             .sum()
     }
 
-    /// Like [`RequestQueue::undispatched`], for a connection that ends. A second call returns 0.
+    /// Like [`RequestQueue::undispatched`], for a connection that ends. The slots then forget their counts, so a second
+    /// call returns 0.
     pub fn take_undispatched(&mut self) -> usize {
         let requests = self.undispatched();
         self.slots.iter_mut().for_each(|slot| slot.admitted = 0);
@@ -332,6 +342,7 @@ impl RequestQueue {
         pending: &mut Vec<PendingRequest>,
     ) {
         self.write_answers(protocol);
+        // The reads in flight that are still in `pending` have not gone to consensus.
         let may_read_locally =
             self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);

@@ -1,4 +1,14 @@
-//! Releases the waiting requests of a connection to the dispatcher, as far as their order and the room for their answers allow. Pure.
+//! Decides when the next waiting request of a connection may be released to the dispatcher.
+//!
+//! A request must pass two tests. It must not overtake an earlier request: the parent module lists these rules. And the
+//! connection's buffers must have space for its answer.
+//!
+//! The size of an answer is not known in advance. With [`Pacing::Eager`], the queue assumes that the next answers are
+//! as large as the last ones. A wrong guess can overfill the buffers and end the connection. So [`Pacing::Strict`]
+//! reserves space for the largest possible answers instead. Under memory pressure, a connection may use only a little
+//! space.
+//!
+//! The connection's event loop runs this code. It is pure.
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
@@ -9,10 +19,12 @@ use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 
-/// A decompressed value takes memory of its own before the connection has learnt the size of its answers.
+/// The most reads of past values in flight. Each answer is decompressed into memory of its own, possibly before the
+/// queue has learnt how large the answers are.
 const PAST_GETS_MAX: usize = 32;
 
 impl RequestQueue {
+    /// Releases the request for the next part of a long answer, once the client has read most of the output.
     pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
         if self.output.len() >= self.limits.encoded_bytes_target {
             return;
@@ -24,8 +36,8 @@ impl RequestQueue {
         let cost_bytes = request.describe().memory_bytes();
         *state = RequestState::Dispatched { is_write: false, cost_bytes, reserved_answer_bytes: 0, copied_bytes: 0 };
         admission.take();
-        // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
-        // That is allowed, because a listing is not atomic.
+        // This is the oldest slot, so no earlier read is open, and the loop may answer the request itself. Later reads
+        // may already have seen an older state than this part. That is allowed, because a listing is not atomic.
         pending.push(PendingRequest {
             sequence: self.first_sequence,
             request,
@@ -36,7 +48,7 @@ impl RequestQueue {
         });
     }
 
-    /// Dispatches requests as far as the order rule allows.
+    /// Releases the waiting requests in their order, and stops at the first one that must wait.
     pub(super) fn dispatch(
         &mut self,
         may_read_locally: bool,
@@ -85,6 +97,7 @@ impl RequestQueue {
         }
     }
 
+    /// Whether the next waiting request may be released now.
     pub(super) fn may_dispatch(
         &self,
         request: &Request,
@@ -94,6 +107,7 @@ impl RequestQueue {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
+        // The largest possible size of all open answers, including the answer to this request.
         let largest_bytes = self.reserved_answer_bytes + request.describe().answer_bytes_max();
         if request.is_write() {
             self.may_dispatch_write(request, largest_bytes, pressure)
@@ -122,11 +136,13 @@ impl RequestQueue {
         largest_bytes: usize,
         pressure: MemoryPressure,
     ) -> bool {
+        // A login changes the user, so it waits until it is the oldest request.
         if let Request::Login(_) = request {
             return self.next_to_dispatch == 0;
         }
         let allows_any_node = if_not_leading == IfNotLeading::Read;
-        // A scan can be much work with a small answer, so the room for answers does not limit scans.
+        // A read waits for the reads in flight if it may go to another node than they do. A scan always waits for them:
+        // it can be much work with a small answer, so the buffer space does not limit scans.
         if self.reads_in_flight > 0 && (self.reads_allow_any_node != allows_any_node || request.describe().scans()) {
             return false;
         }
@@ -140,29 +156,31 @@ impl RequestQueue {
         self.writes_in_flight == 0 && self.answers_fit(answers_bytes, pressure)
     }
 
+    /// Whether this write may be in flight together with the earlier writes.
     fn may_follow_open_writes(&self, write: &Request) -> bool {
         match write {
-            // A script runs on the applied state.
+            // A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
             Request::Script(_) => false,
             Request::Run(_) => !self.is_revoking_lease,
             _ => !self.is_revoking_lease || write.ends_lease(),
         }
     }
 
-    /// Whether answers of this total size fit the connection's bound.
+    /// Whether the connection's buffers have space for answers of this total size.
     fn answers_fit(&self, answers_bytes: usize, pressure: MemoryPressure) -> bool {
         let bytes_max = match pressure {
             MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
             MemoryPressure::High | MemoryPressure::Critical => SMALL_CLIENT_BYTES,
         };
         let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
-        // One answer may be larger than the bound. If no other answer is open, waiting would never make room for it.
+        // A single answer may be larger than the bound. If no other answer is open, waiting would never free any space
+        // for it.
         let is_only_answer = self.next_to_dispatch == 0 && self.output.is_empty();
         fits || is_only_answer
     }
 }
 
-/// Makes the next part of an answer small while memory is scarce, whatever the length of its keys.
+/// Under memory pressure, limits the next page of a listing so that it is small even if all its keys are long.
 fn limit_part(request: &mut Request, pressure: MemoryPressure) {
     if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, pressure) {
         *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);

@@ -1,10 +1,14 @@
-//! Gives a run of consecutive writes one slot. Pure. The dispatcher's `runs` joins the writes, and splits the answer.
+//! Lets consecutive small writes of a connection share one slot, as a *run*.
 //!
-//! A write joins the run in the last slot until that run is dispatched, so no write ever waits for a later one. Each write
-//! still counts against the limit of its connection.
+//! The module `dispatcher::runs` joins the writes, and splits their answer. This file keeps the counts of the queue
+//! right. A write can join the run in the last slot until that run is dispatched. The queue never holds a run back for
+//! further writes.
 //!
-//! Each write also counts against the limit of the node, except under [`Pacing::Strict`]. Those clients retry nothing, so a
-//! bulk load must not get `busy`.
+//! Each write of a run counts against the connection's limit on requests, and normally against the node's limit too.
+//! Redis's clients ([`Pacing::Strict`]) retry nothing, so their bulk loads must not get `busy`. For them, the node's
+//! limit counts [`RESP_MERGED_SETS_MAX`] writes as one request.
+//!
+//! The connection's event loop runs this code. It is pure.
 
 use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
@@ -19,7 +23,8 @@ use crate::limits::RESP_MERGED_SETS_MAX;
 use crate::{Admission, RequestQueue};
 
 impl RequestQueue {
-    /// `admission` must have room. `writes_ahead` guesses how many such writes come next.
+    /// Adds a write that borrows from the input to the open run, or begins a new run. The caller must have checked
+    /// [`Admission::has_capacity`]. `writes_ahead` estimates how many such writes follow.
     #[inline]
     pub fn join_simple(
         &mut self,
@@ -32,7 +37,7 @@ impl RequestQueue {
         self.count_joined(joined, if_not_leading, admission);
     }
 
-    /// Like [`RequestQueue::join_simple`]. Returns the request if no run can hold it.
+    /// Like [`RequestQueue::join_simple`], for a decoded request. Gives the request back if no run may hold it.
     #[inline]
     pub fn join(
         &mut self,
@@ -45,8 +50,9 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Whether `request` is a put that counts as one request with the put before it. So large puts, and all puts while the
-    /// cluster has an older member, count as they would in a run.
+    /// Whether `request` is a put of a Redis client that the node's limit need not count, because it follows a waiting
+    /// put. Large puts join no run, and neither does any put while the cluster has an older member. This rule lets such
+    /// puts count as they would in a run.
     pub(super) fn shares_admission_with_last_put(&mut self, request: &Request) -> bool {
         let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
         if self.pacing == Pacing::Eager || !is_put(request) {
@@ -59,7 +65,7 @@ impl RequestQueue {
         is_free
     }
 
-    /// Frees the memory that the last run has reserved in vain.
+    /// Frees the memory that the run in the last slot has reserved for writes that did not come.
     pub fn fit_last_run(&mut self) {
         if let Some(Slot { state: RequestState::Waiting { request: Request::Run(run), .. }, .. }) =
             self.slots.back_mut()
@@ -68,7 +74,7 @@ impl RequestQueue {
         }
     }
 
-    /// The run in the last slot, if a write with this mode may still join it.
+    /// The run in the last slot, if it is not dispatched yet, and has the same rule for a node that does not lead.
     #[inline(always)]
     fn open_run(&mut self, mode: IfNotLeading) -> Option<&mut WriteRun> {
         let Slot { state, run_writes: 1.., .. } = self.slots.back_mut()? else { return None };
@@ -76,6 +82,7 @@ impl RequestQueue {
         (*if_not_leading == mode).then_some(run)
     }
 
+    /// Counts a write that has joined the open run, or gives a new run its slot.
     #[inline(always)]
     fn count_joined(&mut self, run: Joined, if_not_leading: IfNotLeading, admission: &mut Admission) {
         match run {
@@ -109,7 +116,8 @@ impl RequestQueue {
     }
 }
 
-/// Gives the protocol one answer for each of the `writes` of a run. Takes the results out of `reply`.
+/// Encodes one answer for each of the `writes` of a run. If the run has failed as a whole, each write gets that error.
+/// Takes the results out of `reply`.
 pub(super) fn answer_each(
     writes: u32,
     reply: &mut Reply,

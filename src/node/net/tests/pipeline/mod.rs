@@ -1,4 +1,4 @@
-//! Tests of client conversations without a socket: the order of answers, pages of listings, the end of a connection,
+//! Tests of request pipelines without a socket: the order of answers, pages of listings, the end of a connection,
 //! and refused requests.
 
 mod runs;
@@ -498,7 +498,7 @@ fn buffers_of_an_idle_connection_are_given_back() {
 fn an_idle_connection_frees_the_slots_of_its_earlier_requests() {
     let mut talk = talk();
     talk.says("PUT a x\n".repeat(1000));
-    assert!(talk.pipeline.buffered_bytes() > 100 * 1024, "the room is counted: {}", talk.pipeline.buffered_bytes());
+    assert!(talk.pipeline.buffered_bytes() > 100 * 1024, "the slots are counted: {}", talk.pipeline.buffered_bytes());
     while !talk.pending.is_empty() {
         talk.answer(0, put_done());
     }
@@ -541,7 +541,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 
         let (mut piped, mut store, mut heard) = (talk_within(limits), Store::default(), String::new());
         let mut input = script.concat().into_bytes();
-        // The requests take effect in the order in which the conversation hands them over. The answers come in any
+        // The requests take effect in the order in which the pipeline hands them over. The answers come in any
         // order.
         let mut replies: Vec<(u64, Reply)> = Vec::new();
         loop {

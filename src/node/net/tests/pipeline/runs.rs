@@ -6,7 +6,7 @@ use raftkv_base::limits::RUNS_LEVEL;
 
 use super::*;
 
-/// A conversation in lines, after its first line.
+/// A pipeline in lines, after its first line.
 fn joining(limits: NetLimits) -> Talk {
     let mut talk = talk_within(limits);
     talk.pipeline.set_feature_level(RUNS_LEVEL);
