@@ -6,7 +6,7 @@
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet, Origin, ReplyAddress};
-use raftkv_watch::WatchEngine;
+use raftkv_watch::{WatchEngine, WatchRoute};
 
 /// An event on its way out of the dispatcher.
 #[derive(Debug)]
@@ -31,10 +31,10 @@ impl Outgoing {
     #[inline]
     pub fn pass_on(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
         match self {
-            Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } if WatchEngine::takes(&request) => {
-                watches.submit(clock(), origin, request, consensus)
-            }
-            Outgoing::Event { event, .. } => consensus.deliver(event),
+            Outgoing::Event { event, .. } => match WatchRoute::of(event) {
+                WatchRoute::Engine(origin, request) => watches.on_request(clock(), origin, request, consensus),
+                WatchRoute::Consensus(event) => consensus.deliver(event),
+            },
             Outgoing::EndWait(address) => watches.end_wait(address),
             Outgoing::EndWatchSet(address) => watches.close(address),
         }
