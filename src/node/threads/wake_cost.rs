@@ -7,8 +7,8 @@
 //! Threads sleep at once if a wake is cheap, or if the process may use only one core. Affinity and quotas count, too.
 //! On a single core, polling would only delay the threads that produce the next event.
 
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
 use crate::limits::{SPIN_MAX, SPIN_WAKES};
 use crate::{Spin, inbox};
@@ -20,7 +20,7 @@ const ROUNDS: usize = 32;
 /// start.
 const ROUND_MAX: Duration = Duration::from_millis(10);
 
-/// The chosen time for polling, and the reason. `Display` writes a sentence for the operator.
+/// The chosen time for polling, and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpinDecision {
     /// The operator has set the time.
@@ -51,23 +51,6 @@ impl SpinDecision {
             SpinDecision::Measured { wake } if wake > CHEAP_WAKE_MAX => Spin::new((wake * SPIN_WAKES).min(SPIN_MAX)),
             SpinDecision::Busy => Spin::new(SPIN_MAX),
             SpinDecision::OneCore | SpinDecision::Measured { .. } => Spin::OFF,
-        }
-    }
-}
-
-impl fmt::Display for SpinDecision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SpinDecision::Set(_) => write!(f, "as --spin-us says")?,
-            SpinDecision::OneCore => write!(f, "this process has one core at most")?,
-            SpinDecision::Measured { wake } => write!(f, "waking a thread takes {} us here", wake.as_micros())?,
-            SpinDecision::Busy => write!(f, "this machine is too busy to measure how long a wake takes")?,
-        }
-        let spin = self.spin();
-        if spin.is_off() {
-            write!(f, ": threads sleep as soon as there is nothing to do")
-        } else {
-            write!(f, ": threads stay awake for {} us after an event", spin.at_most().as_micros())
         }
     }
 }
@@ -154,13 +137,6 @@ mod tests {
         assert_eq!(spins(SpinDecision::OneCore), us(0));
         assert_eq!(spins(SpinDecision::Busy), SPIN_MAX);
         assert_eq!(spins(choose(Some(us(7)))), us(7));
-    }
-
-    #[test]
-    fn the_operator_is_told_the_measurement_and_its_consequence() {
-        let said = SpinDecision::Measured { wake: us(40) }.to_string();
-        assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
-        assert!(choose(Some(us(0))).to_string().contains("--spin-us says: threads sleep"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::{ClusterId, LogIndex, NodeId};
+use raftkv_base::{ClusterId, LogIndex, NodeId, OptionNames};
 use raftkv_interthread::events::{FromNet, KnownMembers};
 use raftkv_net::{Admission, LinkQueue, OtherSide, RequestPipeline};
 
@@ -93,7 +93,7 @@ impl World {
         let peers: Vec<NodeId> = net.links.keys().copied().collect();
         let mut answer = BytesMut::new();
         let mut guest = None;
-        let superseded = match net.me.check_hello(&hello, &peers) {
+        let superseded = match net.me.check_hello(&hello, &peers, OptionNames::OF_NODE) {
             Err(why) => {
                 raftkv_wire::encode_hello_reply(&net.me.refusal_of(&hello, why), &mut answer);
                 None

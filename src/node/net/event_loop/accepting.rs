@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use raftkv_api::{CapacityLimit, CloseReason};
+use raftkv_base::NodeOption;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_wire::Hello;
 
@@ -154,14 +155,16 @@ impl Net {
         }
         let slots = self.port.limits.connections_max;
         if self.port.kind == PortKind::Multiplexed {
+            let option = self.port.shared.option_names.of(NodeOption::HttpConnectionsMax);
             log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
-                 --http-connections-max and the limit on open files, or find the clients that hold the connections"
+                 {option} and the limit on open files, or find the clients that hold the connections"
             );
         } else {
+            let option = self.port.shared.option_names.of(NodeOption::ConnectionsMax);
             log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections for clients are taken, and further clients are refused; raise \
-                 --connections-max, or find the clients that hold the connections"
+                 {option}, or find the clients that hold the connections"
             );
         }
     }

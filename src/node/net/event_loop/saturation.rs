@@ -9,6 +9,8 @@
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
+use raftkv_base::{NodeOption, OptionNames};
+
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::loop_group::saturation";
 
@@ -44,6 +46,7 @@ struct Usage {
 pub struct Saturation {
     pub counts: BacklogCounts,
     cores: usize,
+    option_names: OptionNames,
     sample_at: Instant,
     /// The usage at the start of the present window. It is `None` until a sample begins a window.
     before: Option<Usage>,
@@ -51,9 +54,9 @@ pub struct Saturation {
 
 impl Saturation {
     /// Finding the number of cores reads files, so call this before the loop runs.
-    pub fn new(now: Instant) -> Saturation {
+    pub fn new(now: Instant, option_names: OptionNames) -> Saturation {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Saturation { counts: BacklogCounts::default(), cores, sample_at: now, before: None }
+        Saturation { counts: BacklogCounts::default(), cores, option_names, sample_at: now, before: None }
     }
 
     #[inline]
@@ -85,8 +88,9 @@ impl Saturation {
         }
         self.before = None;
         self.sample_at = now.at + HINT_PAUSE;
+        let option = self.option_names.of(NodeOption::NetThreads);
         Some(format!(
-            "was saturated for {seconds:.0} s, while the node used {used_cores:.1} of {} cores; raise --net-threads (logged at \
+            "was saturated for {seconds:.0} s, while the node used {used_cores:.1} of {} cores; raise {option} (logged at \
              most once an hour)",
             self.cores
         ))
@@ -100,7 +104,7 @@ mod tests {
     /// The hint after one window with these shares of a core, and 1,000 turns.
     fn hint(cores: usize, thread: f64, process: f64, counts: BacklogCounts) -> Option<String> {
         let at = Instant::now();
-        let mut saturation = Saturation { cores, ..Saturation::new(at) };
+        let mut saturation = Saturation { cores, ..Saturation::new(at, OptionNames::OF_NODE) };
         let zero = Duration::ZERO;
         let first = Usage { at, turns: 0, counts: BacklogCounts::default(), thread_time: zero, process_time: zero };
         assert_eq!(saturation.assess(first), None);

@@ -97,6 +97,7 @@ impl Net {
         let poll = Poll::new()?;
         let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
         let listeners = Listeners::new(listeners, poll.registry())?;
+        let saturation = Saturation::new(Instant::now(), port.shared.option_names);
         let net = Net {
             id,
             table: ConnectionTable::new(poll, &port, Arc::clone(&counters)),
@@ -115,7 +116,7 @@ impl Net {
             full_warnings: WarningLimit::default(),
             certificate_checks: CertificateChecks::default(),
             counters,
-            saturation: Saturation::new(Instant::now()),
+            saturation,
             stopping: None,
         };
         Ok((net, mailbox))

@@ -16,7 +16,7 @@ use raftkv_api::PeerStatus;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
 use raftkv_base::url::Url;
-use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, is_same_address};
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, NodeOption, OptionNames, is_same_address};
 use raftkv_interthread::events::{ClusterSign, KnownMembers, OtherCluster};
 use raftkv_wire::{Hello, HelloReply, Identity};
 
@@ -163,7 +163,7 @@ impl Me {
     }
 
     /// The accepting node checks the hello of the node that connects. The error is written for the log of that node.
-    pub fn check_hello(&self, hello: &Hello, peers: &[NodeId]) -> Result<(), String> {
+    pub fn check_hello(&self, hello: &Hello, peers: &[NodeId], names: OptionNames) -> Result<(), String> {
         let (me, from) = (self.id, hello.from.id);
         if !holds(Guard::HelloChecked) {
             return Ok(());
@@ -194,7 +194,8 @@ impl Me {
             } else {
                 format!("its peers are {}", known.join(", "))
             };
-            return Err(format!("node {me} has no peer {from}; {known}. A new node joins a cluster with --join"));
+            let join = names.of(NodeOption::Join);
+            return Err(format!("node {me} has no peer {from}; {known}. A new node joins a cluster with {join}"));
         }
         self.check_common(&hello.from)
     }
@@ -358,18 +359,18 @@ mod tests {
     fn refused(change: impl FnOnce(&mut Hello)) -> String {
         let mut hello = me(2).hello(node(1));
         change(&mut hello);
-        me(1).check_hello(&hello, &[node(2), node(3)]).expect_err("it was accepted")
+        me(1).check_hello(&hello, &[node(2), node(3)], OptionNames::OF_NODE).expect_err("it was accepted")
     }
 
     #[test]
     fn a_peer_that_means_this_node_is_welcome_also_while_a_cluster_id_is_unknown() {
         let peers = [node(2), node(3)];
-        assert_eq!(me(1).check_hello(&me(2).hello(node(1)), &peers), Ok(()));
+        assert_eq!(me(1).check_hello(&me(2).hello(node(1)), &peers, OptionNames::OF_NODE), Ok(()));
         assert_eq!(me(2).check_reply(&me(1).welcome(), node(1)), Ok(()));
         for (ours, theirs) in [(None, Some(ClusterId(7))), (Some(ClusterId(7)), None), (None, None)] {
             let (mut one, mut two) = (me(1), me(2));
             (one.cluster, two.cluster) = (ours, theirs);
-            assert_eq!(one.check_hello(&two.hello(node(1)), &peers), Ok(()));
+            assert_eq!(one.check_hello(&two.hello(node(1)), &peers, OptionNames::OF_NODE), Ok(()));
             assert_eq!(two.check_reply(&one.welcome(), node(1)), Ok(()));
         }
     }
@@ -394,10 +395,12 @@ mod tests {
             Me { cluster: None, known: KnownMembers { members, ..KnownMembers::default() }, ..me(id) }
         };
         let (one, two, peers) = (founder(1, &[2, 3]), founder(2, &[1]), [node(2), node(3)]);
-        let why = one.check_hello(&two.hello(node(1)), &peers).expect_err("one node does not know node 3");
+        let why = one
+            .check_hello(&two.hello(node(1)), &peers, OptionNames::OF_NODE)
+            .expect_err("one node does not know node 3");
         assert!(why.contains("node 2 was started without --peer 3=..."), "{why}");
         assert!(two.check_reply(&one.welcome(), node(1)).is_err());
-        assert_eq!(one.check_hello(&founder(2, &[1, 3]).hello(node(1)), &peers), Ok(()));
+        assert_eq!(one.check_hello(&founder(2, &[1, 3]).hello(node(1)), &peers, OptionNames::OF_NODE), Ok(()));
     }
 
     #[test]
@@ -410,10 +413,10 @@ mod tests {
         };
         let leader = Me { known: known(&[5, 6], 9), ..me(5) };
         let new = Me { cluster: None, known: known(&[2, 3], 1), ..me(1) };
-        assert_eq!(new.check_hello(&leader.hello(node(1)), &[node(2), node(3)]), Ok(()));
+        assert_eq!(new.check_hello(&leader.hello(node(1)), &[node(2), node(3)], OptionNames::OF_NODE), Ok(()));
         let mut foreign = leader.hello(node(1));
         foreign.from.cluster = Some(ClusterId(8));
-        assert!(new.check_hello(&foreign, &[node(2), node(3)]).is_err());
+        assert!(new.check_hello(&foreign, &[node(2), node(3)], OptionNames::OF_NODE).is_err());
     }
 
     #[test]
@@ -433,7 +436,7 @@ mod tests {
         let two = |address: &str, index| Me { advertise: address.into(), known: known(address, index), ..me(2) };
         let answers = |two: &Me| {
             let dialed = one.check_reply(&two.welcome(), node(2));
-            assert_eq!(one.check_hello(&two.hello(node(1)), &[node(2)]), dialed);
+            assert_eq!(one.check_hello(&two.hello(node(1)), &[node(2)], OptionNames::OF_NODE), dialed);
             dialed
         };
         let why = answers(&two("old:2", 3)).expect_err("it may lack what node 2 has acknowledged since");

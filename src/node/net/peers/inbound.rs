@@ -57,7 +57,7 @@ impl Peers {
             return self.report_members(table, id);
         }
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
-        if let Err(mut why) = self.me.check_hello(hello, &peers) {
+        if let Err(mut why) = self.me.check_hello(hello, &peers, self.shared.option_names) {
             if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
                 consensus.deliver(FromNet::OtherCluster(Box::new(other)));
                 why = format!(
