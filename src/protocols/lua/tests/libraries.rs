@@ -28,8 +28,11 @@ fn json_is_decoded_as_in_redis() {
         ("cjson.decode('1 2')", "Expected the end but found T_NUMBER at character 3"),
         (r#"cjson.decode('"\\ud800"')"#, "Expected value but found invalid unicode escape code at character 2"),
         (r#"cjson.decode('"a')"#, "Expected value but found unexpected end of string at character 3"),
-        ("cjson.decode(('['):rep(1001))", "Found too many nested data structures (1001) at character 1001"),
     ]);
+    // The script worker has a stack of this size too. Unoptimised code overflows the smaller stack of a test.
+    let worker = std::thread::Builder::new().stack_size(16 * 1024 * 1024);
+    let too_deep = ("cjson.decode(('['):rep(1001))", "Found too many nested data structures (1001) at character 1001");
+    worker.spawn(move || assert_errors(&[too_deep])).unwrap().join().unwrap();
 }
 
 #[test]

@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# Runs the test programs in groups, side by side.
+#
+# Cargo runs one program after the other, and each call of cargo waits for any other build in the target directory. So these
+# functions ask cargo for the programs once, and start them directly.
+
+# Makes the folder `logs`, and lets Ctrl-C end all background jobs.
+prepare_jobs() {
+  logs=$(mktemp -d)
+  trap 'rm -rf "$logs"' EXIT
+  # Without job control, background jobs would ignore SIGINT, and so would the programs to which tests send this signal.
+  set -m
+  trap stop_jobs INT TERM HUP
+}
+
+stop_jobs() {
+  local job
+  for job in $(jobs -p); do
+    kill -- "-$job" 2>/dev/null || true
+  done
+  exit 130
+}
+
+# Sets the arrays `folders` and `programs` to the working directory and the path of each test program that cargo would run.
+# The arguments go to `cargo test`.
+list_programs() {
+  local list=$logs/programs folder program
+  # shellcheck disable=SC2016 # The runner's shell expands the variables.
+  local runner='["bash", "-c", "printf \"%s\\0\" \"$PWD\" \"$0\""]'
+  cargo test --locked --workspace --quiet --config "target.'cfg(all())'.runner = $runner" "$@" >"$list"
+  folders=()
+  programs=()
+  while IFS= read -r -d '' folder && IFS= read -r -d '' program; do
+    folders+=("$folder")
+    programs+=("$program")
+  done <"$list"
+  if ((${#programs[@]} == 0)); then
+    echo "cargo named no test program; is a runner set in its configuration?" >&2
+    return 1
+  fi
+}
+
+# run_logged NAME COMMAND...
+# Prints the output of the command in one piece after its end, because other commands run meanwhile. A failure leaves a line
+# in $logs/failed.
+run_logged() {
+  local name=$1 log status=0
+  shift
+  log=$(mktemp "$logs/output.XXXXXX")
+  local TIMEFORMAT="== $name took %0R s, and %0U + %0S s of processor time"
+  printf '\n== %s (after %s s)\n' "$name" "$SECONDS" >"$log"
+  { time "$@" </dev/null; } >>"$log" 2>&1 || status=$?
+  if ((status != 0)); then
+    echo "$name (exit status $status)" >>"$logs/failed"
+  fi
+  flock "$logs" cat "$log"
+}
+
+in_folder() { (cd "$1" && exec "${@:2}"); }
+
+at_lowest_priority() { (renice -n 19 -p "$BASHPID" >/dev/null && exec "$@"); }
+
+# The group of a program, by its name.
+group_of() {
+  case $1 in
+    hardship | interfaces) echo "$1" ;;
+    *) echo others ;;
+  esac
+}
+
+# run_group GROUP
+run_group() {
+  local index name
+  for index in "${!programs[@]}"; do
+    name=${programs[index]##*/}
+    name=${name%-*}
+    if [[ $(group_of "$name") == "$1" ]]; then
+      run_logged "$name" in_folder "${folders[index]}" "${programs[index]}"
+    fi
+  done
+}
