@@ -78,7 +78,7 @@ impl Client {
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
             let fits = write.describe().fits_session() && write.check().is_ok();
             // The keys of a revoked lease may disappear at any time until the answer. A later write must wait for that.
-            let must_wait = run.ends_lease() && !write.ends_lease();
+            let must_wait = run.revokes_lease() && !write.revokes_lease();
             if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
                 break;
             }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Signal, WaitOptions, waitpid};
 
 use crate::common;
-use crate::common::{PATIENCE, Processes, free_ports};
+use crate::common::{Processes, WAIT_MAX, free_ports};
 
 /// The node whose directory is copied.
 const NODE: usize = 2;
@@ -44,7 +44,7 @@ impl Copy {
     }
 
     fn await_log(&self, what: &str, times: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while self.log().matches(what).count() < times {
             assert!(Instant::now() < deadline, "the copy does not log {what:?} {times} times:\n{}", self.log());
             std::thread::yield_now();
@@ -74,7 +74,7 @@ fn copy_directory(from: &Path, to: &Path) {
 
 /// Waits until `raftkv status` shows the two processes, or no longer does.
 fn await_note(cluster: &Processes, is_shown: bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let arguments = ["status", "--server", &cluster.address(1)];
         let status = std::process::Command::new(common::RAFTKV).args(arguments).output().expect("raftkv starts");
@@ -121,7 +121,7 @@ fn a_copy_beside_its_node_is_refused_and_both_say_so_in_few_words() {
 #[test]
 fn a_node_that_moves_while_its_old_connections_look_open_causes_no_warning() {
     let cluster = Processes::start(3);
-    cluster.client_of(&[1, 3], PATIENCE).put("before", "1").expect("the cluster works");
+    cluster.client_of(&[1, 3], WAIT_MAX).put("before", "1").expect("the cluster works");
     cluster.signal(NODE, Signal::STOP);
     // The files change until the last thread has stopped.
     waitpid(Some(cluster.pid(NODE)), WaitOptions::UNTRACED).expect("the node stops");

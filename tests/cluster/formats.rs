@@ -39,7 +39,7 @@ use crate::common::{Processes, RAFTKV, free_ports, id};
 const ROW_BYTES: usize = 48;
 const GRPC_UNAVAILABLE: u64 = 14;
 /// Only two of the three nodes run, so a stall of either node costs the leader. Long election timeouts outlast such stalls.
-const PATIENT: [&str; 4] = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
+const LONG_TIMEOUT: [&str; 4] = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
 
 /// The text for [`expand`] of one file.
 fn shrink(directory: &Path, name: &Path) -> String {
@@ -163,7 +163,7 @@ fn open_prepared(
             if is_damaged {
                 damage_last_snapshot(&cluster.data_dir(node));
             }
-            cluster.add_options(node, &PATIENT);
+            cluster.add_options(node, &LONG_TIMEOUT);
             cluster.spawn(node);
         }
         cluster.leader();
@@ -227,8 +227,8 @@ fn directories_of_format_6_open_with_their_routines_and_their_retired_id() {
 /// Sends the numbered routines of one round of format 7 again, and expects their first results. Each would have another
 /// result if it ran again, because the round has afterwards put a number into `wordN`, and has created `laterN`.
 fn repeat_routines(client: &mut Client, round: u64) {
-    let mut repeat = |place: u64, instruction: Instruction| {
-        let id = WriteId { session: SessionId(298_596_489_115_986_697), number: 10 * round + place, confirmed: 0 };
+    let mut repeat = |position: u64, instruction: Instruction| {
+        let id = WriteId { session: SessionId(298_596_489_115_986_697), number: 10 * round + position, confirmed: 0 };
         client.call(&Request::from(instruction).numbered(Some(id)))
     };
     let outcome = |began: u64, revision: u64, returned: InstructionResult| {
@@ -259,7 +259,7 @@ fn repeat_routines(client: &mut Client, round: u64) {
     let error = repeat(4, refuse).expect_err("the routine has refused");
     assert!(error.is(ErrorCode::BadArguments) && error.to_string().ends_with("too early"), "{error}");
 
-    let put = Instruction::Put { key: "leased".into(), value: "v".into(), end: Expiry::Lease(LeaseId(7)) };
+    let put = Instruction::Put { key: "leased".into(), value: "v".into(), expiry: Expiry::Lease(LeaseId(7)) };
     let error = repeat(5, if_early(vec![put])).expect_err("the lease has never existed");
     assert!(error.is(ErrorCode::LeaseExpired), "{error}");
 }
@@ -537,7 +537,7 @@ fn a_backup_of_version_1_is_restored_with_every_key() {
 
 /// The snapshots of a directory are emptied. Nothing names the members, and neither do the options.
 #[test]
-fn a_node_without_a_snapshot_and_without_peers_says_what_it_needs() {
+fn a_node_without_a_snapshot_and_without_peers_names_its_need() {
     let mut cluster = Processes::prepare(1);
     expand(include_str!("../golden/format-3/node1.txt"), &cluster.data_dir(1));
     let recover = |data_dir: &Path| {

@@ -10,9 +10,9 @@ use raftkv::base::limits::SEGMENTS_READY;
 use raftkv::client::Error;
 
 use crate::common::small_file_system::{SmallFileSystem, mount, run};
-use crate::common::{PATIENCE, Processes, RAFTKV, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, skip};
 
-/// Room for a log, and the space that stays free for small files.
+/// FreeSpace for a log, and the space that stays free for small files.
 const SMALL: &str = "size=48m,mode=700";
 const LARGE: &str = "size=256m,mode=700";
 const VALUE_BYTES: usize = 256 * 1024;
@@ -26,8 +26,8 @@ fn no_space(result: Result<(), Error>) -> Option<String> {
 }
 
 #[test]
-fn a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_there_is_room() {
-    const NAME: &str = "a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_there_is_room";
+fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_is_space() {
+    const NAME: &str = "a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_is_space";
     let mut cluster = Processes::start(1);
     assert_eq!(cluster.stop(1), Some(0));
     fs::remove_dir_all(cluster.data_dir(1)).unwrap();
@@ -38,8 +38,8 @@ fn a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_the
     cluster.spawn(1);
     cluster.leader();
 
-    let put = |cluster: &Processes, key: usize, patience: Duration| {
-        let mut client = cluster.client_of(&[1], patience);
+    let put = |cluster: &Processes, key: usize, wait_max: Duration| {
+        let mut client = cluster.client_of(&[1], wait_max);
         client.put(format!("k{key}"), vec![key as u8; VALUE_BYTES]).map(|_| ())
     };
     // A client repeats requests that may succeed later. This is how long it does so.
@@ -68,8 +68,8 @@ fn a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_the
     }
 
     mount(&format!("remount,{LARGE}"), &file_system.0).expect("the file system can grow");
-    let deadline = Instant::now() + PATIENCE;
-    while let Some(why) = no_space(put(&cluster, keys, PATIENCE)) {
+    let deadline = Instant::now() + WAIT_MAX;
+    while let Some(why) = no_space(put(&cluster, keys, WAIT_MAX)) {
         assert!(Instant::now() < deadline, "there is room, but: {why}");
     }
     let mut client = cluster.client();
@@ -86,7 +86,7 @@ fn a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_the
 
 /// The data directory is a file system of its own, as in many containers.
 #[test]
-fn a_restore_without_room_leaves_nothing_behind_and_works_once_there_is_room() {
+fn a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space() {
     const NAME: &str = "a_restore_without_room_leaves_nothing_behind_and_works_once_there_is_room";
     let cluster = Processes::start(1);
     let mut client = cluster.client();
@@ -117,7 +117,7 @@ fn a_leader_whose_disk_alone_is_full_hands_over_and_puts_go_on() {
     cluster.start_all();
     cluster.make_leader(3);
     file_system.fill();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     let put = |key: usize| no_space(cluster.client().put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()));
     let mut keys = 0;
     while !cluster.log(3).contains("a majority has more room") {
@@ -163,9 +163,9 @@ fn start_on_btrfs(name: &str) -> Option<(Processes, SmallFileSystem)> {
     Some((cluster, file_system))
 }
 
-/// Waits until the node has prepared its segments, because they are its own reserve of room.
+/// Waits until the node has prepared its segments, because they are its own reserve of space.
 fn await_segments(cluster: &Processes) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     let is_segment = |name: &fs::DirEntry| name.path().extension().is_some_and(|extension| extension == "seg");
     let segments = || fs::read_dir(cluster.data_dir(1).join("wal")).unwrap().flatten().filter(is_segment).count();
     while segments() <= SEGMENTS_READY {
@@ -180,7 +180,7 @@ fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     let filler = file_system.fill();
     for round in 0..3 {
-        // The prepared segments have room for this.
+        // The prepared segments have space for this.
         cluster.client().put("meanwhile", round.to_string()).unwrap();
         assert!(cluster.client().delete("meanwhile").expect("deletes go on"));
         if round % 2 == 0 {
@@ -198,7 +198,7 @@ fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
 
 /// The files are from a time before copy-on-write was turned off, or from a backup.
 #[test]
-fn a_log_that_is_copied_on_write_gets_the_room_of_its_unused_segments_on_a_full_disk() {
+fn a_log_that_is_copied_on_write_gets_the_space_of_its_unused_segments_on_a_full_disk() {
     const NAME: &str = "a_log_that_is_copied_on_write_gets_the_room_of_its_unused_segments_on_a_full_disk";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     assert_eq!(cluster.stop(1), Some(0));
@@ -226,7 +226,7 @@ fn snapshot_and_fill(file_system: &SmallFileSystem) -> PathBuf {
 }
 
 #[test]
-fn a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_room() {
+fn a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is_space() {
     const NAME: &str = "a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_room";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     let filler = snapshot_and_fill(&file_system);
@@ -243,7 +243,7 @@ fn a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_
 }
 
 #[test]
-fn a_start_whose_overwrites_have_no_room_waits_for_it() {
+fn a_start_whose_overwrites_have_no_space_waits_for_it() {
     const NAME: &str = "a_start_whose_overwrites_have_no_room_waits_for_it";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     assert_eq!(cluster.stop(1), Some(0));

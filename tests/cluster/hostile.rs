@@ -6,12 +6,12 @@ use std::net::{Shutdown, TcpStream};
 use raftkv::base::Random;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{PATIENCE, Processes, skip};
+use crate::common::{Processes, WAIT_MAX, skip};
 
 fn connect(cluster: &Processes) -> TcpStream {
     let stream = TcpStream::connect(cluster.address(1)).expect("the node accepts");
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    stream.set_write_timeout(Some(WAIT_MAX)).unwrap();
     stream
 }
 
@@ -137,7 +137,7 @@ fn ten_thousand_announced_frames_take_no_memory() {
     // Closes some connections, so that the node can accept the next client.
     connections.truncate(connections.len() - 20);
     // The node may see the next client before it sees these closes.
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + WAIT_MAX;
     while exchange(&cluster, b"PING\n") != b"PONG\n" {
         assert!(std::time::Instant::now() < deadline, "the node takes no further client");
     }
@@ -171,7 +171,7 @@ fn pipelined_lines_are_answered_in_order_also_after_the_end_of_input() {
     let cluster = Processes::start(3);
     for node in 1..=3 {
         let mut stream = TcpStream::connect(cluster.address(node)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let lines = format!(
             "PUT k{node} 1\nGET k{node}\nput k{node} \"two words \"\nGET k{node}\r\nDELETE k{node}\nGET k{node}\nPING"
         );

@@ -13,7 +13,7 @@ use raftkv::client::{Client, Error};
 use rustix::process::Signal;
 
 use crate::common;
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 /// What a writer knows about one key. The value must be between the last acknowledged number and the last sent number.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,7 +47,7 @@ fn write_on(mut client: Client, writer: usize, stop: &AtomicBool, acknowledged: 
 /// Waits until `count` more writes are acknowledged.
 fn await_acknowledged(acknowledged: &AtomicU64, count: u64) {
     let goal = acknowledged.load(Ordering::Relaxed) + count;
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + WAIT_MAX;
     while acknowledged.load(Ordering::Relaxed) < goal {
         assert!(std::time::Instant::now() < deadline, "the writers made no progress");
         thread::yield_now();
@@ -84,7 +84,7 @@ fn check_every_node(cluster: &mut Processes, known: &BTreeMap<String, Known>) {
     cluster.leader();
     cluster.converge();
     for node in 1..=cluster.len() {
-        let mut client = cluster.client_of(&[node], PATIENCE);
+        let mut client = cluster.client_of(&[node], WAIT_MAX);
         for (key, known) in known {
             let found = client.get(key.clone()).expect("a healed cluster answers");
             let value = found.map_or(0, |found| str::from_utf8(&found.value).unwrap().parse::<u64>().unwrap());
@@ -188,7 +188,7 @@ fn a_leader_that_is_stopped_and_continued_does_no_harm() {
             cluster.signal(leader, Signal::STOP);
             let others: Vec<usize> = (1..=3).filter(|node| *node != leader).collect();
             // The write succeeds only after another node has become leader.
-            let mut client = cluster.client_of(&others, PATIENCE);
+            let mut client = cluster.client_of(&others, WAIT_MAX);
             while let Err(error) = client.put("while/stopped", "1") {
                 // A node may have forwarded the write to the stopped leader. There must be no other error.
                 assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
@@ -224,10 +224,10 @@ fn a_minority_can_not_write_and_reads_nothing_stale() {
 }
 
 #[test]
-fn every_node_answers_reads_itself_and_shows_what_was_acknowledged_before() {
+fn every_node_answers_reads_itself_and_shows_all_acknowledged_writes() {
     let mut cluster = Processes::start(3);
     cluster.leader();
-    let mut readers: Vec<Client> = (1..=3).map(|node| cluster.client_of(&[node], PATIENCE)).collect();
+    let mut readers: Vec<Client> = (1..=3).map(|node| cluster.client_of(&[node], WAIT_MAX)).collect();
     readers.iter_mut().for_each(|reader| reader.set_read_by(ReadBy::Any));
     for round in 0..100_usize {
         // Most of these nodes don't lead, so they forward the write.
@@ -261,7 +261,7 @@ fn requests_of_one_connection_keep_their_order_though_any_node_answers_the_reads
     let mut converse = || {
         let leader = cluster.leader();
         let mut stream = TcpStream::connect(cluster.address(leader % 3 + 1)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(lines.as_bytes()).unwrap();
         let mut heard = String::new();
         stream.read_to_string(&mut heard).unwrap();
@@ -291,13 +291,13 @@ fn a_wiped_directory_follows_along_but_counts_in_no_quorum() {
         let cluster = &cluster;
         scope.spawn(move || {
             loop {
-                let status = cluster.client_of(&[wiped], PATIENCE).status(&cluster.address(wiped)).ok();
+                let status = cluster.client_of(&[wiped], WAIT_MAX).status(&cluster.address(wiped)).ok();
                 if status.is_some_and(|status| status.role == raftkv::base::Role::Uncounted && status.revision.0 >= 2) {
                     return sender.send(()).unwrap();
                 }
             }
         });
-        receiver.recv_timeout(PATIENCE).expect("the wiped node follows along as uncounted");
+        receiver.recv_timeout(WAIT_MAX).expect("the wiped node follows along as uncounted");
     });
     assert!(cluster.log(wiped).contains("counts in no quorum"), "it does not say so:\n{}", cluster.log(wiped));
     // One healthy node and the wiped node are no majority.

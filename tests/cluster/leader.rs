@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::common::site::eventually;
-use crate::common::{PATIENCE, Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, WAIT_MAX};
 
 /// Runs the program against one node. Returns the exit status and everything that it printed.
 fn raftkv(cluster: &Processes, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
@@ -37,7 +37,7 @@ impl Writer {
     /// `None`: the node does not run.
     fn connect(address: &str) -> Option<Writer> {
         let stream = TcpStream::connect(address).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
         stream.set_nodelay(true).expect("the option can be set");
         Some(Writer { stream, input: BytesMut::new(), sent: 0 })
     }
@@ -96,7 +96,7 @@ fn no_request_fails_while_all_nodes_restart_one_after_the_other() {
     let results = thread::scope(|scope| {
         let writers: Vec<_> = addresses.iter().map(|address| scope.spawn(|| write_to(address, &ends))).collect();
         for node in 1..=5 {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + WAIT_MAX;
             let server = node % 5 + 1;
             loop {
                 let (status, text) = raftkv(&cluster, server, &["status", "--safe-to-stop", &node.to_string()]);
@@ -153,7 +153,7 @@ fn the_lead_returns_to_the_preferred_node_and_no_request_fails() {
     cluster.add_options(preferred, &["--leader-priority", "5"]);
     cluster.spawn(preferred);
     let mut writers = [old, preferred % 3 + 1].map(|node| Writer::connect(&cluster.address(node)).expect("it runs"));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     for turn in 0.. {
         let reply = writers[turn % 2].write().expect("the node keeps its connection");
         assert!(reply.result.is_ok() && Instant::now() < deadline, "{reply:?}");
@@ -182,7 +182,7 @@ fn a_starved_leader_gives_way_and_says_why() {
     let mut cluster =
         Processes::start_with(3, &["--election-timeout-min-ms", "600", "--election-timeout-max-ms", "900"]);
     let slow = cluster.leader();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !cluster.log(slow).contains(REASON) {
         assert!(Instant::now() < deadline, "{}", cluster.log(slow));
         for (signal, lasts_ms) in [(Signal::STOP, 140), (Signal::CONT, 20)] {
@@ -217,7 +217,7 @@ fn requests_wait_for_the_next_leader_when_the_old_one_dies() {
             let _ = told.send(());
         }
     });
-    tells.recv_timeout(PATIENCE).expect("the first write is answered");
+    tells.recv_timeout(WAIT_MAX).expect("the first write is answered");
     cluster.kill(leader);
     go_on.send(()).expect("the writer goes on");
     writer.join().expect("no write is refused");
@@ -234,7 +234,7 @@ fn a_node_that_the_cluster_needs_is_not_safe_to_stop() {
     let (status, text) = judged(&cluster, other);
     assert!(status == Some(0) && text.contains("\"safe_to_stop\":true"), "{text}");
     cluster.kill(dead);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while judged(&cluster, other).0 != Some(1) {
         assert!(Instant::now() < deadline, "the leader does not miss node {dead}");
     }

@@ -1,4 +1,4 @@
-//! The life of real nodes: starts, kills, changes of the members, limits, and old data.
+//! The lifecycle of real nodes: starts, kills, changes of the members, limits, and old data.
 //!
 //! Only `one_put` may run nodes in this process, because it counts their log lines.
 

@@ -1,4 +1,4 @@
-//! `raftkv member` with real nodes: the life of a cluster as the manual tells it.
+//! `raftkv member` with real nodes: the lifecycle of a cluster as the manual tells it.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, RAFTKV, free_ports, id};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, id};
 
 /// Runs `raftkv member` against one node. Returns the exit status and everything that it printed.
 fn member(cluster: &Processes, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
@@ -44,7 +44,7 @@ fn refused(cluster: &Processes, node: usize, arguments: &[&str], says: &str) {
 
 /// Waits until the leader has noticed that a node is gone.
 fn await_loss(cluster: &mut Processes, lost: usize) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let leader = cluster.leader();
         let status = cluster.client().status(&cluster.address(leader));
@@ -59,7 +59,7 @@ fn await_loss(cluster: &mut Processes, lost: usize) {
 /// Sends a line to one node, which answers as long as it runs.
 fn line(cluster: &Processes, node: usize, line: &str) -> String {
     let mut stream = TcpStream::connect(cluster.address(node)).expect("the node runs");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+    stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
     stream.write_all(format!("{line}\nQUIT\n").as_bytes()).expect("the node reads");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("the node answers, and closes the connection");
@@ -76,7 +76,7 @@ fn a_cluster_outlives_its_nodes() {
     let address = cluster.address(four);
     cluster.spawn(four);
     assert_voters(&roles(&cluster, 1, &["add", &format!("4={address}")]), &[1, 2, 3, 4]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let status = cluster.client().status(&address).expect("it runs");
         if status.peers.iter().all(|peer| peer.down_because.is_empty()) {
@@ -92,7 +92,7 @@ fn a_cluster_outlives_its_nodes() {
     cluster.await_log(removed, &format!("the cluster has removed node {removed}"), 1);
     let answer = line(&cluster, removed, "GET greeting");
     assert!(answer.starts_with("ERR no_leader") && answer.contains("is no member of the cluster"), "{answer}");
-    let mut client = cluster.client_of(&[removed], PATIENCE);
+    let mut client = cluster.client_of(&[removed], WAIT_MAX);
     let found = client.get("greeting").expect("the removed node names the members").expect("the key is there");
     assert_eq!(found.value, "hello");
     assert_eq!(cluster.stop(removed), Some(0));
@@ -116,7 +116,7 @@ fn a_cluster_outlives_its_nodes() {
     rest.push(dead);
     let returned = format!("{dead}={}", cluster.address(dead));
     assert_voters(&roles(&cluster, rest[0], &["add", &returned]), &rest);
-    let found = cluster.client_of(&[dead], PATIENCE).get("greeting").expect("the cluster works");
+    let found = cluster.client_of(&[dead], WAIT_MAX).get("greeting").expect("the cluster works");
     assert_eq!(found.expect("the key is there").value, "hello");
 }
 
@@ -131,7 +131,7 @@ fn a_voter_becomes_a_learner_and_a_voter_again() {
     let table = String::from_utf8_lossy(&status.stdout).into_owned();
     let row = table.lines().find(|row| row.starts_with(&number)).expect("each node has a row");
     assert!(row.contains(" learner "), "{table}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while member(&cluster, server, &["promote", &number]).0 != Some(0) {
         assert!(Instant::now() < deadline, "the learner never keeps up");
     }
@@ -177,7 +177,7 @@ fn ctrl_c_ends_only_the_wait_for_a_new_node() {
 }
 
 #[test]
-fn a_new_node_says_what_it_waits_for_and_joins_later() {
+fn a_new_node_says_why_it_waits_and_joins_later() {
     let mut cluster = Processes::prepare(1);
     let two = cluster.add_joining(1);
     cluster.spawn(two);

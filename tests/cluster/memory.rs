@@ -8,14 +8,14 @@ use raftkv::base::{LogIndex, Operation};
 use raftkv::client::{Client, Error};
 
 use crate::common::site::eventually;
-use crate::common::{PATIENCE, Processes, report};
+use crate::common::{Processes, WAIT_MAX, report};
 
 const VALUE_BYTES: usize = 100_000;
 /// A client repeats a refused put for this long.
 const SHORT: Duration = Duration::from_millis(500);
 
 fn is_put(client: &mut Client, key: usize, fill: u8) -> bool {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
             Ok(_) => return true,
@@ -39,9 +39,9 @@ fn fill(cluster: &Processes) -> usize {
 
 /// Waits until every node's status says `what`. A node knows the limit of another one only once it has reached that node.
 fn await_warnings(cluster: &Processes, what: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let seen = cluster.client().census().nodes;
+        let seen = cluster.client().cluster_status().nodes;
         let warns = |status: &Status| status.problems.iter().any(|problem| problem.contains(what));
         if seen.iter().all(|node| node.status.as_ref().is_ok_and(warns)) {
             return;
@@ -103,9 +103,9 @@ fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
     cluster.kill(3);
     let nodes = [1, 2];
     // Every value changes while the nodes write snapshots, until both have dropped the log that node 3 needs.
-    let (before, deadline) = (nodes.map(|node| cluster.last_segment(node)), Instant::now() + 2 * PATIENCE);
+    let (before, deadline) = (nodes.map(|node| cluster.last_segment(node)), Instant::now() + 2 * WAIT_MAX);
     let is_dropped = || nodes.iter().zip(&before).all(|(node, last)| cluster.first_segment(*node) > *last);
-    let mut client = cluster.client_of(&[1, 2], PATIENCE);
+    let mut client = cluster.client_of(&[1, 2], WAIT_MAX);
     let mut puts = 0;
     while puts < 2 * keys || !is_dropped() {
         assert!(Instant::now() < deadline, "the log is never dropped");
@@ -141,10 +141,10 @@ fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
     cluster.converge();
     // After a start from an early snapshot, the data would be small enough for another snapshot at once.
     let filled = cluster.client().status(&cluster.address(3)).unwrap().commit;
-    cluster.client().snapshot(&cluster.address(3), filled, PATIENCE).unwrap();
+    cluster.client().snapshot(&cluster.address(3), filled, WAIT_MAX).unwrap();
     cluster.kill(3);
     let snapshots = cluster.log(3).matches(SNAPSHOT_LINE).count();
-    let mut client = cluster.client_of(&[1, 2], PATIENCE);
+    let mut client = cluster.client_of(&[1, 2], WAIT_MAX);
     (0..3 * keys).for_each(|put| assert!(is_put(&mut client, put % keys, 1)));
     let backlog_end = client.status(&cluster.address(1)).unwrap().commit.0;
     cluster.spawn(3);
@@ -160,7 +160,7 @@ fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
 /// Each page of the allocator keeps a few values, so only a defragmentation frees it. Longer values can't use the holes.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_room_for_other_sizes() {
+fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_space_for_other_sizes() {
     const KEYS: usize = 60_000;
     let mut cluster = Processes::start_with(
         1,
@@ -196,7 +196,7 @@ fn a_start_with_a_large_damaged_snapshot_uses_the_older_one() {
     let mut client = cluster.client();
     for fill in [1, 2] {
         (0..KEYS).for_each(|key| assert!(is_put(&mut client, key, fill)));
-        client.snapshot(&cluster.address(1), LogIndex::ZERO, PATIENCE).unwrap();
+        client.snapshot(&cluster.address(1), LogIndex::ZERO, WAIT_MAX).unwrap();
     }
     cluster.kill(1);
     let files = cluster.data_dir(1).join("snapshot").read_dir().unwrap();

@@ -14,10 +14,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGQUIT};
 
 use crate::common;
-use crate::common::{PATIENCE, Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, WAIT_MAX};
 
 #[test]
-fn the_first_line_says_who_and_where_and_warnings_come_behind_it() {
+fn the_first_line_names_the_node_and_its_address_and_warnings_follow_it() {
     let mut cluster = Processes::start(1);
     assert_eq!(cluster.stop(1), Some(0));
     fs::set_permissions(cluster.data_dir(1), fs::Permissions::from_mode(0o755)).unwrap();
@@ -95,12 +95,12 @@ fn a_cluster_whose_addresses_are_written_in_two_ways_is_one_cluster_of_three() {
 fn a_second_signal_ends_the_node_at_once() {
     // With these timeouts, the leader still waits for its followers when the signals arrive, and a write is in
     // progress.
-    let patient = ["--election-timeout-min-ms", "3000", "--election-timeout-max-ms", "4000"];
-    let mut cluster = Processes::start_with(3, &patient);
+    let long_timeouts = ["--election-timeout-min-ms", "3000", "--election-timeout-max-ms", "4000"];
+    let mut cluster = Processes::start_with(3, &long_timeouts);
     let leader = cluster.leader();
     cluster.converge();
     let address = cluster.address(leader);
-    let last = |cluster: &Processes| cluster.client_of(&[leader], PATIENCE).status(&address).unwrap().last;
+    let last = |cluster: &Processes| cluster.client_of(&[leader], WAIT_MAX).status(&address).unwrap().last;
     let before = last(&cluster);
     for follower in (1..=3).filter(|node| *node != leader) {
         cluster.kill(follower);
@@ -155,7 +155,7 @@ impl Limited {
     }
 
     fn client(&self) -> Client {
-        Client::new(vec![self.address.clone()], ClientSettings { timeout: PATIENCE, ..ClientSettings::default() })
+        Client::new(vec![self.address.clone()], ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() })
     }
 
     /// Waits until the node has ended, and returns its exit status and its log.
@@ -237,7 +237,7 @@ fn no_signal_ends_a_node_without_a_word() {
 
 /// The host stands for 127.0.0.1. A machine's own name may do the same.
 #[test]
-fn a_node_that_is_told_a_name_says_which_address_that_is_and_who_can_reach_it() {
+fn a_node_that_listens_on_a_name_logs_its_address_and_its_reachability() {
     let mut cluster = Processes::prepare(1);
     cluster.set_host(1, "127.1");
     cluster.start_all();
@@ -268,7 +268,7 @@ fn a_write_that_fails_is_not_acknowledged_and_ends_the_node_with_exit_status_12(
     // Waits until the new cluster has written all files except its log, so that only a write of the log can fail.
     let data = node.directory.path().join("data");
     let recorded = || fs::read_to_string(data.join("identity")).is_ok_and(|identity| !identity.contains("cluster: -"));
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + WAIT_MAX;
     while !recorded() {
         assert!(std::time::Instant::now() < deadline, "the cluster's id is not recorded");
         std::thread::yield_now();

@@ -2,7 +2,7 @@
 
 use crate::common::commands::{run, text};
 use crate::common::site::eventually;
-use crate::common::{PATIENCE, Processes, free_ports, id};
+use crate::common::{Processes, WAIT_MAX, free_ports, id};
 
 #[test]
 fn a_node_moves_to_another_port_after_its_peers_know_the_new_address() {
@@ -30,7 +30,7 @@ fn a_node_moves_to_another_port_after_its_peers_know_the_new_address() {
 
     // A client that asks another node is sent to the new address.
     cluster.make_leader(3);
-    cluster.client_of(&[1], PATIENCE).put("after", "1").expect("the moved node leads");
+    cluster.client_of(&[1], WAIT_MAX).put("after", "1").expect("the moved node leads");
     let status = cluster.client().status(&cluster.address(1)).expect("it runs");
     assert_eq!(status.leader.map(|leader| leader.address.to_string()), Some(address));
 }

@@ -49,14 +49,14 @@ fn first_passed(seen: &[(String, String)], leader: NodeId, client: SocketAddr) -
     let says = |text: &str, step: Step| text.starts_with(&format!("{} {}", step as u8, step.name()));
     let appended = seen.iter().find(|(thread, text)| thread.ends_with(&own) && says(text, Step::Appended));
     let Some(entry) = appended.and_then(|(_, text)| entry_of(text)) else { return BTreeMap::new() };
-    let place = |step: Step| {
+    let position = |step: Step| {
         seen.iter().position(|(thread, text)| {
             let by_whom = thread.ends_with(&own) || step == Step::Persisted;
             let to_whom = step != Step::BytesOut || text.ends_with(&format!(" to {client}"));
             by_whom && to_whom && says(text, step) && entry_of(text).is_none_or(|reached| reached >= entry)
         })
     };
-    Step::ALL.into_iter().filter_map(|step| Some((step, place(step)?))).collect()
+    Step::ALL.into_iter().filter_map(|step| Some((step, position(step)?))).collect()
 }
 
 #[test]
@@ -75,15 +75,15 @@ fn one_put_passes_all_nine_steps_in_order() {
         })
         .collect();
 
-    let settings = ClientSettings { timeout: common::PATIENCE, ..ClientSettings::default() };
+    let settings = ClientSettings { timeout: common::WAIT_MAX, ..ClientSettings::default() };
     let mut client = Client::new((1..=3).map(address).collect(), settings);
     client.put("before", "the one that counts").unwrap();
-    let census = client.census();
-    let leader = census.leader().expect("a put was acknowledged").status.as_ref().unwrap();
+    let cluster_status = client.cluster_status();
+    let leader = cluster_status.leader().expect("a put was acknowledged").status.as_ref().unwrap();
     assert_eq!(leader.role, Role::Leader);
     let (leader_id, leader_address) = (leader.id, address(leader.id.get()));
     let mut stream = TcpStream::connect(leader_address).unwrap();
-    stream.set_read_timeout(Some(common::PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(common::WAIT_MAX)).unwrap();
 
     collector.0.lock().unwrap().clear();
     stream.write_all(b"PUT k v\n").unwrap();
@@ -91,7 +91,7 @@ fn one_put_passes_all_nine_steps_in_order() {
     stream.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"OK\n");
     // The hook of the last step runs after the answer was sent, so the client may be faster.
-    let deadline = Instant::now() + common::PATIENCE;
+    let deadline = Instant::now() + common::WAIT_MAX;
     let first = loop {
         let seen = collector.0.lock().unwrap().clone();
         let first = first_passed(&seen, leader_id, stream.local_addr().unwrap());

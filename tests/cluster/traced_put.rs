@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use raftkv::client::{Client, ClientSettings};
 
-use crate::common::{PATIENCE, Processes, RAFTKV, attached, free_ports, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, attached, free_ports, has, skip};
 
 const MARK: &str = "a-key-that-is-easily-found";
 
@@ -98,7 +98,7 @@ fn no_ok_leaves_before_a_majority_has_synced() {
     let all_attached = tracers.iter_mut().all(attached);
     if all_attached {
         let mut stream = TcpStream::connect(cluster.address(leader)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(format!("PUT {MARK} v\n").as_bytes()).unwrap();
         let mut answer = [0; 3];
         stream.read_exact(&mut answer).expect("the leader answers");
@@ -175,11 +175,11 @@ fn trace_start(data_dir: &Path, output: &Path) -> Vec<Call> {
         .stderr(Stdio::null())
         .spawn()
         .expect("strace starts");
-    let mut client = Client::new(vec![address], ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
-    let deadline = Instant::now() + PATIENCE;
-    while client.census().leader().is_none() {
+    let mut client = Client::new(vec![address], ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() });
+    let deadline = Instant::now() + WAIT_MAX;
+    while client.cluster_status().leader().is_none() {
         assert!(tracer.try_wait().unwrap().is_none(), "the node ended by itself");
-        assert!(Instant::now() < deadline, "no leader after {PATIENCE:?}");
+        assert!(Instant::now() < deadline, "no leader after {WAIT_MAX:?}");
     }
     for number in 0..6 {
         client.put(format!("{MARK}{number}"), vec![b'v'; 1024 * 1024]).expect("the node writes");

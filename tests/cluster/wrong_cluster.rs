@@ -7,7 +7,7 @@ use raftkv::client::{Client, ClientSettings};
 
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 const WRONG: &str = "is the wrong cluster, and serves no data";
 
@@ -43,7 +43,7 @@ fn assert_serves_nothing(cluster: &Processes, node: usize) {
 #[track_caller]
 fn assert_undisturbed(cluster: &Processes, refusals_before: usize) {
     cluster.await_log(1, "node 1 has no peer 2", refusals_before + 1);
-    cluster.client_of(&[1], PATIENCE).put("n", "1").unwrap();
+    cluster.client_of(&[1], WAIT_MAX).put("n", "1").unwrap();
     assert!(!cluster.log(1).contains(WRONG), "{}", cluster.log(1));
 }
 
@@ -83,7 +83,7 @@ fn a_node_that_has_served_alone_stops_when_its_peers_return_and_after_each_resta
     (2..=3).for_each(|node| site.cluster.kill(node));
     lose_volume(&mut site.cluster, 1);
     site.cluster.spawn(1);
-    site.cluster.client_of(&[1], PATIENCE).put("n", "written in the wrong cluster").unwrap();
+    site.cluster.client_of(&[1], WAIT_MAX).put("n", "written in the wrong cluster").unwrap();
     site.cluster.spawn(2);
     site.cluster.await_log(1, WRONG, 1);
     assert_serves_nothing(&site.cluster, 1);
@@ -142,7 +142,7 @@ fn old_nodes_stop_no_restored_or_recovered_cluster() {
         site.cluster.spawn(2);
         assert_undisturbed(&site.cluster, refusals);
         for order in [[1, 2], [2, 1]] {
-            let found = site.cluster.client_of(&order, PATIENCE).get("n").expect("one old node has no leader");
+            let found = site.cluster.client_of(&order, WAIT_MAX).get("n").expect("one old node has no leader");
             assert!(found.is_some());
         }
         site.cluster.spawn(3);
@@ -159,11 +159,11 @@ fn a_recovered_node_with_its_old_peers_outlasts_their_return_and_clients_refuse_
     (1..=3).for_each(|node| site.cluster.kill(node));
     site.succeed("raftkv recover --new-cluster --yes --data-dir node1");
     site.cluster.spawn(1);
-    site.cluster.client_of(&[1], PATIENCE).put("k", "new").unwrap();
+    site.cluster.client_of(&[1], WAIT_MAX).put("k", "new").unwrap();
     (2..=3).for_each(|node| site.cluster.spawn(node));
     await_old_leader(&site.cluster);
     for order in [[1, 2], [2, 1]] {
-        let error = site.cluster.client_of(&order, PATIENCE).get("k").unwrap_err();
+        let error = site.cluster.client_of(&order, WAIT_MAX).get("k").unwrap_err();
         assert!(error.message().contains("two clusters"), "{error}");
     }
     assert_undisturbed(&site.cluster, 0);
@@ -178,9 +178,9 @@ fn an_empty_node_at_the_address_of_a_removed_member_does_not_stop_the_last_one()
     lose_volume(&mut site.cluster, 2);
     site.cluster.without_peers = Some(2);
     site.cluster.spawn(2);
-    site.cluster.client_of(&[2], PATIENCE).get("k").expect("it is a cluster of its own");
+    site.cluster.client_of(&[2], WAIT_MAX).get("k").expect("it is a cluster of its own");
     site.cluster.spawn(1);
-    assert!(site.cluster.client_of(&[1], PATIENCE).get("k").unwrap().is_some());
+    assert!(site.cluster.client_of(&[1], WAIT_MAX).get("k").unwrap().is_some());
 }
 
 #[test]
@@ -236,9 +236,9 @@ fn a_client_refuses_addresses_that_lead_to_two_clusters() {
     for cluster in [&one, &other] {
         cluster.client().put("k", "v").unwrap();
     }
-    let leader = other.client().census().leader().unwrap().address.clone();
+    let leader = other.client().cluster_status().leader().unwrap().address.clone();
     for addresses in [vec![one.address(1), leader.clone()], vec![leader.clone(), one.address(1)]] {
-        let mut client = Client::new(addresses, ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+        let mut client = Client::new(addresses, ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() });
         let error = client.put("k", "guessed").unwrap_err();
         let names_both = error.message().contains(&leader) && error.message().contains(&one.address(1));
         assert!(error.is(ErrorCode::BadArguments) && names_both, "{error}");

@@ -8,7 +8,7 @@ use std::time::Instant;
 use raftkv::api::{Latency, Percentiles, StageLatency};
 use raftkv::base::{NodeId, Stage};
 
-use crate::common::{PATIENCE, Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, WAIT_MAX};
 
 /// The number of writes before the test asks for latencies.
 const WRITES: u64 = 50;
@@ -22,7 +22,7 @@ fn status(servers: &str, arguments: &[&str]) -> Output {
 /// Waits until `node` has counted every stage of [`WRITES`] writes, and returns its latencies. A node counts at the end
 /// of each turn, which may be after the answers.
 fn measured(cluster: &Processes, node: usize, peers: &[usize]) -> Latency {
-    let (client, deadline) = (cluster.client(), Instant::now() + PATIENCE);
+    let (client, deadline) = (cluster.client(), Instant::now() + WAIT_MAX);
     loop {
         let latency = client.latency(&cluster.address(node)).expect("it measures");
         let total = |stage| latency.stages.iter().find(|said| said.stage == stage).map_or(0, |said| said.total.count);
@@ -49,7 +49,7 @@ fn check(said: &StageLatency) {
 fn every_stage_of_writes_is_measured_and_shown() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
-    let mut client = cluster.client_of(&[leader], PATIENCE);
+    let mut client = cluster.client_of(&[leader], WAIT_MAX);
     for write in 0..WRITES {
         client.put(format!("k{write}"), "v").expect("a majority is up");
     }
@@ -77,7 +77,7 @@ fn every_stage_of_writes_is_measured_and_shown() {
 
     let mut stream = TcpStream::connect(cluster.address(leader)).unwrap();
     stream.write_all(b"STATUS LATENCY\n").unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let lines: Vec<String> =
         BufReader::new(stream).lines().map(|line| line.unwrap()).take_while(|line| line != "END").collect();
     assert_eq!(lines.len(), 1 + 2 * latency.stages.len(), "{lines:?}");

@@ -100,7 +100,7 @@ fn a_server_that_is_not_there_is_exit_status_3_and_wrong_usage_is_2() {
 }
 
 #[test]
-fn a_start_that_fails_says_in_one_line_what_and_how_to_mend_it() {
+fn a_failed_start_names_the_cause_and_the_cure_in_one_line() {
     let mut cluster = Processes::start(1);
     let start = |arguments: &[&str], status: i32, says: &[&str]| {
         let output = run(&[&["node"], arguments].concat());
@@ -154,7 +154,7 @@ fn drop_logs(cluster: &Processes) {
         let taken = run(&["snapshot", "--server", &servers]);
         assert_eq!(taken.status.code(), Some(0), "{taken:?}");
     }
-    let deadline = Instant::now() + common::PATIENCE;
+    let deadline = Instant::now() + common::WAIT_MAX;
     while nodes.clone().any(|node| cluster.first_segment(node) == before[node - 1]) {
         assert!(Instant::now() < deadline, "the log is never dropped");
         std::thread::yield_now();
@@ -181,7 +181,7 @@ fn a_cluster_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
     (1..=3).for_each(|node| cluster.await_log(node, "ready on", 2));
     let servers = cluster.addresses().join(",");
     for (arguments, times) in [(&["status"][..], 3), (&["get", "k0"], 1), (&["scrub"], 3), (&["snapshot"], 3)] {
-        let deadline = Instant::now() + common::PATIENCE;
+        let deadline = Instant::now() + common::WAIT_MAX;
         loop {
             let output = run(&[arguments, &["--server", &servers, "--timeout-ms", "2000"]].concat());
             let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -195,7 +195,7 @@ fn a_cluster_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
 }
 
 #[test]
-fn a_wrong_option_names_what_it_may_be_and_a_wrong_variable_itself() {
+fn a_wrong_option_names_its_allowed_values_and_a_wrong_variable_is_named() {
     let says = |mut command: Command| {
         let output = command.output().expect("raftkv starts");
         assert_eq!(output.status.code(), Some(2), "{output:?}");
@@ -371,7 +371,7 @@ fn a_demo_that_is_killed_takes_its_nodes_with_it() {
     assert_eq!(pids.len(), 3, "{introduction}");
     // A node that has ended has released the lock of its directory. Its process id may exist longer, until another
     // process has read its exit status.
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::WAIT_MAX;
     for node in 1..=3 {
         let lock = fs::File::open(directory.path().join(format!("node{node}/lock"))).unwrap();
         while lock.try_lock().is_err() {

@@ -438,10 +438,16 @@ fn json_answers_are_objects_also_when_they_are_errors() {
     let (_, help) = piped(&server, &["client", "--json"], b"HELP\n");
     let help: serde_json::Value = serde_json::from_str(&help).unwrap();
     assert!(help["help"].as_str().unwrap().contains("PUT key value"), "{help}");
-    let (status, census) = run(&server, &["status", "--json"]);
-    let census: serde_json::Value = serde_json::from_str(&census).unwrap();
-    assert_eq!((status, &census["leader"]["id"], &census["nodes"][0]["term"]), (0, &1.into(), &2.into()));
-    assert!(census["nodes"][0]["storage"].is_null() && census["last_backup"].is_null(), "an older node says nothing");
+    let (status, cluster_status) = run(&server, &["status", "--json"]);
+    let cluster_status: serde_json::Value = serde_json::from_str(&cluster_status).unwrap();
+    assert_eq!(
+        (status, &cluster_status["leader"]["id"], &cluster_status["nodes"][0]["term"]),
+        (0, &1.into(), &2.into())
+    );
+    assert!(
+        cluster_status["nodes"][0]["storage"].is_null() && cluster_status["last_backup"].is_null(),
+        "an older node says nothing"
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::Tuning;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
-use super::{PATIENCE, id};
+use super::{WAIT_MAX, id};
 
 pub struct Embedded {
     pub cluster: EmbeddedCluster,
@@ -33,7 +33,7 @@ impl Embedded {
     }
 
     pub fn leader(&self) -> NodeId {
-        self.cluster.wait_for_leader(PATIENCE).expect("a leader")
+        self.cluster.wait_for_leader(WAIT_MAX).expect("a leader")
     }
 
     /// The leader, and a node that does not lead.
@@ -44,13 +44,13 @@ impl Embedded {
     }
 
     pub fn status(&self, id: NodeId) -> Status {
-        self.cluster.status(id, PATIENCE).expect("the node answers")
+        self.cluster.status(id, WAIT_MAX).expect("the node answers")
     }
 
     /// Waits until `reached` is true for the status of node `id`, and returns that status. `what` names the expected
     /// state in the error message, as a noun.
     pub fn await_status(&self, id: NodeId, what: &str, reached: impl Fn(&Status) -> bool) -> Status {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             let status = self.status(id);
             if reached(&status) {

@@ -26,7 +26,7 @@ use tempfile::TempDir;
 pub const RAFTKV: &str = env!("CARGO_BIN_EXE_raftkv");
 
 /// A test fails if an expected event takes longer than this.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The pause of a loop that polls a log or a status. Without it, the loop takes a core from the nodes that it waits for.
 fn pause() {
@@ -176,7 +176,7 @@ impl Processes {
 
     /// Waits until node `node` has logged `what` `times` times since its first start.
     pub fn await_log(&self, node: usize, what: &str, times: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while self.log(node).matches(what).count() < times {
             assert!(Instant::now() < deadline, "node {node} does not log {what:?} {times} times:\n{}", self.log(node));
             pause();
@@ -274,7 +274,7 @@ impl Processes {
 
     /// Waits until the node has ended, and returns its exit status.
     pub fn end(&mut self, node: usize) -> Option<i32> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while self.is_running(node) {
             assert!(Instant::now() < deadline, "node {node} does not end:\n{}", self.log(node));
             pause();
@@ -289,7 +289,7 @@ impl Processes {
 
     /// A client that knows all nodes.
     pub fn client(&self) -> Client {
-        self.client_of(&(1..=self.len()).collect::<Vec<_>>(), PATIENCE)
+        self.client_of(&(1..=self.len()).collect::<Vec<_>>(), WAIT_MAX)
     }
 
     pub fn client_of(&self, nodes: &[usize], timeout: Duration) -> Client {
@@ -302,7 +302,7 @@ impl Processes {
 
     /// Waits until a node leads and answers, and returns its number.
     pub fn leader(&mut self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline {
             for node in 1..=self.len() {
                 assert!(
@@ -311,13 +311,13 @@ impl Processes {
                     self.log(node)
                 );
             }
-            if let Some(leader) = self.client().census().leader().and_then(|seen| seen.id) {
+            if let Some(leader) = self.client().cluster_status().leader().and_then(|seen| seen.id) {
                 return leader.get() as usize;
             }
             pause();
         }
         let logs: Vec<String> = (1..=self.len()).map(|node| format!("node {node}:\n{}", self.log(node))).collect();
-        panic!("no leader after {PATIENCE:?}\n{}", logs.join("\n"));
+        panic!("no leader after {WAIT_MAX:?}\n{}", logs.join("\n"));
     }
 
     /// Restarts leaders until `node` leads.
@@ -336,10 +336,10 @@ impl Processes {
 
     /// Waits until all nodes have applied the same log to its end, and one of them leads.
     pub fn converge(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             let statuses: Vec<_> =
-                self.client().census().nodes.into_iter().filter_map(|seen| seen.status.ok()).collect();
+                self.client().cluster_status().nodes.into_iter().filter_map(|seen| seen.status.ok()).collect();
             let first = statuses.first().map(|status| status.last);
             let equal = |status: &raftkv::api::Status| Some(status.applied) == first && Some(status.last) == first;
             let led = statuses.iter().any(|status| status.role == Role::Leader);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use raftkv::tls::{Certificates, TlsFiles, TlsSession};
 
 use crate::common::talk::Talk;
-use crate::common::{PATIENCE, Processes, RAFTKV, free_ports};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports};
 
 pub struct Site {
     pub cluster: Processes,
@@ -100,7 +100,7 @@ impl Site {
 
 pub fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
@@ -108,7 +108,7 @@ pub fn connect(address: &str) -> TcpStream {
 /// For states that no event reports.
 #[track_caller]
 pub fn eventually(what: &str, mut is_reached: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_MAX;
     while !is_reached() {
         assert!(Instant::now() < until, "in vain: {what}");
         std::thread::sleep(Duration::from_millis(50));
@@ -122,7 +122,7 @@ pub struct Secure {
 
 impl Read for Secure {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let until = Instant::now() + PATIENCE / 2;
+        let until = Instant::now() + WAIT_MAX / 2;
         loop {
             match self.session.read(&mut self.stream, into) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < until => {}

@@ -1,4 +1,4 @@
-//! File systems of single tests, with little room. Only root can mount them.
+//! File systems of single tests, with little space. Only root can mount them.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -28,14 +28,14 @@ impl SmallFileSystem {
         Ok(SmallFileSystem(at.to_path_buf()))
     }
 
-    /// Writes until not even a small file has room. Returns the folder to remove.
+    /// Writes until not even a small file has space. Returns the folder to remove.
     pub fn fill(&self) -> PathBuf {
         let filler = self.0.join("filler");
         fs::create_dir(&filler).unwrap();
         let mut files = 0;
         for size in [1 << 20, 4096, 4096] {
             let zeros = vec![0; size];
-            // If there is no room even for a name, the disk is full.
+            // If there is no space even for a name, the disk is full.
             while let Ok(mut file) = File::create(filler.join(files.to_string())) {
                 files += 1;
                 let mut is_empty = true;

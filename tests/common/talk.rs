@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
 use super::commands::succeed;
-use super::{PATIENCE, Processes, RAFTKV};
+use super::{Processes, RAFTKV, WAIT_MAX};
 
 pub struct Talk<S>(pub BufReader<S>);
 
@@ -35,7 +35,7 @@ impl<S: std::io::Read + Write> Talk<S> {
 
 pub fn netcat(cluster: &Processes, node: usize) -> Talk<TcpStream> {
     let stream = TcpStream::connect(cluster.address(node)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     Talk(BufReader::new(stream))
 }
 
@@ -49,7 +49,7 @@ impl Running {
     /// Runs `raftkv WORDS -- sh -c SCRIPT` in the cluster's directory. An empty script leaves only the words.
     pub fn start(cluster: &Processes, words: &str, script: &str) -> Running {
         let (own, other) = UnixStream::pair().unwrap();
-        own.set_read_timeout(Some(PATIENCE)).unwrap();
+        own.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let end = || OwnedFd::from(other.try_clone().unwrap());
         // The command would inherit the ignored signals of a test run under `nohup`, or in the background of a script.
         let mut command = Command::new("env");

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, Processes, RAFTKV};
+use super::{Processes, RAFTKV, WAIT_MAX};
 
 /// A command in a pseudo-terminal, which `script` from util-linux provides.
 pub struct Terminal {
@@ -60,7 +60,7 @@ impl Terminal {
     /// Waits until `text` appears after the text of the previous call.
     #[track_caller]
     pub fn expect(&mut self, text: &str) {
-        let shown = self.await_text(text, PATIENCE);
+        let shown = self.await_text(text, WAIT_MAX);
         assert!(shown, "{text:?} does not appear; the terminal shows {:?}", &self.seen.0.lock().unwrap()[self.read..]);
     }
 
@@ -70,9 +70,9 @@ impl Terminal {
         self.await_text(text, Duration::from_secs(1))
     }
 
-    fn await_text(&mut self, text: &str, patience: Duration) -> bool {
+    fn await_text(&mut self, text: &str, wait_max: Duration) -> bool {
         let (lock, changed) = &*self.seen;
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         let mut seen = lock.lock().unwrap();
         loop {
             if let Some(at) = seen[self.read..].find(text) {

@@ -9,7 +9,7 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::secluded::{self, shell};
-use crate::common::{self, PATIENCE, Processes, RAFTKV};
+use crate::common::{self, Processes, RAFTKV, WAIT_MAX};
 use crate::load::{Figures, Load, Progress, report_rounds, under_load};
 
 /// The exit status of a node that ends because its disk has failed.
@@ -21,14 +21,14 @@ fn last_line(cluster: &Processes, node: usize) -> String {
 
 // ---- full ------------------------------------------------------------------------------------------------------
 
-/// Room for a few segments of 4 MiB, and for the space that nodes leave free for small files.
+/// FreeSpace for a few segments of 4 MiB, and for the space that nodes leave free for small files.
 const SMALL_MIB: usize = 28;
 const SMALL: usize = 1;
 
 /// Waits until the node reports that its small disk is full. This must not end the node.
 fn await_full(cluster: &mut Processes, progress: &Progress) {
-    let deadline = Instant::now() + PATIENCE;
-    let client = cluster.client_of(&[SMALL], PATIENCE);
+    let deadline = Instant::now() + WAIT_MAX;
+    let client = cluster.client_of(&[SMALL], WAIT_MAX);
     let complains =
         |cluster: &Processes| client.status(&cluster.address(SMALL)).is_ok_and(|status| !status.problems.is_empty());
     while !complains(cluster) {
@@ -45,8 +45,8 @@ fn fill() -> Figures {
     fs::create_dir(&directory).unwrap();
     shell(&format!("mount -t tmpfs -o size={SMALL_MIB}m,mode=700 none {}", directory.display()));
     // This node never leads while the others run, because a leader with a full disk may refuse all writes.
-    let patient = ["--election-timeout-min-ms", "20000", "--election-timeout-max-ms", "30000"];
-    cluster.add_options(SMALL, &patient);
+    let long_timeouts = ["--election-timeout-min-ms", "20000", "--election-timeout-max-ms", "30000"];
+    cluster.add_options(SMALL, &long_timeouts);
     cluster.start_all();
     let load = Load { value_bytes: 32 * 1024, ..Load::default() };
     let figures = under_load(load, cluster, |cluster, progress| {
@@ -62,7 +62,7 @@ fn fill() -> Figures {
 }
 
 #[test]
-fn a_full_disk_of_one_node_holds_up_nobody_and_with_room_it_comes_back() {
+fn a_full_disk_of_one_node_holds_up_nobody_and_with_space_it_comes_back() {
     const NAME: &str = "disks::a_full_disk_of_one_node_holds_up_nobody_and_with_room_it_comes_back";
     let _alone = crate::alone();
     secluded::run(NAME, secluded::MOUNTS, || report_rounds("full disk", "times full", fill));
@@ -82,7 +82,7 @@ fn refuse_writes_of(cluster: &mut Processes, node: usize) {
 }
 
 #[test]
-fn a_node_whose_writes_have_no_room_for_a_while_loses_nothing_and_goes_on() {
+fn a_node_whose_writes_have_no_space_for_a_while_loses_nothing_and_goes_on() {
     const NAME: &str = "disks::a_node_whose_writes_have_no_room_for_a_while_loses_nothing_and_goes_on";
     let _alone = crate::alone();
     if !may_trace(NAME) {
@@ -184,9 +184,9 @@ fn failures(cluster: &mut Processes, progress: &Progress) -> u64 {
 }
 
 #[test]
-fn a_node_whose_write_or_fdatasync_fails_ends_and_what_was_acknowledged_is_there_after_its_restart() {
+fn a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_after_its_restart() {
     const NAME: &str =
-        "disks::a_node_whose_write_or_fdatasync_fails_ends_and_what_was_acknowledged_is_there_after_its_restart";
+        "disks::a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_after_its_restart";
     let _alone = crate::alone();
     if !may_trace(NAME) {
         return;
@@ -209,17 +209,17 @@ fn flip(data_dir: &Path, block: usize) {
 }
 
 fn await_health(cluster: &Processes) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let census = cluster.client().census();
-        let intact = census.nodes.iter().filter(|seen| {
+        let cluster_status = cluster.client().cluster_status();
+        let intact = cluster_status.nodes.iter().filter(|seen| {
             let status = seen.status.as_ref();
             status.is_ok_and(|status| status.problems.is_empty() && status.leader.is_some())
         });
         if intact.count() == cluster.len() {
             return;
         }
-        assert!(Instant::now() < deadline, "not all nodes become healthy: {census:#?}");
+        assert!(Instant::now() < deadline, "not all nodes become healthy: {cluster_status:#?}");
     }
 }
 

@@ -18,7 +18,7 @@ use raftkv::api::{self, Applied, Request};
 use raftkv::base::{self, Random};
 use raftkv::client::{Client, ClientSettings, Error};
 
-use crate::common::{self, PATIENCE, Processes};
+use crate::common::{self, Processes, WAIT_MAX};
 
 const KEYS: u64 = 5;
 
@@ -51,7 +51,7 @@ impl Progress {
     /// Waits until `count` more writes are acknowledged.
     pub fn await_acknowledged(&self, count: u64) {
         let goal = self.acknowledged.load(Ordering::Relaxed) + count;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while self.acknowledged.load(Ordering::Relaxed) < goal {
             assert!(Instant::now() < deadline, "the clients made no progress");
             thread::yield_now();
@@ -162,10 +162,10 @@ fn ask(client: &mut Client, number: u64, operation: Operation, progress: &Progre
 pub fn await_caught_up(cluster: &mut Processes, node: usize) {
     let leader = cluster.leader();
     let applied = |node| {
-        let status = cluster.client_of(&[node], PATIENCE).status(&cluster.address(node));
+        let status = cluster.client_of(&[node], WAIT_MAX).status(&cluster.address(node));
         status.map(|status| status.applied).ok()
     };
-    let (goal, deadline) = (applied(leader).expect("the leader answers"), Instant::now() + PATIENCE);
+    let (goal, deadline) = (applied(leader).expect("the leader answers"), Instant::now() + WAIT_MAX);
     while applied(node).is_none_or(|applied| applied < goal) {
         assert!(Instant::now() < deadline, "node {node} does not catch up:\n{}", cluster.log(node));
     }
@@ -222,7 +222,7 @@ pub fn under_load_without_logs(
     for key in 0..KEYS {
         ask(&mut client, load.clients, Operation::Get { key: format!("k{key}").into() }, &progress);
     }
-    let statuses = client.census().nodes.into_iter().map(|seen| seen.status.expect("all nodes run"));
+    let statuses = client.cluster_status().nodes.into_iter().map(|seen| seen.status.expect("all nodes run"));
     let states: Vec<_> = statuses.map(|status| (status.applied, status.revision, status.digest)).collect();
     assert!(states.iter().all(|state| *state == states[0]), "the nodes have different states: {states:?}");
     Figures { disturbances, ..judge(&progress.history.into_inner().unwrap()) }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use raftkv::api::{MemberChange, MemberRole};
 use raftkv::client::{Client, Error};
 
-use crate::common::{PATIENCE, Processes, id};
+use crate::common::{Processes, WAIT_MAX, id};
 use crate::load::{Load, Progress, report_rounds, under_load};
 
 fn role(client: &mut Client, node: usize) -> Option<MemberRole> {
@@ -29,7 +29,7 @@ fn replace_all(cluster: &mut Processes, progress: &Progress) -> u64 {
     for round in 0..2 {
         for node in 1..=3 {
             let others = [node % 3 + 1, (node + 1) % 3 + 1];
-            let mut client = cluster.client_of(&others, PATIENCE);
+            let mut client = cluster.client_of(&others, WAIT_MAX);
             if round == 0 {
                 remove(&mut client, node);
                 cluster.kill(node);
@@ -40,7 +40,7 @@ fn replace_all(cluster: &mut Processes, progress: &Progress) -> u64 {
             progress.await_acknowledged(100);
             cluster.join_again(node, others[0]);
             cluster.spawn(node);
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + WAIT_MAX;
             while role(&mut client, node) != Some(MemberRole::Voter) {
                 assert!(Instant::now() < deadline, "node {node} gets no vote:\n{}", cluster.log(node));
             }

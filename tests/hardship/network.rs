@@ -113,7 +113,7 @@ fn point(from: usize, to: usize, hardware: &str) {
 
 /// Waits until a node other than `old` leads, and writes succeed again.
 fn await_another(cluster: &mut Processes, progress: &Progress, old: usize) {
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::WAIT_MAX;
     while cluster.leader() == old {
         assert!(std::time::Instant::now() < deadline, "node {old} still leads");
     }

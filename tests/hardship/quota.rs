@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use raftkv::base::Term;
 
-use crate::common::{self, PATIENCE, Processes};
+use crate::common::{self, Processes, WAIT_MAX};
 use crate::load::{Figures, Load, report_rounds, under_load};
 
 /// The processor time of each node in each period: a tenth of a core, in the periods that containers have. A node that
@@ -65,7 +65,7 @@ impl Drop for Quota {
 
 /// The term of each node.
 fn terms(cluster: &Processes) -> Vec<Term> {
-    let status = |node| cluster.client_of(&[node], PATIENCE).status(&cluster.address(node)).expect("it answers");
+    let status = |node| cluster.client_of(&[node], WAIT_MAX).status(&cluster.address(node)).expect("it answers");
     (1..=cluster.len()).map(|node| status(node).term).collect()
 }
 
@@ -77,11 +77,11 @@ fn at_full_load(quotas: &[Quota]) -> Figures {
     }
     cluster.start_all();
     cluster.converge();
-    let load = Load { clients: 32, timeout: PATIENCE, ..Load::default() };
+    let load = Load { clients: 32, timeout: WAIT_MAX, ..Load::default() };
     let used_up = || quotas.iter().map(Quota::times_used_up).sum::<u64>();
     under_load(load, cluster, |cluster, progress| {
         let (terms_before, used_up_before) = (terms(cluster), used_up());
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while used_up() < used_up_before + TIMES_USED_UP {
             assert!(Instant::now() < deadline, "the nodes don't use up their quota: this is no full load");
             progress.await_acknowledged(100);

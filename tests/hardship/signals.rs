@@ -5,7 +5,7 @@ use std::time::Instant;
 use raftkv::base::Role;
 use rustix::process::Signal;
 
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 use crate::load::{Load, Progress, report_rounds, under_load};
 
 fn followers_of(leader: usize) -> [usize; 2] {
@@ -15,10 +15,10 @@ fn followers_of(leader: usize) -> [usize; 2] {
 /// Waits until one of `nodes` reports that it leads.
 fn await_leader_among(cluster: &Processes, nodes: &[usize]) {
     let leads = |node: &usize| {
-        let status = cluster.client_of(&[*node], PATIENCE).status(&cluster.address(*node));
+        let status = cluster.client_of(&[*node], WAIT_MAX).status(&cluster.address(*node));
         status.is_ok_and(|status| status.role == Role::Leader)
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !nodes.iter().any(leads) {
         assert!(Instant::now() < deadline, "none of {nodes:?} leads");
     }
@@ -26,8 +26,8 @@ fn await_leader_among(cluster: &Processes, nodes: &[usize]) {
 
 /// Waits until `node` no longer leads. Without the other nodes, this takes an election timeout.
 fn await_resignation(cluster: &Processes, node: usize) {
-    let deadline = Instant::now() + PATIENCE;
-    let client = cluster.client_of(&[node], PATIENCE);
+    let deadline = Instant::now() + WAIT_MAX;
+    let client = cluster.client_of(&[node], WAIT_MAX);
     while client.status(&cluster.address(node)).is_ok_and(|status| status.role == Role::Leader) {
         assert!(Instant::now() < deadline, "node {node} leads without followers");
     }

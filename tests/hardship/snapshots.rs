@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use raftkv::base::Operation;
 
-use crate::common::{self, PATIENCE, Processes, secluded};
+use crate::common::{self, Processes, WAIT_MAX, secluded};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
 use crate::network::{Network, others};
 
@@ -64,8 +64,8 @@ fn snapshots(cluster: &Processes, node: usize, suffix: &str) -> Vec<(PathBuf, Me
 }
 
 /// Waits until `find` finds something. Meanwhile, the clients make progress.
-fn await_found<T>(progress: &Progress, patience: Duration, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + patience;
+fn await_found<T>(progress: &Progress, wait_max: Duration, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + wait_max;
     loop {
         if let Some(found) = find() {
             return found;
@@ -88,7 +88,7 @@ fn kill_writers(cluster: &mut Processes, progress: &Progress) -> u64 {
     while unfinished < UNFINISHED {
         let least = mib * MIB * unfinished / UNFINISHED;
         let writes = |node: &usize| snapshots(cluster, *node, ".snap.new").iter().any(|(_, file)| file.len() > least);
-        let first = await_found(progress, PATIENCE, "no node writes a snapshot", || (1..=3).find(writes));
+        let first = await_found(progress, WAIT_MAX, "no node writes a snapshot", || (1..=3).find(writes));
         cluster.kill(first);
         others(first).for_each(|node| cluster.kill(node));
         unfinished += (1..=3).map(|node| snapshots(cluster, node, ".snap.new").len() as u64).sum::<u64>();
@@ -119,13 +119,13 @@ fn be_away(cluster: &mut Processes, progress: &Progress) -> u64 {
     cluster.kill(away);
     let staying = [leader, other];
     let before = staying.map(|node| cluster.last_segment(node));
-    await_found(progress, PATIENCE, "the log is never dropped", || {
+    await_found(progress, WAIT_MAX, "the log is never dropped", || {
         let dropped = |at: usize| cluster.first_segment(staying[at]) > before[at];
         (dropped(0) && dropped(1)).then_some(())
     });
     cluster.spawn(away);
     let installed = || cluster.log(away).contains("another node's snapshot").then_some(());
-    await_found(progress, PATIENCE, "the follower gets no snapshot", installed);
+    await_found(progress, WAIT_MAX, "the follower gets no snapshot", installed);
     progress.await_acknowledged(100);
     await_caught_up(cluster, away);
     let installed = cluster.log(away).matches("another node's snapshot").count() as u64;
@@ -170,7 +170,7 @@ fn fill(cluster: &Processes, progress: &Progress, nodes: [usize; 2], mib: u64) -
         |node: &usize| snapshots(cluster, *node, ".snap").last().is_some_and(|it| it.1.len() >= mib * MIB * 5 / 6);
     let writes = |node: &usize| !snapshots(cluster, *node, ".snap.new").is_empty();
     let mut parts = (0..ballast.keys).step_by(ballast.keys / 16).cycle();
-    await_found(progress, patience(mib), "no snapshot has most of the data", || {
+    await_found(progress, wait_max(mib), "no snapshot has most of the data", || {
         if !nodes.iter().any(writes) {
             let from = parts.next()?;
             ballast.put_again(cluster, from..ballast.keys.min(from + ballast.keys / 16));
@@ -181,8 +181,8 @@ fn fill(cluster: &Processes, progress: &Progress, nodes: [usize; 2], mib: u64) -
 }
 
 /// The time for any step of an install of `mib` MiB.
-fn patience(mib: u64) -> Duration {
-    PATIENCE + Duration::from_millis(100) * mib as u32
+fn wait_max(mib: u64) -> Duration {
+    WAIT_MAX + Duration::from_millis(100) * mib as u32
 }
 
 /// Does something, and waits until the node has logged `what` about each of `peers` once more.
@@ -220,7 +220,7 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
 
     cluster.spawn(away);
     let received = || snapshots(cluster, away, ".received.new").pop().filter(|(_, file)| file.len() > mib * MIB / 4);
-    let (_, begun) = await_found(progress, patience(mib), "the follower gets no snapshot", received);
+    let (_, begun) = await_found(progress, wait_max(mib), "the follower gets no snapshot", received);
     // Both links end, and the follower finds the other node before the one that sends the snapshot.
     await_each(cluster, away, [leader, other], "no connection to node", || network.isolate(away));
     progress.await_acknowledged(100);
@@ -229,7 +229,7 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
     await_each(cluster, away, [other], "connected to node", || network.join(away, other));
     network.heal();
     let installed = || cluster.log(away).contains("another node's snapshot").then_some(());
-    await_found(progress, patience(mib), "the follower gets no whole snapshot", installed);
+    await_found(progress, wait_max(mib), "the follower gets no whole snapshot", installed);
     let (_, whole) = snapshots(cluster, away, ".snap").pop().expect("it was installed");
     assert_eq!(whole.ino(), begun.ino(), "the transfer began anew");
     await_caught_up(cluster, away);

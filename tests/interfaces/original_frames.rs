@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 /// `RaftMessage { type: 4, client_req: { command } }` after its length. The command must be short enough for lengths of
 /// one byte.
@@ -55,7 +55,7 @@ fn the_leader_answers_the_originals_commands_and_the_others_name_it() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
     let mut stream = TcpStream::connect(cluster.address(leader)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     for (command, value) in [
         ("LIST", "(empty)"),
         ("PUT k v with spaces", "OK"),
@@ -74,7 +74,7 @@ fn the_leader_answers_the_originals_commands_and_the_others_name_it() {
 
     let follower = leader % 3 + 1;
     let mut stream = TcpStream::connect(cluster.address(follower)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     for command in ["PUT k v", "GET k", "LIST", "PUT", "GET", "X"] {
         expect(&ask(&mut stream, command), &response(false, "", "Not leader", leader as u8));
     }

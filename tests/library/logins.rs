@@ -6,10 +6,10 @@ use std::time::Instant;
 use raftkv::api::{Error, ErrorCode, IfNotLeading, Reply, Request, Watch};
 use raftkv::base::Instruction;
 use raftkv::base::access::{AccessChange, AccessMode, NewUser, Secret};
-use raftkv::client::{Channel, Client, ClientSettings, Credentials, Dialer, Patience};
+use raftkv::client::{Channel, Client, ClientSettings, Credentials, Deadline, Dialer};
 use raftkv_auth::secrets::hash_password;
 
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 fn change(client: &mut Client, change: AccessChange) {
     client.call(&Request::from(Instruction::from(change))).unwrap();
@@ -54,9 +54,9 @@ fn credentials_reach_each_sibling_and_outlive_the_leader() {
     let mut root = protect(&cluster);
     let mut shop = client_of(&cluster, "shop");
     let mut watcher = shop.watch(Watch::prefix("a")).unwrap();
-    let lock = shop.lock("job", PATIENCE).unwrap();
+    let lock = shop.lock("job", WAIT_MAX).unwrap();
     shop.put("a1", "before").unwrap();
-    let leader = root.census().leader().and_then(|seen| seen.id).unwrap();
+    let leader = root.cluster_status().leader().and_then(|seen| seen.id).unwrap();
     cluster.kill(leader.get() as usize);
     shop.put("a2", "after").unwrap();
     for key in ["a1", "a2"] {
@@ -75,7 +75,7 @@ fn a_refused_login_ends_the_call_at_once() {
     assert!(cluster.client().put("a", "1").unwrap_err().is(ErrorCode::LoginRequired));
     let mut client = cluster.client().with_credentials(Credentials::password("shop", "wrong"));
     assert!(client.put("a", "1").unwrap_err().is(ErrorCode::LoginFailed));
-    assert!(began.elapsed() < PATIENCE / 2);
+    assert!(began.elapsed() < WAIT_MAX / 2);
     client.set_credentials(Credentials::password("shop", "right"));
     client.put("a", "1").unwrap();
 }
@@ -114,7 +114,7 @@ fn a_node_without_a_leader_shows_its_status_to_a_user_that_it_does_not_know() {
 struct Refusing(ErrorCode);
 
 impl Dialer for Refusing {
-    fn dial(&self, _: &str, _: Patience<'_>) -> io::Result<Box<dyn Channel>> {
+    fn dial(&self, _: &str, _: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         Ok(Box::new(*self))
     }
 }
@@ -125,11 +125,11 @@ impl Channel for Refusing {
         1
     }
 
-    fn flush(&mut self, _: Patience<'_>) -> io::Result<()> {
+    fn flush(&mut self, _: Deadline<'_>) -> io::Result<()> {
         Ok(())
     }
 
-    fn receive(&mut self, _: Patience<'_>) -> io::Result<(u64, Reply)> {
+    fn receive(&mut self, _: Deadline<'_>) -> io::Result<(u64, Reply)> {
         Ok((1, Reply { result: Err(Error::new(self.0, "refused")), leader: None }))
     }
 
@@ -145,6 +145,6 @@ fn no_request_follows_a_refused_login() {
         let client = Client::over(Refusing(code), vec!["one:1".into(), "two:1".into()], settings);
         client.with_credentials(Credentials::password("shop", "right")).put("a", "1").unwrap_err()
     };
-    assert!(put(ErrorCode::BadFrame, PATIENCE).message().contains("has no users"));
-    assert!(put(ErrorCode::NoLeader, PATIENCE / 200).is(ErrorCode::NoLeader));
+    assert!(put(ErrorCode::BadFrame, WAIT_MAX).message().contains("has no users"));
+    assert!(put(ErrorCode::NoLeader, WAIT_MAX / 200).is(ErrorCode::NoLeader));
 }

@@ -52,7 +52,7 @@ pub fn assert_checked_in(path: &str, made: &[u8]) {
 }
 
 #[test]
-fn the_checked_in_code_is_what_the_proto_file_makes() {
+fn the_checked_in_code_matches_the_proto_file() {
     let out = tempfile::tempdir().unwrap();
     let mut config = prost_build::Config::new();
     // These answers are large and rare. In a box, they do not enlarge all others.
@@ -66,7 +66,7 @@ fn the_checked_in_code_is_what_the_proto_file_makes() {
 }
 
 #[test]
-fn the_checked_in_messages_of_etcd_are_what_their_proto_files_make() {
+fn the_checked_in_messages_of_etcd_match_their_proto_files() {
     let out = tempfile::tempdir().unwrap();
     let mut config = prost_build::Config::new();
     config.bytes(["."]).out_dir(out.path()).compile_fds(compile(&ETCD_FILES, true).file_descriptor_set()).unwrap();

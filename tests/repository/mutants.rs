@@ -63,7 +63,7 @@ fn a_row_without_a_guard_says_why() {
 }
 
 #[test]
-fn what_the_simulator_catches_has_its_figures_and_what_a_test_catches_needs_none() {
+fn only_the_bugs_that_the_simulator_catches_need_figures() {
     for Row { guard, caught_by, seeds, .. } in rows().iter().filter(|row| !row.guard.is_empty()) {
         let is_figure = |cell: &&str| cell.split(' ').next().is_some_and(|median| median.parse::<u32>().is_ok());
         let simulated = *caught_by == "tools/sim";

@@ -48,7 +48,7 @@ fn table(name: &str, class: &str) -> String {
 }
 
 #[test]
-fn the_checked_in_tables_are_what_the_data_say() {
+fn the_checked_in_tables_match_the_data_of_unicode() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core/api/quoting/unicode.rs");
     let made = HEADER.to_string() + &table("HIDDEN", HIDDEN) + &table("SPELLED_WITH_HIDDEN", SPELLED_WITH_HIDDEN);
     if std::env::var_os("RAFTKV_REGENERATE").is_some_and(|value| value == "1") {

@@ -24,7 +24,7 @@ use super::checkers::replies::Replies;
 use super::checkers::rights::Rights;
 use super::checkers::scripts::{Scripts, effects_of};
 use super::checkers::state::States;
-use super::checkers::transactions::{CommitPlace, Transactions};
+use super::checkers::transactions::{CommitPosition, Transactions};
 use super::checkers::{Verdict, Violation, ensure, levels};
 use super::plan::Plan;
 use super::world::Time;
@@ -91,23 +91,23 @@ impl Checks {
     /// log.
     pub fn needed(&self) -> Vec<Members> {
         let is_in_a_log = |entry: &&Entry| {
-            let place = entry.index.0 as usize - 1;
-            self.shadows.iter().any(|shadow| shadow.queued.get(place) == Some(&entry.term))
+            let position = entry.index.0 as usize - 1;
+            self.shadows.iter().any(|shadow| shadow.queued.get(position) == Some(&entry.term))
         };
         let later = self.matching.after(self.commit.last()).filter(|entry| entry.kind == EntryKind::Members);
         let later = later.filter(is_in_a_log).filter_map(|entry| Members::decode(&entry.data).ok());
         self.roster.members().map(|members| Members::clone(members)).into_iter().chain(later).collect()
     }
 
-    /// The entry at `place` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
+    /// The entry at `position` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
     /// `now` comes from the fastest clock.
     pub fn on_committed(
         &mut self,
         now: Time,
-        place: CommitPlace,
+        position: CommitPosition,
         deciding: &[Arc<Members>],
     ) -> Result<EntryKind, Violation> {
-        let index = place.index;
+        let index = position.index;
         let term = self.commit.term(index).expect("it was just committed");
         let Some(entry) = self.matching.entry(index, term) else {
             return Err(Violation {
@@ -135,7 +135,7 @@ impl Checks {
                     return rights.on_committed(index, &envelope.commands).map(|()| kind);
                 }
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
-                envelope.commands.into_iter().try_for_each(|command| self.on_command(command, place))?;
+                envelope.commands.into_iter().try_for_each(|command| self.on_command(command, position))?;
             }
             _ => {}
         }
@@ -154,12 +154,12 @@ impl Checks {
         self.times_ms.range(..=applied).next_back().map_or(0, |(_, time_ms)| *time_ms)
     }
 
-    fn on_command(&mut self, command: Command, place: CommitPlace) -> Verdict {
+    fn on_command(&mut self, command: Command, position: CommitPosition) -> Verdict {
         if command.kind == CommandKind::Plain && command.session == 0 {
             return command.operations.into_iter().try_for_each(|write| self.replies.on_write(&mut self.model, write));
         }
         ensure("a new kind of command follows its feature level", self.past.has_begun(), || {
-            format!("entry {} has {command:?}", place.index)
+            format!("entry {} has {command:?}", position.index)
         })?;
         if let CommandKind::Trim { oldest } = command.kind {
             self.past.on_trim(self.model.revision(), oldest);
@@ -180,7 +180,7 @@ impl Checks {
         {
             return self.scripts.on_committed(&mut self.model, effects);
         }
-        self.transactions.on_committed(&mut self.model, &command, place)
+        self.transactions.on_committed(&mut self.model, &command, position)
     }
 
     /// Call this when the run is over.

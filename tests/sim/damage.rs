@@ -15,7 +15,7 @@ use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 
 use super::checkers::state::UNREAD;
-use super::disk::{Place, reliable_copy};
+use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
 use super::node::{Node, log_terms};
 use super::plan::{Damages, Nemesis};
@@ -80,17 +80,17 @@ impl World {
         self.trace.note(self.now, at + 1, Kind::Nemesis, u64::from(is_wrong), format_args!("wrong value in memory"));
     }
 
-    /// Damages a random place of a disk, if another disk has everything that this destroys.
-    pub fn damage_place(&mut self, at: usize, nemesis: Nemesis) {
-        let Some(place) = Place::draw(&self.nodes[at].disk, &mut self.random) else { return };
-        self.damage_if_held(at, nemesis, &place);
+    /// Damages a random location of a disk, if another disk has everything that this destroys.
+    pub fn damage_location(&mut self, at: usize, nemesis: Nemesis) {
+        let Some(location) = Location::draw(&self.nodes[at].disk, &mut self.random) else { return };
+        self.damage_if_held(at, nemesis, &location);
     }
 
     /// Returns false without any damage if it would destroy the last copy of something.
-    pub fn damage_if_held(&mut self, at: usize, nemesis: Nemesis, place: &Place) -> bool {
+    pub fn damage_if_held(&mut self, at: usize, nemesis: Nemesis, location: &Location) -> bool {
         let apply = |disk: &MemoryDisk| match nemesis {
-            Nemesis::BitFlip => disk.flip_bit(&place.name, place.byte, place.bit),
-            _ => disk.break_sector(&place.name, place.sector()),
+            Nemesis::BitFlip => disk.flip_bit(&location.name, location.byte, location.bit),
+            _ => disk.break_sector(&location.name, location.sector()),
         };
         // In this kind of plan, the disk of the chosen node may lose anything.
         if !matches!(self.plan.damages, Damages::One(_)) {
@@ -104,7 +104,7 @@ impl World {
             self.nodes[at].lost.extend(lost);
         }
         apply(&self.nodes[at].disk);
-        self.note_damage(at, &format!("{nemesis:?} in {}, byte {}", place.name, place.byte));
+        self.note_damage(at, &format!("{nemesis:?} in {}, byte {}", location.name, location.byte));
         true
     }
 

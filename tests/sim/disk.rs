@@ -13,41 +13,41 @@ const DRAWS_MAX: usize = 20;
 
 /// A bit of a file.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Location {
     pub name: String,
     pub byte: usize,
     pub bit: u8,
 }
 
-impl Place {
-    /// A random place in the log, a snapshot, a history file or the term file that was written and is durable.
-    pub fn draw(disk: &MemoryDisk, random: &mut Random) -> Option<Place> {
-        Place::draw_among(disk, holds_acknowledged_data, random)
+impl Location {
+    /// A random location in the log, a snapshot, a history file or the term file that was written and is durable.
+    pub fn draw(disk: &MemoryDisk, random: &mut Random) -> Option<Location> {
+        Location::draw_among(disk, holds_acknowledged_data, random)
     }
 
-    fn draw_among(disk: &MemoryDisk, is_selected: fn(&str) -> bool, random: &mut Random) -> Option<Place> {
+    fn draw_among(disk: &MemoryDisk, is_selected: fn(&str) -> bool, random: &mut Random) -> Option<Location> {
         let mut names = disk.files();
         names.retain(|name| is_selected(name) && disk.file_bytes(name) > 0);
         if names.is_empty() {
             return None;
         }
-        (0..DRAWS_MAX).find_map(|_| Place::draw_in(disk, &names[random.index(names.len())], random))
+        (0..DRAWS_MAX).find_map(|_| Location::draw_in(disk, &names[random.index(names.len())], random))
     }
 
-    /// A random place in each snapshot, the newest last.
-    pub fn draw_in_snapshots(disk: &MemoryDisk, random: &mut Random) -> Vec<Place> {
+    /// A random location in each snapshot, the newest last.
+    pub fn draw_in_snapshots(disk: &MemoryDisk, random: &mut Random) -> Vec<Location> {
         let snapshots = disk.files().into_iter().filter(|name| name.ends_with(".snap"));
-        snapshots.filter_map(|name| (0..DRAWS_MAX).find_map(|_| Place::draw_in(disk, &name, random))).collect()
+        snapshots.filter_map(|name| (0..DRAWS_MAX).find_map(|_| Location::draw_in(disk, &name, random))).collect()
     }
 
-    /// A random place in a history file.
-    pub fn draw_in_history(disk: &MemoryDisk, random: &mut Random) -> Option<Place> {
-        Place::draw_among(disk, is_history, random)
+    /// A random location in a history file.
+    pub fn draw_in_history(disk: &MemoryDisk, random: &mut Random) -> Option<Location> {
+        Location::draw_among(disk, is_history, random)
     }
 
-    fn draw_in(disk: &MemoryDisk, name: &str, random: &mut Random) -> Option<Place> {
+    fn draw_in(disk: &MemoryDisk, name: &str, random: &mut Random) -> Option<Location> {
         let byte = random.index(disk.file_bytes(name));
-        disk.holds_durably(name, byte).then(|| Place { name: name.to_string(), byte, bit: random.below(8) as u8 })
+        disk.holds_durably(name, byte).then(|| Location { name: name.to_string(), byte, bit: random.below(8) as u8 })
     }
 
     pub fn sector(&self) -> u64 {

@@ -14,7 +14,7 @@
 //! | `node` | the threads of a node, as actors around the production code |
 //! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends; the greedy client |
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface; root and the limited users |
-//! | `disk`, `clock` | the places on a disk that damage can hit; the clocks of the nodes, which can fail |
+//! | `disk`, `clock` | the locations on a disk that damage can hit; the clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |

@@ -169,7 +169,7 @@ fn report(guard: Guard, caught: &mut [Caught], wanted: &Wanted) -> bool {
     let median = caught.len() / 2;
     let mut figures = |after: fn(&Caught) -> Option<u64>| {
         caught.sort_by_key(|caught| after(caught).unwrap_or(u64::MAX));
-        let at = |place: usize| after(&caught[place]).unwrap_or(u64::MAX);
+        let at = |rank: usize| after(&caught[rank]).unwrap_or(u64::MAX);
         let range = format!("{} ({} to {})", shown(at(median)), shown(at(0)), shown(at(caught.len() - 1)));
         (range, at(median) <= wanted.seeds)
     };

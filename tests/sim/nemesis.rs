@@ -5,14 +5,14 @@ use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
 use raftkv_disk::DiskRates;
-use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use raftkv_replica::MemoryUse;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink as _;
 
 use super::chance::Chance;
 use super::checkers::Verdict;
-use super::disk::Place;
+use super::disk::Location;
 use super::faults::Fault;
 use super::node::Actor;
 use super::plan::{Damages, MILLI, Nemesis, SECOND};
@@ -118,7 +118,7 @@ impl World {
                 self.stall(at, until);
             }
             Nemesis::Full => {
-                // Sometimes not even a small file, such as an identity or a mark, has room.
+                // Sometimes not even a small file, such as an identity or a mark, has space.
                 let most = if self.random.below(2) == 0 { SMALL_FILE_BYTES } else { 2 * self.plan.segment_bytes };
                 let free = self.random.below(most);
                 let lasts = self.random.skewed(SECOND, 10 * SECOND);
@@ -232,7 +232,8 @@ impl World {
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     fn transfer(&mut self) {
         let caller = if self.plan.has_users { Caller::RESCUE } else { Caller::ANONYMOUS };
-        let origin = Origin::new(ReplyAddress::Ticket(LoopId::FIRST, TicketId { slot: u32::MAX, generation: 0 }), 0);
+        let origin =
+            Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
         for at in 0..self.plan.nodes {
             if !self.nodes[at].leads() {
@@ -388,7 +389,7 @@ impl World {
             (Damages::Wipes(_), Nemesis::Wipe) => self.wipe(at),
             (Damages::Wipes(_), _) | (_, Nemesis::Wipe) => {}
             (Damages::One(_) | Damages::Many, Nemesis::Rot) => self.rot(at),
-            (Damages::One(_) | Damages::Many, _) if can_be_foreseen => self.damage_place(at, nemesis),
+            (Damages::One(_) | Damages::Many, _) if can_be_foreseen => self.damage_location(at, nemesis),
             (Damages::One(_), Nemesis::Astray) => {
                 self.note_damage(at, "writes go to the wrong place");
                 self.disk_fails(at, DiskRates { misdirected_write: 200_000, ..DiskRates::default() });
@@ -417,21 +418,21 @@ impl World {
     fn rot(&mut self, at: usize) {
         self.kill(at);
         self.restart_after(at, MILLI, SECOND);
-        let places = Place::draw_in_snapshots(&self.nodes[at].disk, &mut self.random);
+        let locations = Location::draw_in_snapshots(&self.nodes[at].disk, &mut self.random);
         let [first, second] = [(); 2].map(|()| [Nemesis::BitFlip, Nemesis::BadSector][self.random.index(2)]);
-        let count = if self.random.below(4) == 0 { places.len() } else { 1 };
-        for place in places.iter().rev().take(count) {
-            let is_damaged = self.damage_if_held(at, first, place);
+        let count = if self.random.below(4) == 0 { locations.len() } else { 1 };
+        for location in locations.iter().rev().take(count) {
+            let is_damaged = self.damage_if_held(at, first, location);
             self.tally.add(Fault::SnapshotDamaged, u64::from(is_damaged));
         }
-        if let Some(place) = Place::draw_in_history(&self.nodes[at].disk, &mut self.random)
+        if let Some(location) = Location::draw_in_history(&self.nodes[at].disk, &mut self.random)
             && self.random.below(3) > 0
         {
-            let is_damaged = self.damage_if_held(at, second, &place);
+            let is_damaged = self.damage_if_held(at, second, &location);
             self.tally.add(Fault::HistoryDamaged, u64::from(is_damaged));
         }
         if self.random.below(2) == 0 {
-            self.damage_place(at, second);
+            self.damage_location(at, second);
         }
     }
 
@@ -446,8 +447,8 @@ impl World {
     pub fn empty(&mut self, at: usize) {
         self.kill(at);
         self.nodes[at].disk.wipe();
-        if matches!(self.nodes[at].life, super::node::Life::Refused) {
-            self.nodes[at].life = super::node::Life::Down;
+        if matches!(self.nodes[at].process_state, super::node::ProcessState::Refused) {
+            self.nodes[at].process_state = super::node::ProcessState::Down;
         }
         self.checks.shadows[at].on_wiped();
     }

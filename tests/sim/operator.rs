@@ -4,10 +4,10 @@
 //! to the leader. The operator reads the members from the committed entries.
 //!
 //! ```text
-//! place absent --starts with an empty directory--> asks to join --> learner --> voter --> removed --> place absent
+//! slot absent --starts with an empty directory--> asks to join --> learner --> voter --> removed --> slot absent
 //! ```
 //!
-//! A node goes on for a while after its removal. Then its directory is deleted, and the place is free for a new node with
+//! A node goes on for a while after its removal. Then its directory is deleted, and the slot is free for a new node with
 //! the same id.
 
 use std::collections::BTreeSet;
@@ -21,13 +21,13 @@ use super::chance::Chance;
 use super::checkers::members::{Change, is_quorum};
 use super::client::Parcel;
 use super::faults::Fault;
-use super::node::Life;
+use super::node::ProcessState;
 use super::plan::{MILLI, NEVER, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Time, World};
 
 /// How long the operator waits for an answer, and a new node.
-const PATIENCE: Time = 5 * SECOND;
+const WAIT_MAX: Time = 5 * SECOND;
 
 /// The number of the operator among those who ask. The node in place 0 has number 1.
 const OPERATOR: usize = 0;
@@ -53,7 +53,7 @@ fn address(at: usize) -> std::sync::Arc<str> {
     format!("sim:{}", at + 1).into()
 }
 
-fn place_of(id: NodeId) -> usize {
+fn slot_of(id: NodeId) -> usize {
     id.get() as usize - 1
 }
 
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// No process runs in this place for a while.
+    /// No process runs in this slot for a while.
     fn leave_absent(&mut self, at: usize, low: Time, high: Time) {
         self.nodes[at].is_absent = true;
         let delay = self.operator.random.skewed(low, high);
@@ -115,7 +115,7 @@ impl World {
         }
     }
 
-    /// Whether the node in this place has the data directory that the member had when it was taken in.
+    /// Whether the node in this slot has the data directory that the member had when it was taken in.
     pub fn has_seat(&self, at: usize, members: &Members) -> bool {
         let member = members.get(self.nodes[at].id);
         member.is_some_and(|member| member.instance.is_some() && member.instance == self.checks.shadows[at].instance)
@@ -127,7 +127,7 @@ impl World {
         if self.checks.roster.members().is_none() {
             return (0..self.plan.founders()).all(|at| some.contains(&at)); // a cluster forms with all its members
         }
-        needed.iter().all(|members| is_quorum(members, |member| some.contains(&place_of(member.id))))
+        needed.iter().all(|members| is_quorum(members, |member| some.contains(&slot_of(member.id))))
     }
 
     // ---- changes that are committed ------------------------------------------------------------------------
@@ -147,20 +147,20 @@ impl World {
         let is_voter = |id: &NodeId| change.after.voters.iter().any(|voter| voter.id == *id);
         self.operator.leaving.retain(is_voter);
         for member in change.before.all().filter(|member| change.after.get(member.id).is_none()) {
-            let at = place_of(member.id);
+            let at = slot_of(member.id);
             self.nodes[at].removed = self.checks.shadows[at].instance;
             let delay = self.operator.random.skewed(10 * MILLI, 10 * SECOND);
             self.schedule(delay, Event::Retire { at });
         }
     }
 
-    /// Stops a removed node and deletes its directory. A new node starts in its place later.
+    /// Stops a removed node and deletes its directory. A new node starts in its slot later.
     pub fn on_retire(&mut self, at: usize) {
         let Some(removed) = self.nodes[at].removed.take().filter(|_| self.faults_are_on) else { return };
         let shadow = &self.checks.shadows[at];
         let is_member = self.checks.needed().iter().any(|members| self.has_seat(at, members));
         if is_member || shadow.instance != Some(removed) {
-            return; // it has returned, or a new node is in its place already
+            return; // it has returned, or a new node is in its slot already
         }
         if shadow.queued.is_empty() {
             return self.ask_to_join(at); // it never got any data
@@ -220,7 +220,7 @@ impl World {
         let conn = self.open_connection(self.clients.len() + who, at);
         self.operator.askers[who].asked = Some((conn, change));
         self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
-        self.ask_after(who, PATIENCE);
+        self.ask_after(who, WAIT_MAX);
     }
 
     fn end_question(&mut self, who: usize) {
@@ -267,8 +267,8 @@ impl World {
         let changes = self.plan.changes?;
         let members = self.checks.roster.members()?.clone();
         let is_lost = |member: &&Member| {
-            let at = place_of(member.id);
-            let is_refused = matches!(self.nodes[at].life, Life::Refused);
+            let at = slot_of(member.id);
+            let is_refused = matches!(self.nodes[at].process_state, ProcessState::Refused);
             is_refused || (member.instance.is_some() && !self.has_seat(at, &members))
         };
         let lost: Vec<NodeId> = members.all().filter(is_lost).map(|member| member.id).collect();
@@ -282,12 +282,12 @@ impl World {
         let operator = &mut self.operator;
         let may_lose_voter = voters.len() > changes.voters_min + operator.leaving.len();
         match operator.random.below(12) {
-            0..2 => operator.pick(&spare).map(|id| MemberChange::Add { id, address: address(place_of(id)) }),
+            0..2 => operator.pick(&spare).map(|id| MemberChange::Add { id, address: address(slot_of(id)) }),
             2..6 if may_lose_voter => operator.pick(&voters).map(|id| MemberChange::Remove { id }),
             6 => operator.pick(&learners).map(|id| MemberChange::Remove { id }),
             7..9 => {
                 let new = operator.pick(&[&spare[..], &learners].concat())?;
-                let address = spare.contains(&new).then(|| address(place_of(new)));
+                let address = spare.contains(&new).then(|| address(slot_of(new)));
                 operator.pick(&voters).map(|old| MemberChange::Replace { old, new, address })
             }
             9 if may_lose_voter => operator.pick(&voters).map(|id| MemberChange::Demote { id }),

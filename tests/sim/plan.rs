@@ -144,7 +144,7 @@ pub struct SnapshotPlan {
 pub enum Damages {
     None,
     /// The disk of one node may have any fault, even one whose effect nobody can predict: reads that fail, and writes
-    /// that go to the wrong place.
+    /// that go to the wrong location.
     One(usize),
     /// On all disks, bits flip and sectors become unreadable, but only where another disk has a copy of the lost data.
     Many,
@@ -188,7 +188,7 @@ pub struct Plan {
     pub reads_pipelined_max: Option<usize>,
     pub think: Delay,
     pub value_bytes_max: usize,
-    pub client_patience: Time,
+    pub client_timeout: Time,
     pub heartbeat: Duration,
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
@@ -354,7 +354,7 @@ impl Plan {
             // order has to try all orders of the requests that are open at the same time.
             pipelined_max: if drill == Drill::LateForward { 12 } else { 4 },
             think: Delay { low: 40 * MILLI, high: 160 * MILLI, tail_rate: 0, tail_high: 0 },
-            client_patience: 4 * SECOND,
+            client_timeout: 4 * SECOND,
             heartbeat: ms(50),
             election_timeout_min: ms(200),
             election_timeout_max: ms(300),
@@ -418,7 +418,7 @@ impl Plan {
             reads_pipelined_max: None,
             think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
             value_bytes_max: [40, 200, 2000][random.index(3)],
-            client_patience: random.within(500, 4000) * MILLI,
+            client_timeout: random.within(500, 4000) * MILLI,
             heartbeat: Duration::from_millis(heartbeat_ms),
             election_timeout_min: Duration::from_millis(election_ms),
             election_timeout_max: Duration::from_millis(election_max_ms),
@@ -505,7 +505,7 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
         // The old program has no users.
         _ if plan.has_users => 7,
         // All features from expiry on share their plans, so an old program may lack any number of them.
-        place if plan.has_expiry => [11, 10, 9, 8, 6, 3, 4, 1][place % 8],
+        location if plan.has_expiry => [11, 10, 9, 8, 6, 3, 4, 1][location % 8],
         _ => 1,
     };
     (0..plan.nodes).map(|at| plan.level() - behind(at) * u32::from(is_old(at, random))).collect()

@@ -26,7 +26,7 @@ use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::nemesis::Healing;
 use super::network::{Network, Stage, WireId};
-use super::node::{Actor, Life, Node};
+use super::node::{Actor, Node, ProcessState};
 use super::operator::Operator;
 use super::plan::{Damages, Load, MILLI, Plan, SECOND};
 use super::shrink::Cuts;
@@ -131,7 +131,7 @@ pub enum Event {
         who: u8,
         wake: u64,
     },
-    /// A new node starts in a place that was empty.
+    /// A new node starts in a slot that was empty.
     Arrive {
         at: usize,
     },
@@ -455,9 +455,9 @@ impl World {
         let is_gone = |at: &usize| {
             let node = &self.nodes[*at];
             let members = self.checks.roster.members().filter(|_| self.plan.changes.is_some());
-            let has_place = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
+            let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
             let is_wiped = node.is_wiped && self.plan.changes.is_none();
-            is_wiped || !has_place || is_given_up(*at) || matches!(node.life, Life::Refused)
+            is_wiped || !has_slot || is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
         };
         let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
@@ -579,10 +579,10 @@ impl World {
             let replica = running.replica();
             // The leader may still report the full disk of a node that is down.
             let is_in = |id: NodeId| self.majority.iter().any(|at| *at as u32 + 1 == id.get());
-            let has_room = !replica.short_of_room().any(|(id, _)| is_in(id));
+            let has_space = !replica.short_of_space().any(|(id, _)| is_in(id));
             // Without new entries, a leader does not learn that another node's state was replaced.
             let is_intact = replica.is_intact() || replica.view().role == Role::Leader && !replica.health().suspect;
-            if replica.applied() != last || replica.view().commit != last || !is_intact || !has_room {
+            if replica.applied() != last || replica.view().commit != last || !is_intact || !has_space {
                 return false;
             }
             digests.push(state::digest(replica, keys));

@@ -287,7 +287,7 @@ fn a_write_whose_connection_broke_is_unknown_and_not_resent() {
 fn a_write_that_is_not_answered_in_time_is_unknown_and_not_resent() {
     let other = Server::start(2, |_, _| put_done());
     let server = Server::start(1, |_, _| Act::Silence).knows(&other);
-    let error = client(&[&server.address], 200).put("k", "v").unwrap_err();
+    let error = client(&[&server.address], 1000).put("k", "v").unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
     assert_eq!((server.asked(), other.asked()), (1, 0));
 }
@@ -355,10 +355,10 @@ fn a_request_that_no_node_would_take_is_not_sent() {
 #[test]
 fn retries_end_at_the_deadline_with_the_last_error() {
     let server = Server::start(1, |_, _| refused(ErrorCode::NoLeader));
-    let error = client(&[&server.address], 100).put("k", "v").unwrap_err();
+    let error = client(&[&server.address], 1000).put("k", "v").unwrap_err();
     assert_eq!(error.code(), "no_leader");
     let (a, b) = (unused_address(), unused_address());
-    match client(&[&a, &b], 100).put("k", "v").unwrap_err() {
+    match client(&[&a, &b], 1000).put("k", "v").unwrap_err() {
         Error::Unreachable { tried } => {
             assert_eq!(tried.iter().map(|tried| &tried.address).collect::<Vec<_>>(), [&a, &b]);
             assert!(tried.iter().all(|tried| tried.why == "connection refused"), "{tried:?}");

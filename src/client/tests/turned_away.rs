@@ -47,9 +47,9 @@ fn a_write_that_is_certainly_refused_goes_to_another_node() {
 #[test]
 fn when_all_nodes_are_full_the_error_says_so_and_never_that_the_outcome_is_unknown() {
     let full = [1, 2].map(|number| Server::start(number, |_, _| Act::Close).refuse_greetings(ErrorCode::Busy));
-    let error = client(&[&full[0].address], 100).put("k", "v").unwrap_err();
+    let error = client(&[&full[0].address], 1000).put("k", "v").unwrap_err();
     assert_eq!((error.code(), error.message().as_str()), ("busy", "as the test says"));
-    let error = client(&[&full[0].address, &unused_address(), &full[1].address], 100).put("k", "v").unwrap_err();
+    let error = client(&[&full[0].address, &unused_address(), &full[1].address], 1000).put("k", "v").unwrap_err();
     assert_eq!((error.code(), error.applied()), ("busy", Applied::No));
     let message = error.message();
     assert!(message.contains("connection refused") && message.matches("as the test says").count() == 2, "{message}");

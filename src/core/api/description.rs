@@ -161,10 +161,10 @@ impl Request {
     /// client must wait for that answer.
     #[doc(hidden)]
     #[inline]
-    pub fn ends_lease(&self) -> bool {
+    pub fn revokes_lease(&self) -> bool {
         let write = if let Request::Once { write, .. } = self { write } else { self };
         if let Request::Run(run) = write {
-            run.ends_lease()
+            run.revokes_lease()
         } else {
             matches!(write, Request::Lease(LeaseCommand::End(_)))
         }

@@ -121,7 +121,7 @@ pub use reports::{
     TakenBackup,
 };
 #[doc(hidden)]
-pub use request::{Answer, MemberQuestion};
+pub use request::{Answer, MemberRequest};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
 pub use slow::{Cause, ClientShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
 pub use timeline::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, TRACE_TIMELINES_MAX, Timeline, TraceCommand};

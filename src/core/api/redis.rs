@@ -1,7 +1,7 @@
 //! The messages that nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
 //!
 //! ```text
-//! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | base |
+//! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | key_prefix |
 //!         | list of: key, revision | list of commands, each a list of words |
 //! cursor  | position of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
 //! ```
@@ -30,7 +30,7 @@ pub struct ScriptCall {
     /// The keys of `WATCH`, each with the revision of that time.
     pub watched: Vec<(Bytes, Revision)>,
     /// The user's home, or the prefix of Redis's clients. It comes before each key and each channel of `commands`.
-    pub base: Bytes,
+    pub key_prefix: Bytes,
     pub has_home: bool,
     pub database: u8,
     pub is_resp3: bool,
@@ -52,12 +52,12 @@ impl ScriptCall {
     }
 
     pub fn cost_bytes(&self) -> usize {
-        self.base.len() + self.words().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
+        self.key_prefix.len() + self.words().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
     }
 
     pub fn check(&self) -> Result<(), Error> {
         let is_well_formed = self.database < DATABASES
-            && self.base.len() <= 2 * HOME_BYTES_MAX
+            && self.key_prefix.len() <= 2 * HOME_BYTES_MAX
             && (self.is_transaction || self.commands.len() == 1)
             && self.commands.iter().all(|words| !words.is_empty());
         if !is_well_formed {
@@ -81,7 +81,7 @@ impl ScriptCall {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.cost_bytes());
         out.tag(self.database).tag(if self.is_resp3 { 3 } else { 2 });
-        out.tag(self.is_transaction.into()).tag(self.has_home.into()).sized(&self.base);
+        out.tag(self.is_transaction.into()).tag(self.has_home.into()).sized(&self.key_prefix);
         out.list(&self.watched, |out, (key, since)| out.sized(key).number(since.0));
         out.list(&self.commands, |out, words| out.list(words, |out, word| out.sized(word)));
         out.into()
@@ -99,7 +99,7 @@ impl ScriptCall {
             is_resp3: from.tag().filter(|version| matches!(version, 2 | 3))? == 3,
             is_transaction: from.flag()?,
             has_home: from.flag()?,
-            base: from.bytes()?,
+            key_prefix: from.bytes()?,
             watched: from.list(TRANSACTION_KEYS_MAX, |from| Some((from.bytes()?, from.revision()?)))?,
             commands: from.list(TRANSACTION_KEYS_MAX, command)?,
             client: None,

@@ -125,7 +125,7 @@ pub enum Request {
     /// The node that gets this request asks the member `node`, and passes its answer on. The page needs this, because a browser
     /// may reach only one node.
     #[doc(hidden)]
-    OfMember { node: NodeId, question: MemberQuestion },
+    OfMember { node: NodeId, question: MemberRequest },
 }
 
 impl From<Instruction> for Request {
@@ -174,20 +174,20 @@ impl Request {
 /// The requests of [`Request::OfMember`]. The numbers are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-pub enum MemberQuestion {
+pub enum MemberRequest {
     Status = 1,
     Storage = 2,
     Slow = 3,
 }
 
-impl MemberQuestion {
-    pub const ALL: [MemberQuestion; 3] = [MemberQuestion::Status, MemberQuestion::Storage, MemberQuestion::Slow];
+impl MemberRequest {
+    pub const ALL: [MemberRequest; 3] = [MemberRequest::Status, MemberRequest::Storage, MemberRequest::Slow];
 
     pub fn request(self) -> Request {
         match self {
-            MemberQuestion::Status => Request::Status,
-            MemberQuestion::Storage => Request::Storage,
-            MemberQuestion::Slow => Request::Slow(SlowCommand::List),
+            MemberRequest::Status => Request::Status,
+            MemberRequest::Storage => Request::Storage,
+            MemberRequest::Slow => Request::Slow(SlowCommand::List),
         }
     }
 }

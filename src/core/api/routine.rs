@@ -54,12 +54,12 @@ pub enum Instruction {
     Put {
         key: Bytes,
         value: Bytes,
-        end: Expiry,
+        expiry: Expiry,
     },
     /// Writes the present value again, with another expiry. Returns 1, or 0 for an absent key.
     Retime {
         key: Bytes,
-        end: Expiry,
+        expiry: Expiry,
     },
     /// Copies the value and its expiry. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
     Copy {
@@ -187,7 +187,7 @@ pub enum RoutineCondition {
     Exists(Bytes),
     Absent(Bytes),
     /// Compares the remaining TTL of an existing key. `None` stands for a permanent key, and is the longest TTL.
-    Life {
+    Ttl {
         key: Bytes,
         how: Comparison,
         ms: Option<i64>,
@@ -319,7 +319,7 @@ impl RoutineCondition {
         match self {
             RoutineCondition::Exists(key)
             | RoutineCondition::Absent(key)
-            | RoutineCondition::Life { key, .. }
+            | RoutineCondition::Ttl { key, .. }
             | RoutineCondition::Holds { key, .. }
             | RoutineCondition::Unchanged { key, .. } => visit(Operand::Key(key)),
             RoutineCondition::Lists { range, .. } | RoutineCondition::Counts { range, .. } => {

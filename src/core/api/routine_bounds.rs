@@ -133,7 +133,7 @@ impl RoutineBounds {
             }
             Refuse(_) | Length(_) | CountKeys => {}
         }
-        if let Put { end: Expiry::AtMs(_), .. } | Retime { end: Expiry::AtMs(_), .. } = instruction {
+        if let Put { expiry: Expiry::AtMs(_), .. } | Retime { expiry: Expiry::AtMs(_), .. } = instruction {
             self.require(REDIS_ENVELOPE_VERSION);
         }
         self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
@@ -154,7 +154,7 @@ impl RoutineBounds {
     fn add_condition(&mut self, condition: &RoutineCondition) {
         use RoutineCondition::*;
         match condition {
-            Life { .. } => self.reads_time = true,
+            Ttl { .. } => self.reads_time = true,
             Holds { .. } | Lists { .. } | Counts { .. } | RedisPrefix(_) => self.require(REDIS_ENVELOPE_VERSION),
             Exists(_) | Absent(_) | Unchanged { .. } | Each { .. } => {}
         }

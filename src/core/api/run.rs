@@ -46,7 +46,7 @@ pub struct WriteRun {
     keys: usize,
     version: u32,
     grants_lease: bool,
-    ends_lease: bool,
+    revokes_lease: bool,
 }
 
 impl WriteRun {
@@ -114,7 +114,7 @@ impl WriteRun {
         }
         self.numbered += usize::from(command.session != 0);
         self.grants_lease |= command.grants() > 0;
-        self.ends_lease |= command.ended_lease().is_some();
+        self.revokes_lease |= command.revoked_lease().is_some();
         append_command(&command, &mut self.encoded);
         Ok(())
     }
@@ -185,8 +185,8 @@ impl WriteRun {
         self.grants_lease
     }
 
-    pub fn ends_lease(&self) -> bool {
-        self.ends_lease
+    pub fn revokes_lease(&self) -> bool {
+        self.revokes_lease
     }
 
     /// Shows each write to `visit`, until it fails. The simple writes need no allocation.

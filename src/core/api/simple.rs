@@ -206,7 +206,7 @@ impl<'a> SimpleWrite<'a> {
                 return Command::of_write(put.into_request(vec![expected.to_expected()]));
             }
             SimpleWrite::PutExpiring { value, ttl_ms, .. } => {
-                Instruction::Put { key, value: own(value), end: Expiry::AfterMs(ttl_ms) }
+                Instruction::Put { key, value: own(value), expiry: Expiry::AfterMs(ttl_ms) }
             }
             SimpleWrite::Add { amount, .. } => Instruction::Add { key, amount },
         };

@@ -104,7 +104,7 @@ guards! {
     /// The numbers of forwarded requests differ from those before the restart.
     ForwardsNumberedOn,
     /// The numbers of ReadIndex requests differ from those before the restart.
-    QuestionsNumberedOn,
+    ReadIndexNumberedOn,
     /// Reads and writes of one connection wait for each other.
     PipelineOrdered,
     /// A request waits behind the requests of its connection that wait for admission.
@@ -201,7 +201,7 @@ guards! {
     /// After an error, the wal refuses the next batch.
     FailureRemembered,
     /// A node starts even if the disk has no space for another segment.
-    StartWithoutRoom,
+    StartWithoutSpace,
     /// A write that the full disk refused is made again.
     RefusedWriteRepeated,
     /// A read is answered only after its index is applied.
@@ -211,7 +211,7 @@ guards! {
     /// A further loop answers the reads of a round only after consensus has confirmed that round.
     RoundConfirmed,
     /// A sector's checksum covers the offset of the sector.
-    PlaceSealed,
+    SectorOffsetSealed,
     /// Each start uses a new incarnation number.
     IncarnationRaised,
     /// A damaged node asks its peers for its lost entries.
@@ -225,7 +225,7 @@ guards! {
     /// Each use of a reused segment ends its sectors with another mark than the previous use.
     SectorMarkAlternates,
     /// A sector of a reused segment counts as unwritten only if it is valid for the recorded previous use.
-    EarlierLifeChecked,
+    PreviousUseChecked,
     /// Before a segment is reused, its damaged sectors and the sectors of its older uses are zeroed.
     SpareChecked,
     /// A segment with a second link is not reused.
@@ -409,11 +409,11 @@ guards! {
     /// One command expires a bounded number of keys.
     ExpiredKeysBounded,
     /// A follower sets its cluster time to each applied timestamp, also backwards.
-    TimeFromLastStamp,
+    TimeFromLastTimestamp,
     /// A new leader uses its cluster time only after it has applied all timestamps of earlier terms.
-    StampAfterOwnEntry,
+    TimestampAfterOwnEntry,
     /// A keep-alive never revives a lease that has begun to lose its keys.
-    EndedLeaseStaysEnded,
+    ExpiredLeaseStaysExpired,
     /// A backup holds the leases and lifetimes, so their keys do not become permanent.
     ExpiryInBackup,
     /// A poll for trimmed revisions is refused.
@@ -467,7 +467,7 @@ guards! {
     /// A script runs only after the leader has applied all that was committed at its arrival.
     ScriptAfterApplied,
     /// Plain writes wait for a script that they have made fail twice.
-    ScriptFence,
+    ScriptWritePause,
     /// A forwarded request keeps its caller.
     CallerForwarded,
     /// A continuous backup never gets the signing key of logins.

@@ -154,7 +154,7 @@ impl<'a> View<'a> {
             Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastExpiry::DeadlineMs(deadline_ms),
             Some(KeyExpiry::Lease(id)) => PastExpiry::Lease(id),
         };
-        Ok(KeyState { value: self.plain(version, visits)?.found().value, end: expiry })
+        Ok(KeyState { value: self.plain(version, visits)?.found().value, expiry })
     }
 }
 

@@ -201,11 +201,11 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Scan { scan, at: None } => self.scan_draft(scan)?,
             Scan { scan, at: Some(at) } => self.scan_past(scan, *at)?,
             Page { scan, at } => self.page(scan, at.unwrap_or(draft.stored.revision()), SCAN_PAGE_BYTES_MAX)?,
-            Put { key, value, end: expiry } => {
+            Put { key, value, expiry } => {
                 self.draft.put(key, value, self.expiry(key, *expiry)?);
                 InstructionResult::Done
             }
-            Retime { key, end: expiry } => self.copy(key, key, self.expiry(key, *expiry)?),
+            Retime { key, expiry } => self.copy(key, key, self.expiry(key, *expiry)?),
             Copy { from, to } => self.copy(from, to, self.expiry_for_copy(from)),
             Move { from, to } => {
                 self.copy(from, to, self.expiry_for_copy(from));
@@ -288,7 +288,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         Ok(match condition {
             RoutineCondition::Exists(key) => self.draft.get(key).is_some(),
             RoutineCondition::Absent(key) => self.draft.get(key).is_none(),
-            RoutineCondition::Life { key, how, ms } => {
+            RoutineCondition::Ttl { key, how, ms } => {
                 let [stored, claimed] = [self.ttl_ms(key), *ms].map(|ms| ms.map_or(i128::MAX, i128::from));
                 self.draft.get(key).is_some() && how.accepts(stored.cmp(&claimed))
             }

@@ -187,7 +187,7 @@ impl ScriptDraft {
             expiry if self.seen.get(key).is_some_and(|seen| seen.expiry == expiry) => Expiry::Kept,
             Some(KeyExpiry::Lease(id)) => Expiry::Lease(id),
         };
-        Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), end: expiry }
+        Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), expiry }
     }
 
     /// Bounds the memory of a script. The routine has the exact limits.
@@ -235,11 +235,11 @@ impl<'v> Layers<'_, 'v> {
                 }
                 InstructionResult::Branch { held, results }
             }
-            Put { key, value, end: Expiry::AfterMs(ms) } => {
-                self.run(&Put { key: key.clone(), value: value.clone(), end: at(ms) })?
+            Put { key, value, expiry: Expiry::AfterMs(ms) } => {
+                self.run(&Put { key: key.clone(), value: value.clone(), expiry: at(ms) })?
             }
-            Retime { key, end: Expiry::AfterMs(ms) } => self.run(&Retime { key: key.clone(), end: at(ms) })?,
-            Put { end: Expiry::Never | Expiry::AtMs(_), .. } => self.perform(instruction, self.draft())?,
+            Retime { key, expiry: Expiry::AfterMs(ms) } => self.run(&Retime { key: key.clone(), expiry: at(ms) })?,
+            Put { expiry: Expiry::Never | Expiry::AtMs(_), .. } => self.perform(instruction, self.draft())?,
             Publish { channel, message } => {
                 self.own.effects_bytes += channel.len() + message.len();
                 self.own.messages.push(instruction.clone());

@@ -330,7 +330,7 @@ pub enum ProposeRefused {
     NotLeader,
     /// The entries in progress have reached `uncommitted_bytes_max`.
     Busy,
-    /// [`super::Raft::room`] is `Exhausted`.
+    /// [`super::Raft::usable_space`] is `Exhausted`.
     NoSpace,
 }
 

@@ -4,7 +4,7 @@ use raftkv_base::{Entry, EntryId, InstanceId, LogIndex, NodeId, Space, Term};
 
 use super::agreement::{Check, StateDigest};
 use super::io::SnapshotPart;
-use super::repair::{Absence, Barrier};
+use super::repair::{Absence, CatchUpTarget};
 
 /// A message between two nodes. `term` is always the sender's current term, even in answers to a pre-vote. If a
 /// rejection carried another term, elections could get stuck.
@@ -114,7 +114,7 @@ pub enum Body {
     Refilled {
         entries: Vec<Entry>,
         absent: Vec<(EntryId, Absence)>,
-        barrier: Option<Barrier>,
+        catch_up_target: Option<CatchUpTarget>,
     },
     /// The leader's log begins after `start`, and the receiver needs an earlier entry. It must get a snapshot.
     LogDropped {

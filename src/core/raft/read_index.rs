@@ -66,7 +66,7 @@ struct ReadIndexRequest {
 
 impl ReadIndexRequests {
     pub fn new(first_token: u64) -> ReadIndexRequests {
-        let token = if !holds(Guard::QuestionsNumberedOn) { 0 } else { first_token >> 1 };
+        let token = if !holds(Guard::ReadIndexNumberedOn) { 0 } else { first_token >> 1 };
         ReadIndexRequests { token, asked: None, waiting: Vec::new(), named: (Term::ZERO, LogIndex::ZERO) }
     }
 

@@ -184,7 +184,7 @@ impl Raft {
             RoleState::Leader(leading) if leading.unsettled_bytes >= self.config.uncommitted_bytes_max => {
                 Err(ProposeRefused::Busy)
             }
-            RoleState::Leader(_) if self.room(now) == Space::Exhausted => Err(ProposeRefused::NoSpace),
+            RoleState::Leader(_) if self.usable_space(now) == Space::Exhausted => Err(ProposeRefused::NoSpace),
             RoleState::Leader(_) => Ok(()),
             _ => Err(ProposeRefused::NotLeader),
         }

@@ -2,7 +2,7 @@
 
 /// A class of requests with a window and a queue of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Lane {
+pub enum RequestClass {
     KeepAlives,
     /// The reads that a loop does not answer itself.
     Reads,
@@ -10,14 +10,15 @@ pub enum Lane {
     Scripts,
 }
 
-impl Lane {
+impl RequestClass {
     /// In the order of their admission.
-    pub const ALL: [Lane; 4] = [Lane::KeepAlives, Lane::Reads, Lane::Writes, Lane::Scripts];
+    pub const ALL: [RequestClass; 4] =
+        [RequestClass::KeepAlives, RequestClass::Reads, RequestClass::Writes, RequestClass::Scripts];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Charge {
-    pub lane: Lane,
+    pub class: RequestClass,
     /// The cost in the window of the request's class, and in its allowance for small requests.
     pub regular: u32,
     pub express: u16,
@@ -27,12 +28,12 @@ pub struct Charge {
 
 impl Charge {
     /// The request holds no part of a window. This is the least charge.
-    pub const NONE: Charge = Charge { lane: Lane::ALL[0], regular: 0, express: 0, timed: 0 };
+    pub const NONE: Charge = Charge { class: RequestClass::ALL[0], regular: 0, express: 0, timed: 0 };
 
     /// Another request of the same class joins this one.
     #[inline]
     pub fn merge(&mut self, other: Charge) {
-        debug_assert_eq!(self.lane, other.lane);
+        debug_assert_eq!(self.class, other.class);
         self.regular += other.regular;
         self.express += other.express;
         self.timed += other.timed;

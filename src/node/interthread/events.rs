@@ -13,8 +13,8 @@ use raftkv_api::{
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term};
 use raftkv_raft::Message;
 
-pub use crate::charge::{Charge, Lane};
-use crate::subscribers::Notice;
+pub use crate::charge::{Charge, RequestClass};
+use crate::subscribers::Notification;
 use crate::watch_index::EngineId;
 
 /// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed
@@ -34,7 +34,7 @@ impl ConnectionId {
 
 /// Identifies one request of multiplexed connections within its event loop. Its slot is reused like that of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TicketId {
+pub struct RequestHandle {
     pub slot: u32,
     pub generation: u32,
 }
@@ -56,7 +56,7 @@ pub enum ReplyAddress {
     /// An ordered connection, or an embedded client.
     Connection(LoopId, ConnectionId),
     /// The calls of multiplexed connections that share one request.
-    Ticket(LoopId, TicketId),
+    Multiplexed(LoopId, RequestHandle),
     /// The reads that a loop holds until consensus confirms this node's state. Consensus must not forward the request,
     /// because another node's answer says nothing about this node's state.
     Confirmation(LoopId),
@@ -72,7 +72,7 @@ impl ReplyAddress {
     #[inline]
     pub fn loop_id(self) -> LoopId {
         use ReplyAddress::*;
-        let (Connection(id, _) | Ticket(id, _) | Confirmation(id)) = self;
+        let (Connection(id, _) | Multiplexed(id, _) | Confirmation(id)) = self;
         id
     }
 
@@ -112,7 +112,7 @@ impl InFlightId {
         InFlightId((slot + 1) << 1 | u32::from(is_traced))
     }
 
-    pub fn place(self) -> Option<u32> {
+    pub fn slot(self) -> Option<u32> {
         (self.0 >> 1).checked_sub(1)
     }
 
@@ -225,7 +225,7 @@ pub enum ClusterSign {
 
 /// Why the node drains connections: it answers their open requests, and then closes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dismissal {
+pub enum DrainCause {
     /// See [`crate::status::NodeCondition::Isolated`]. Only the connections of Redis end, because other clients understand `no_leader`.
     Isolated,
     /// The node has just learned of its removal. All connections of clients end.
@@ -285,9 +285,9 @@ pub enum ToNet {
     /// This watch engine has new signals in the [`WatchIndex`](crate::watch_index::WatchIndex).
     WatchSignal(EngineId),
     /// For the subscribers of Redis's channels.
-    Notices(Vec<Notice>),
+    Notifications(Vec<Notification>),
     /// Each loop of both ports drains the connections of its clients.
-    Dismiss(Dismissal),
+    DrainClients(DrainCause),
 }
 
 /// The error for a `ToNet::Forward` without a link: its code and its message.

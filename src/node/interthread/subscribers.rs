@@ -14,7 +14,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An event of the cluster, on its way to subscribers. All nodes have the first two kinds in the same order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum Notification {
     Message {
         channel: Bytes,
         message: Bytes,
@@ -38,15 +38,17 @@ pub struct LeaderChange {
     pub new_address: String,
 }
 
-impl Notice {
+impl Notification {
     pub fn held_bytes(&self) -> usize {
         let content = match self {
-            Notice::Message { channel, message } => channel.len() + message.len(),
-            Notice::Key { key, .. } => key.len(),
-            Notice::Leader(change) => change.cluster_name.len() + change.old_address.len() + change.new_address.len(),
-            Notice::Gap | Notice::GapInKeys => 0,
+            Notification::Message { channel, message } => channel.len() + message.len(),
+            Notification::Key { key, .. } => key.len(),
+            Notification::Leader(change) => {
+                change.cluster_name.len() + change.old_address.len() + change.new_address.len()
+            }
+            Notification::Gap | Notification::GapInKeys => 0,
         };
-        content + size_of::<Notice>()
+        content + size_of::<Notification>()
     }
 }
 

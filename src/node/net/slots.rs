@@ -9,7 +9,7 @@
 use std::marker::PhantomData;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_interthread::events::{ConnectionId, TicketId};
+use raftkv_interthread::events::{ConnectionId, RequestHandle};
 
 pub trait SlotId: Copy {
     fn new(slot: u32, generation: u32) -> Self;
@@ -31,7 +31,7 @@ impl SlotId for ConnectionId {
     }
 }
 
-impl SlotId for TicketId {
+impl SlotId for RequestHandle {
     fn new(slot: u32, generation: u32) -> Self {
         Self { slot, generation }
     }

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_api::{Error, ErrorCode, MemberQuestion, Outcome, Reply};
-use raftkv_base::limits::LABELS_LEVEL;
+use raftkv_api::{Error, ErrorCode, MemberRequest, Outcome, Reply};
+use raftkv_base::limits::CHANGE_METADATA_LEVEL;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::ToNet;
 
@@ -61,7 +61,7 @@ impl NodeRequests {
         forwarder: &mut Forwarder,
         now: Moment,
         recipient: Recipient,
-        (to, question): (NodeId, MemberQuestion),
+        (to, question): (NodeId, MemberRequest),
         effects: &mut Effects,
     ) {
         let refusal = match cluster.peers().get(&to) {
@@ -69,7 +69,7 @@ impl NodeRequests {
             Some(_) if cluster.peers().has_no_link(to) => {
                 Some((ErrorCode::Timeout, format!("node {} has no link to node {to}", cluster.id())))
             }
-            Some(_) if question != MemberQuestion::Status && cluster.level() < LABELS_LEVEL => {
+            Some(_) if question != MemberRequest::Status && cluster.level() < CHANGE_METADATA_LEVEL => {
                 Some((ErrorCode::UpgradeNeeded, "some members run an older version".to_string()))
             }
             Some(_) => None,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::ToNet;
-use raftkv_interthread::subscribers::{LeaderChange, Notice};
+use raftkv_interthread::subscribers::{LeaderChange, Notification};
 use raftkv_kv::View;
 use raftkv_kv::apply::AppliedEntry;
 
@@ -15,23 +15,24 @@ use crate::state_machine::StateMachine;
 /// An entry with more changes, such as a large flush, would stall this thread.
 const ENTRY_CHANGES_MAX: usize = 32 * 1024;
 
-fn send(notifications: Vec<Notice>, effects: &mut Effects) {
+fn send(notifications: Vec<Notification>, effects: &mut Effects) {
     if !notifications.is_empty() {
-        effects.net.push(ToNet::Notices(notifications));
+        effects.net.push(ToNet::Notifications(notifications));
     }
 }
 
 /// The changes after the revision `before`, from the history that watches read too.
-fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> Vec<Notice> {
+fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> Vec<Notification> {
     if view.oldest_revision() > before {
-        return vec![Notice::GapInKeys];
+        return vec![Notification::GapInKeys];
     }
-    let notifications = view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notice::Key {
-        key: Bytes::copy_from_slice(change.key),
-        event: if view.is_put(change, &mut 0) { "set" } else { deletion },
-    });
+    let notifications =
+        view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notification::Key {
+            key: Bytes::copy_from_slice(change.key),
+            event: if view.is_put(change, &mut 0) { "set" } else { deletion },
+        });
     let notifications = Vec::from_iter(notifications);
-    if notifications.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notifications }
+    if notifications.len() > ENTRY_CHANGES_MAX { vec![Notification::GapInKeys] } else { notifications }
 }
 
 /// `view` is the state after the entry, and `before` the revision before it.
@@ -46,14 +47,14 @@ pub fn notify_of_entry(
         send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
     }
     if state.shared().subscribers.wants_messages() || state.shared().subscribers.wants_keys() {
-        let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
+        let messages = applied.messages.drain(..).map(|(channel, message)| Notification::Message { channel, message });
         send(messages.collect(), effects);
     }
 }
 
 pub fn notify_of_gap(state: &StateMachine, effects: &mut Effects) {
     if state.shared().subscribers.has_subscribers() {
-        send(vec![Notice::Gap], effects);
+        send(vec![Notification::Gap], effects);
     }
 }
 
@@ -72,6 +73,6 @@ pub fn notify_of_leader(state: &StateMachine, cluster_name: &str, old: &str, new
     if state.shared().subscribers.has_subscribers() {
         let change =
             LeaderChange { cluster_name: cluster_name.into(), old_address: old.into(), new_address: new.into() };
-        send(vec![Notice::Leader(Box::new(change))], effects);
+        send(vec![Notification::Leader(Box::new(change))], effects);
     }
 }

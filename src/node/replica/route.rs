@@ -9,7 +9,7 @@ use raftkv_api::access::{Credentials, Secret};
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::views::{IfNotLeadingView, RequestView};
 use raftkv_api::{
-    ErrorCode, IfNotLeading, Leader, LogPoll, MemberChange, MemberQuestion, Reply, Request, Routine, SlowCommand,
+    ErrorCode, IfNotLeading, Leader, LogPoll, MemberChange, MemberRequest, Reply, Request, Routine, SlowCommand,
 };
 use raftkv_base::{LeaseId, LogIndex, NodeId, Role};
 
@@ -80,7 +80,7 @@ pub enum NodeRoute<'a> {
     Report,
     Slow(SlowCommand),
     HashPassword(&'a Secret),
-    OfMember { node: NodeId, question: MemberQuestion },
+    OfMember { node: NodeId, question: MemberRequest },
 }
 
 impl<'a> Route<'a> {

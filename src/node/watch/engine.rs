@@ -28,7 +28,7 @@ use raftkv_kv::View;
 
 use crate::connection_sets::ConnectionSets;
 use crate::polls::{DuePoll, Poll, PollId, PollKind, Polls};
-use crate::route::{EngineRequest, WatchRoute};
+use crate::route::EngineRequest;
 use crate::search::{PollSearch, Verdict};
 use crate::set_changes::SetChanges;
 use crate::shared_pages::SharedPages;
@@ -59,8 +59,8 @@ impl WatchBudget {
 ///
 /// The engine does no input or output, and works only when its owner calls it. The owner's duties:
 ///
-/// 1. Pass each request of a client through [`WatchRoute::of`]. Give the requests for the engine to
-///    [`on_request`](Self::on_request). Each gets exactly one answer, from step 6 or from consensus.
+/// 1. Pass each request of a client through [`WatchRoute::of`](crate::WatchRoute::of). Give the requests for the
+///    engine to [`on_request`](Self::on_request). Each gets exactly one answer, from step 6 or from consensus.
 /// 2. Show each reply of consensus to [`takes_reply`](Self::takes_reply) first. If the engine takes the reply, drop it:
 ///    the client gets its answer from step 6.
 /// 3. Call [`on_signal`](Self::on_signal) for each `ToNet::WatchSignal` of consensus.
@@ -110,25 +110,6 @@ impl WatchEngine {
             retry_at: None,
             is_active: false,
             has_stopped: false,
-        }
-    }
-
-    /// Whether the request must go to [`WatchEngine::submit`] instead of consensus.
-    #[inline]
-    pub fn takes(request: &Request) -> bool {
-        match request {
-            Request::Changes(poll) => poll.waits() || !holds(Guard::WatchNowConfirmed),
-            Request::WatchSet(_) => true,
-            _ => false,
-        }
-    }
-
-    /// Like [`WatchEngine::on_request`], for a caller that has asked [`WatchEngine::takes`].
-    pub fn submit(&mut self, now: Moment, origin: Origin, request: Request, consensus: &mut dyn Deliver) {
-        let if_not_leading = IfNotLeading::Read;
-        match WatchRoute::of(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }) {
-            WatchRoute::Engine(origin, request) => self.on_request(now, origin, request, consensus),
-            WatchRoute::Consensus(event) => consensus.deliver(event),
         }
     }
 

@@ -208,7 +208,7 @@ impl WalWork {
     ) -> Result<bool, WalError> {
         let error = match written {
             Ok(()) => return Ok(true),
-            Err(WalError::NoRoom(error)) => error,
+            Err(WalError::DiskFull(error)) => error,
             Err(fatal) => return Err(fatal),
         };
         self.write_state = WriteState::Refused { persists };

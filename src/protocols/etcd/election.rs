@@ -50,7 +50,7 @@ pub(crate) fn campaign(cx: &mut Context<'_>) -> StepResult {
 pub(crate) fn proclaim(cx: &mut Context<'_>) -> StepResult {
     let ProclaimRequest { leader, value } = take_request(cx)?;
     let entry = entry_of(leader, cx)?;
-    let put = Instruction::Put { key: entry.key.clone(), value, end: expiry_of_lease(entry.lease) };
+    let put = Instruction::Put { key: entry.key.clone(), value, expiry: expiry_of_lease(entry.lease) };
     run_routine(entry.if_held(put), |result, cx| {
         if !condition_has_held(&result) {
             return Err(not_leader());

@@ -130,7 +130,7 @@ impl Contender {
     fn put_key(self, cx: &Context<'_>) -> StepResult {
         let key = self.entry.key.clone();
         let mut instructions =
-            vec![Instruction::Put { key, value: self.value.clone(), end: expiry_of_lease(self.entry.lease) }];
+            vec![Instruction::Put { key, value: self.value.clone(), expiry: expiry_of_lease(self.entry.lease) }];
         if !cx.caller().is_anonymous() {
             instructions.push(Instruction::RequireRead(self.keys.clone()));
         }

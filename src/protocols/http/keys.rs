@@ -135,7 +135,7 @@ fn write(action: Action, expected: Vec<Expected>) -> Handled {
 fn put_keeping_lifetime(key: Bytes, value: Bytes, wanted: Option<EntityTag>, unwanted: Option<EntityTag>) -> Handled {
     let wanted = wanted.map(|tag| tag.condition(&key, RoutineCondition::Exists, Comparison::Equal));
     let unwanted = unwanted.map(|tag| tag.condition(&key, RoutineCondition::Absent, Comparison::NotEqual));
-    let put = Instruction::Put { key, value, end: Expiry::Kept };
+    let put = Instruction::Put { key, value, expiry: Expiry::Kept };
     run_routine(Instruction::when(wanted.into_iter().chain(unwanted).collect(), vec![put]), |result, _| {
         if !result.returned.has_held() {
             return Err(HttpError::new(412, "unmet", "the key is not in the expected state; read it again"));

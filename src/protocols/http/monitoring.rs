@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use raftkv_api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
 use raftkv_api::survey::KeyGroup;
 use raftkv_api::{
-    ErrorCode, Instruction, InstructionResult, MemberList, MemberQuestion, MemberStatus, Outcome, Request, SlowCommand,
+    ErrorCode, Instruction, InstructionResult, MemberList, MemberRequest, MemberStatus, Outcome, Request, SlowCommand,
     Status, StoredData,
 };
 use raftkv_base::NodeId;
@@ -88,16 +88,16 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
     let node = id.ok_or_else(|| HttpError::bad("name a member: /v1/node?id=2"))?;
     let is_own = site.roster.own() == Some(node);
     let of_node =
-        move |question: MemberQuestion| if is_own { question.request() } else { Request::OfMember { node, question } };
-    ask(of_node(MemberQuestion::Slow), move |slow, _| {
+        move |question: MemberRequest| if is_own { question.request() } else { Request::OfMember { node, question } };
+    ask(of_node(MemberRequest::Slow), move |slow, _| {
         let slow = match slow {
             Ok(Outcome::Slow(list)) => Some(slow_json(&list)),
             Err(error) if error.code != ErrorCode::UpgradeNeeded => return Err(error.into()),
             _ => None,
         };
-        ask(of_node(MemberQuestion::Storage), move |stored, _| {
+        ask(of_node(MemberRequest::Storage), move |stored, _| {
             let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(storage_json(&stored)) } else { None };
-            ask(of_node(MemberQuestion::Status), move |status, _| {
+            ask(of_node(MemberRequest::Status), move |status, _| {
                 let Outcome::Status(status) = status? else { return unexpected() };
                 respond(HttpResponse::json(
                     200,

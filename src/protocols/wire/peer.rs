@@ -18,7 +18,7 @@ use raftkv_api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPEND_BYTES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX};
 use raftkv_base::{InstanceId, LogIndex, NodeId, Space, Term};
-use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
+use raftkv_raft::{Absence, Body, CatchUpTarget, Check, EntryId, Message, SnapshotPart, StateDigest};
 
 use crate::limits::APPEND_ENTRIES_MAX;
 use crate::subscribers::CountReport;
@@ -227,10 +227,10 @@ fn body_to_proto(body: &Body) -> ProtoBody {
             let wanted = wanted.iter().copied().map(entry_id_to_proto).collect();
             ProtoBody::Refill(proto::Refill { wanted, nonce })
         }
-        Body::Refilled { ref entries, ref absent, barrier } => ProtoBody::Refilled(proto::Refilled {
+        Body::Refilled { ref entries, ref absent, catch_up_target } => ProtoBody::Refilled(proto::Refilled {
             entries: entries.iter().map(entry_to_proto).collect(),
             absent: absent.iter().map(absent_to_proto).collect(),
-            barrier: barrier.map(|Barrier { nonce, index }| proto::Barrier { nonce, index: index.0 }),
+            barrier: catch_up_target.map(|CatchUpTarget { nonce, index }| proto::Barrier { nonce, index: index.0 }),
         }),
         Body::LogDropped { start } => ProtoBody::LogDropped(proto::LogDropped { start: start.0 }),
         Body::SnapshotWanted { at_least, last, offset } => {
@@ -320,7 +320,7 @@ fn body_from_proto(body: Option<ProtoBody>) -> Result<Body, BadFrame> {
         ProtoBody::Refilled(m) => Body::Refilled {
             entries: m.entries.into_iter().map(entry_from_proto).collect::<Result<_, _>>()?,
             absent: m.absent.into_iter().map(absent_from_proto).collect::<Result<_, _>>()?,
-            barrier: m.barrier.map(barrier_from_proto).transpose()?,
+            catch_up_target: m.barrier.map(catch_up_target_from_proto).transpose()?,
         },
         ProtoBody::LogDropped(m) => Body::LogDropped { start: index(m.start)? },
         ProtoBody::SnapshotWanted(m) => Body::SnapshotWanted {
@@ -368,8 +368,8 @@ fn space_from_proto(number: u32) -> Result<Space, BadFrame> {
     Space::from_number(number).ok_or_else(unknown)
 }
 
-fn barrier_from_proto(barrier: proto::Barrier) -> Result<Barrier, BadFrame> {
-    Ok(Barrier { nonce: barrier.nonce, index: index(barrier.index)? })
+fn catch_up_target_from_proto(catch_up_target: proto::Barrier) -> Result<CatchUpTarget, BadFrame> {
+    Ok(CatchUpTarget { nonce: catch_up_target.nonce, index: index(catch_up_target.index)? })
 }
 
 fn append_from_proto(append: proto::Append) -> Result<Body, BadFrame> {

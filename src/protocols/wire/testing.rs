@@ -3,7 +3,7 @@
 use raftkv_api::packing::Pack;
 pub use raftkv_api::testing::*;
 use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Space, Term};
-use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
+use raftkv_raft::{Absence, Body, CatchUpTarget, Check, EntryId, Message, SnapshotPart, StateDigest};
 
 use crate::subscribers::CountReport;
 use crate::{Hello, HelloReply, Identity, PeerFrame};
@@ -132,7 +132,7 @@ fn body(random: &mut Random) -> Body {
                 let absences = [Absence::Never, Absence::Replaced, Absence::Lost, Absence::Dropped];
                 (entry_id(random), absences[random.below(4) as usize])
             }),
-            barrier: maybe(random, |random| Barrier { nonce: random.next(), index: index(random) }),
+            catch_up_target: maybe(random, |random| CatchUpTarget { nonce: random.next(), index: index(random) }),
         },
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use raftkv_api::access::Credentials;
-use raftkv_client::{Client, Patience};
+use raftkv_client::{Client, Deadline};
 
 use crate::directory::LockedDirectory;
 use crate::download::Backup;
@@ -68,6 +68,6 @@ impl Cancellation {
 
     /// Returns early if the flag is set.
     pub(crate) fn sleep_until(&self, until: Instant) {
-        Patience { until, interrupt: Some(&self.0) }.pause(until.saturating_duration_since(Instant::now()));
+        Deadline { until, interrupt: Some(&self.0) }.pause(until.saturating_duration_since(Instant::now()));
     }
 }

@@ -158,7 +158,7 @@ impl Damage {
     }
 
     /// The message without the way out, which is meant for a node that does not start.
-    pub fn place_and_what(&self) -> String {
+    pub fn location_and_cause(&self) -> String {
         let offset = self.offset.map_or(String::new(), |offset| format!(", byte {offset}"));
         let index = self.index.map_or(String::new(), |index| format!(", log index {index}"));
         format!("{}{offset}{index}: {}", self.file, self.what)
@@ -167,7 +167,7 @@ impl Damage {
 
 impl Worded for Damage {
     fn worded(&self, names: OptionNames) -> String {
-        format!("damaged data: {}; {}", self.place_and_what(), self.way_out.worded(names))
+        format!("damaged data: {}; {}", self.location_and_cause(), self.way_out.worded(names))
     }
 }
 
@@ -183,7 +183,7 @@ impl fmt::Display for Damage {
 pub enum WalError {
     /// The full disk refused a write, which must be repeated.
     #[error("the write-ahead log has no room: {0}")]
-    NoRoom(#[source] io::Error),
+    DiskFull(#[source] io::Error),
     /// The data may or may not be on disk.
     #[error("the write-ahead log failed: {0}")]
     Failed(#[source] io::Error),

@@ -34,7 +34,7 @@ pub struct Mark {
     pub since: u32,
     pub end_uncertain: bool,
     /// In the order in which they were found.
-    pub places: Vec<MarkedRange>,
+    pub ranges: Vec<MarkedRange>,
     /// There were more ranges, or the ranges are unknown.
     pub more: bool,
 }
@@ -65,12 +65,12 @@ impl MarkedRange {
 
 impl Mark {
     pub fn new(since: u32) -> Mark {
-        Mark { since, end_uncertain: false, places: Vec::new(), more: false }
+        Mark { since, end_uncertain: false, ranges: Vec::new(), more: false }
     }
 
     /// The meaning of a mark that can't be read.
     fn unknown() -> Mark {
-        Mark { since: 0, end_uncertain: true, places: Vec::new(), more: true }
+        Mark { since: 0, end_uncertain: true, ranges: Vec::new(), more: true }
     }
 
     /// `None`: the node is not suspect.
@@ -109,11 +109,11 @@ impl Mark {
 
     /// Adds a range, unless the mark has it already.
     pub fn add(&mut self, range: MarkedRange) {
-        if self.places.contains(&range) {
+        if self.ranges.contains(&range) {
             return;
         }
-        if self.places.len() < MARKED_RANGES_MAX {
-            self.places.push(range);
+        if self.ranges.len() < MARKED_RANGES_MAX {
+            self.ranges.push(range);
         } else {
             self.more = true;
         }
@@ -124,7 +124,7 @@ impl Mark {
         let mut line = |name: &str, value: &str| writeln!(body, "{name}: {value}").expect("a String takes everything");
         line("since", &self.since.to_string());
         line("end", if self.end_uncertain { "uncertain" } else { "certain" });
-        for MarkedRange { file, offset, bytes } in &self.places {
+        for MarkedRange { file, offset, bytes } in &self.ranges {
             line("damage", &format!("{file} {offset} {bytes}"));
         }
         line("more", if self.more { "yes" } else { "no" });
@@ -137,7 +137,7 @@ impl Mark {
         let mark = Mark {
             since: field(text, "since")?.parse().ok()?,
             end_uncertain: field(text, "end")? == "uncertain",
-            places: text.lines().filter_map(|line| line.strip_prefix("damage: ")).map_while(parse_range).collect(),
+            ranges: text.lines().filter_map(|line| line.strip_prefix("damage: ")).map_while(parse_range).collect(),
             more: field(text, "more")? == "yes",
         };
         (mark.encode() == text).then_some(mark)
@@ -195,7 +195,7 @@ mod tests {
         for offset in 0..2 * MARKED_RANGES_MAX as u64 {
             mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset, bytes: u64::MAX });
         }
-        assert!(mark.more && mark.places.len() == MARKED_RANGES_MAX);
+        assert!(mark.more && mark.ranges.len() == MARKED_RANGES_MAX);
         assert!(mark.encode().len() as u64 <= SUSPECT_BYTES_MAX);
     }
 }

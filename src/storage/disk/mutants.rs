@@ -16,7 +16,7 @@ use super::sector::SectorLocation;
 use super::segment::segment_name;
 
 pub(super) fn demand_space_at_start(disk: &dyn Disk, segment_bytes: u64) -> io::Result<()> {
-    if holds(Guard::StartWithoutRoom) { Ok(()) } else { check_space(disk, segment_bytes) }
+    if holds(Guard::StartWithoutSpace) { Ok(()) } else { check_space(disk, segment_bytes) }
 }
 
 pub(super) fn retry_failed_sync(synced: io::Result<()>, file: &dyn DiskFile) -> io::Result<()> {

@@ -109,7 +109,7 @@ impl ObsoleteFiles {
     }
 
     /// Frees the spare segments if the disk is getting full. Without spares, this makes no system call.
-    pub fn check_room_for_spares(&self) {
+    pub fn check_space_for_spares(&self) {
         if self.spares.as_ref().is_some_and(|spares| !spares.is_empty() && !spares.are_kept()) {
             self.remove_spares();
         }

@@ -15,7 +15,7 @@ use super::map::{LogMap, ReadPlan};
 use super::salvage::Salvaged;
 use super::scan::{read_batch, read_payload, rest_is_zero};
 use super::scrub::Scrub;
-use super::sector::Stamp;
+use super::sector::SectorTag;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::window::Window;
 
@@ -103,9 +103,9 @@ fn read_segment(segment: Segment, mut batch: u64, plan: &ReadPlan, taken: &mut T
         if let Some(damaged) =
             plan.damaged.get(&batch).filter(|damaged| damaged.location.segment == window.segment.sequence)
         {
-            let stamp = Stamp { incarnation: damaged.written.incarnation, batch };
+            let tag = SectorTag { incarnation: damaged.written.incarnation, batch };
             let run = &damaged.written.run;
-            let payload = read_payload(&mut window, offset, run, stamp)?;
+            let payload = read_payload(&mut window, offset, run, tag)?;
             let salvaged = payload.map_or(Vec::new(), |(payload, _)| payload.salvage(run));
             let intact = salvaged.into_iter().filter_map(|salvaged| match salvaged {
                 Salvaged::Intact(record) => record.entry(run),

@@ -34,8 +34,8 @@ use raftkv_base::limits::ENTRY_DATA_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
-    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorLocation, SectorMark, Stamp, be_u32,
-    be_u64, is_zero, seal,
+    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorLocation, SectorMark, SectorTag,
+    be_u32, be_u64, is_zero, seal,
 };
 use crate::limits::WAL_BATCH_BYTES_MAX;
 
@@ -276,7 +276,7 @@ impl BatchEncoder {
         header: &BatchHeader,
         records: impl Iterator<Item = RecordRef<'a>>,
         location: SectorLocation,
-        stamp: Stamp,
+        tag: SectorTag,
         mark: SectorMark,
     ) -> &[u8] {
         let (length, limit) = (header.run.length, WAL_BATCH_BYTES_MAX);
@@ -306,7 +306,7 @@ impl BatchEncoder {
             let first_record = starts.peek().filter(|start| **start < end).map(|start| (start - begin) as u16);
             while starts.next_if(|start| *start < end).is_some() {}
             let location = SectorLocation { offset: location.offset + (i * SECTOR_BYTES) as u64, ..location };
-            seal(sector, location, stamp, Part { number: i as u16, first_record }, mark);
+            seal(sector, location, tag, Part { number: i as u16, first_record }, mark);
         }
         blocks
     }
@@ -395,9 +395,9 @@ mod tests {
             let data = vec![0xff; bytes];
             let run = Run { records: 1, length: BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + bytes, ..RUN };
             let record = RecordRef { index: RUN.first, kind: RecordKind::Entry(EntryKind::Commands), data: &data };
-            let (location, stamp) = (SectorLocation { segment: 1, offset: 0 }, Stamp { incarnation: 1, batch: 1 });
+            let (location, tag) = (SectorLocation { segment: 1, offset: 0 }, SectorTag { incarnation: 1, batch: 1 });
             encoder
-                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), location, stamp, SectorMark::First)
+                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), location, tag, SectorMark::First)
                 .to_vec()
         };
         let (mut used, mut random) = (BatchEncoder::default(), raftkv_base::Random::new(1));

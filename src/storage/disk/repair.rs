@@ -33,7 +33,7 @@ use super::mark::{Mark, MarkedRange};
 use super::record::{BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, RECORD_HEADER_BYTES, RecordKind, sectors_of};
 use super::salvage::{LogRecord, Lost, Salvaged};
 use super::scan::{Head, read_head, read_payload};
-use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, Stamp, inspect, seal};
+use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, SectorTag, inspect, seal};
 use super::segment::{Segment, segment_name};
 use super::window::{UNREADABLE, Window};
 
@@ -82,7 +82,7 @@ pub struct Repairer {
     /// The mark must be removed, but still exists.
     clears_mark: bool,
     /// The full disk refused a write.
-    has_no_room: bool,
+    is_waiting_for_space: bool,
 }
 
 impl Repairer {
@@ -98,7 +98,7 @@ impl Repairer {
             headers: Vec::new(),
             stray_bytes: Vec::new(),
             clears_mark: false,
-            has_no_room: false,
+            is_waiting_for_space: false,
         }
     }
 
@@ -166,13 +166,13 @@ impl Repairer {
     }
 
     /// Whether a full disk has interrupted a repair, so that [`Repairer::go_on`] must try again.
-    pub fn has_no_room(&self) -> bool {
-        self.has_no_room
+    pub fn is_waiting_for_space(&self) -> bool {
+        self.is_waiting_for_space
     }
 
     /// Continues the repair that the full disk interrupted. Returns the entries that are durable again.
     pub fn go_on(&mut self) -> io::Result<Vec<LogIndex>> {
-        self.has_no_room = false;
+        self.is_waiting_for_space = false;
         self.repair_found()?;
         let repaired = self.repair_given_up()?;
         if self.clears_mark && self.missing().is_empty() {
@@ -191,11 +191,11 @@ impl Repairer {
         assert!(missing.is_empty(), "the mark can't be cleared while {missing:?} are missing");
         self.clears_mark = true;
         self.repair_found()?;
-        if self.has_no_room {
+        if self.is_waiting_for_space {
             return Ok(()); // some damage is still there
         }
         match Mark::remove(&*self.disk) {
-            Err(error) if may_write_again(&error) => self.has_no_room = true,
+            Err(error) if may_write_again(&error) => self.is_waiting_for_space = true,
             removed => {
                 removed?;
                 (self.mark, self.clears_mark) = (None, false);
@@ -206,10 +206,10 @@ impl Repairer {
 
     /// Marks damage that was found while the node runs. The mark is durable when this returns, before anything else
     /// changes.
-    pub(super) fn mark(&mut self, places: Vec<MarkedRange>) -> io::Result<()> {
+    pub(super) fn mark(&mut self, ranges: Vec<MarkedRange>) -> io::Result<()> {
         self.clears_mark = false;
         let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(self.incarnation));
-        places.into_iter().for_each(|range| mark.add(range));
+        ranges.into_iter().for_each(|range| mark.add(range));
         if self.mark.as_ref() != Some(&mark) {
             mark.write(&*self.disk)?;
             self.mark = Some(mark);
@@ -240,7 +240,7 @@ impl Repairer {
     /// Repairs everything that needs no entry from a peer, as far as the disk has space.
     fn repair_found(&mut self) -> io::Result<()> {
         match self.try_repair_found() {
-            Err(error) if may_write_again(&error) => self.has_no_room = true,
+            Err(error) if may_write_again(&error) => self.is_waiting_for_space = true,
             repaired => repaired?,
         }
         self.repair_replaced()
@@ -276,7 +276,7 @@ impl Repairer {
         }
         match remake(&*self.disk, &batch, kept) {
             Err(error) if may_write_again(&error) => {
-                self.has_no_room = true;
+                self.is_waiting_for_space = true;
                 return Ok(Vec::new());
             }
             remade => remade?,
@@ -305,7 +305,7 @@ fn is_lost_in(entry: &Entry, batch: &DamagedBatch) -> bool {
 
 /// One sentence for the operator.
 pub(super) fn describe(batch: &DamagedBatch) -> String {
-    damage_of(batch).place_and_what()
+    damage_of(batch).location_and_cause()
 }
 
 /// The location of the batch, and its lost entries.
@@ -330,8 +330,8 @@ pub(super) fn damage_of(batch: &DamagedBatch) -> Damage {
 
 // ---- one batch -------------------------------------------------------------------------------------------------
 
-fn tag_of(batch: &DamagedBatch) -> Stamp {
-    Stamp { incarnation: batch.written.incarnation, batch: batch.location.batch }
+fn tag_of(batch: &DamagedBatch) -> SectorTag {
+    SectorTag { incarnation: batch.written.incarnation, batch: batch.location.batch }
 }
 
 fn header_of(batch: &DamagedBatch) -> BatchHeader {
@@ -361,7 +361,7 @@ pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     if !payload.is_some_and(|(payload, _)| payload.salvage(&batch.written.run).iter().all(is_known)) {
         return Err(invalid(batch, "more of it is lost than at the first read"));
     }
-    let is_intact = |head: &Head| head.stamp == tag_of(batch) && head.header == header_of(batch);
+    let is_intact = |head: &Head| head.tag == tag_of(batch) && head.header == header_of(batch);
     let location = |i: usize| SectorLocation {
         segment: batch.location.segment,
         offset: batch.location.offset + (i * SECTOR_BYTES) as u64,

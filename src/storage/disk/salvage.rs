@@ -183,10 +183,10 @@ mod tests {
 
     use super::*;
     use crate::record::{BatchEncoder, BatchHeader, sectors_of};
-    use crate::sector::{Sector, SectorLocation, SectorMark, Stamp, inspect};
+    use crate::sector::{Sector, SectorLocation, SectorMark, SectorTag, inspect};
 
     const LOCATION: SectorLocation = SectorLocation { segment: 1, offset: 4096 };
-    const TAG: Stamp = Stamp { incarnation: 1, batch: 1 };
+    const TAG: SectorTag = SectorTag { incarnation: 1, batch: 1 };
 
     fn entry(index: u64, bytes: usize) -> Entry {
         let data = (0..bytes).map(|i| (i as u64 * 31 + index) as u8).collect();

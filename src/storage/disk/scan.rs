@@ -28,13 +28,13 @@ use raftkv_base::guard::{Guard, holds};
 use super::record::{BatchHeader, Run, extent_max, sectors_of};
 use super::salvage::{LogRecord, Payload, SectorState, whole};
 use super::sector::{
-    BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorLocation, Stamp, inspect, is_zero,
+    BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorLocation, SectorTag, inspect, is_zero,
 };
 use super::window::Window;
 
 /// A batch in which everything is intact.
 pub(super) struct IntactBatch {
-    pub stamp: Stamp,
+    pub tag: SectorTag,
     pub header: BatchHeader,
     pub records: Vec<LogRecord>,
 }
@@ -43,7 +43,7 @@ pub(super) struct IntactBatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub location: SectorLocation,
-    pub stamp: Stamp,
+    pub tag: SectorTag,
     pub header: BatchHeader,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Head {
 /// start reads the whole log in this way.
 pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io::Result<Option<IntactBatch>> {
     let head = read_head(window, offset)?;
-    let Some(Head { location, stamp, header }) = head.filter(|head| head.stamp.batch == expected) else {
+    let Some(Head { location, tag, header }) = head.filter(|head| head.tag.batch == expected) else {
         return Ok(None);
     };
     let used = sectors_of(header.run.length) * SECTOR_BYTES;
@@ -68,20 +68,20 @@ pub(super) fn read_batch(window: &mut Window, offset: u64, expected: u64) -> io:
     for (i, sector) in sectors.chunks_exact(SECTOR_BYTES).enumerate() {
         let location = SectorLocation { offset: offset + (i * SECTOR_BYTES) as u64, ..location };
         // `read_head` has examined the first sector. If that has changed since, its records fail their checksums.
-        if i > 0 && part_of(sector, location, stamp, i).is_none() {
+        if i > 0 && part_of(sector, location, tag, i).is_none() {
             return Ok(None);
         }
         payload.extend_from_slice(&sector[..SECTOR_PAYLOAD_BYTES]);
     }
     payload.truncate(header.run.length);
-    Ok(whole(&payload.into(), &header.run).map(|records| IntactBatch { stamp, header, records }))
+    Ok(whole(&payload.into(), &header.run).map(|records| IntactBatch { tag, header, records }))
 }
 
 /// Returns the position of a sector in its batch, if the sector is intact. It must have this `number` in the batch that
 /// the tag names.
-fn part_of(sector: &[u8], location: SectorLocation, stamp: Stamp, number: usize) -> Option<Part> {
+fn part_of(sector: &[u8], location: SectorLocation, tag: SectorTag, number: usize) -> Option<Part> {
     match inspect(sector, location) {
-        Sector::Valid(found, part) if found == stamp && usize::from(part.number) == number => Some(part),
+        Sector::Valid(found, part) if found == tag && usize::from(part.number) == number => Some(part),
         _ => None,
     }
 }
@@ -92,13 +92,13 @@ pub(super) fn read_head(window: &mut Window, offset: u64) -> io::Result<Option<H
         return Ok(None);
     }
     let location = SectorLocation { segment: window.segment.sequence, offset };
-    let Sector::Valid(stamp, part) = sector_at(window, offset)? else { return Ok(None) };
+    let Sector::Valid(tag, part) = sector_at(window, offset)? else { return Ok(None) };
     if part.number != 0 {
         return Ok(None);
     }
     let remaining_bytes = window.end() - offset;
     let header = BatchHeader::decode(window.get(offset, SECTOR_BYTES)?).ok();
-    Ok(header.filter(|header| header.run.extent() <= remaining_bytes).map(|header| Head { location, stamp, header }))
+    Ok(header.filter(|header| header.run.extent() <= remaining_bytes).map(|header| Head { location, tag, header }))
 }
 
 /// Returns the intact parts of a batch's payload, and whether they are all of it. `None`: the batch would pass the
@@ -107,7 +107,7 @@ pub(super) fn read_payload(
     window: &mut Window,
     offset: u64,
     run: &Run,
-    stamp: Stamp,
+    tag: SectorTag,
 ) -> io::Result<Option<(Payload, bool)>> {
     if run.extent() > window.end().saturating_sub(offset) {
         return Ok(None);
@@ -119,7 +119,7 @@ pub(super) fn read_payload(
         .enumerate()
         .map(|(i, sector)| {
             let location = SectorLocation { segment, offset: offset + (i * SECTOR_BYTES) as u64 };
-            part_of(sector, location, stamp, i)
+            part_of(sector, location, tag, i)
                 .map_or(SectorState::Lost, |part| SectorState::Intact { first_record: part.first_record })
         })
         .collect();
@@ -239,8 +239,8 @@ impl Survey {
     }
 
     fn is_later(&self, head: &Head) -> bool {
-        let own = head.location == self.origin && head.stamp.batch == self.expected;
-        !own && head.stamp.batch >= self.expected && head.stamp.incarnation >= self.incarnation_min
+        let own = head.location == self.origin && head.tag.batch == self.expected;
+        !own && head.tag.batch >= self.expected && head.tag.incarnation >= self.incarnation_min
     }
 
     fn take(&mut self, location: SectorLocation, found: Sector, claims: &mut MisplacedBatches) {
@@ -252,16 +252,14 @@ impl Survey {
                 return;
             }
             Sector::HalfWritten => "a sector is half written where nothing should be".into(),
-            Sector::Valid(stamp, part)
-                if self.is_within(location) && self.is_expected(location, stamp, part.number) =>
-            {
-                self.torn.incarnation = Some(stamp.incarnation);
+            Sector::Valid(tag, part) if self.is_within(location) && self.is_expected(location, tag, part.number) => {
+                self.torn.incarnation = Some(tag.incarnation);
                 self.torn.bytes += SECTOR_BYTES as u64;
                 return;
             }
-            Sector::Valid(stamp, _) => {
-                claims.note(Some(stamp));
-                format!("a sector belongs to batch {} of incarnation {}", stamp.batch, stamp.incarnation)
+            Sector::Valid(tag, _) => {
+                claims.note(Some(tag));
+                format!("a sector belongs to batch {} of incarnation {}", tag.batch, tag.incarnation)
             }
             Sector::Invalid { claims: claimed } => {
                 claims.note(claimed);
@@ -280,13 +278,13 @@ impl Survey {
         location.segment == self.origin.segment && self.number(location) < sectors_max && !self.half_written
     }
 
-    fn is_expected(&self, location: SectorLocation, stamp: Stamp, number: u16) -> bool {
+    fn is_expected(&self, location: SectorLocation, tag: SectorTag, number: u16) -> bool {
         // A valid first sector that has no usable head describes an impossible batch.
         let no_head = number == 0 && self.own.is_none();
-        stamp.batch == self.expected
+        tag.batch == self.expected
             && u64::from(number) == self.number(location)
-            && stamp.incarnation >= self.incarnation_min
-            && self.torn.incarnation.is_none_or(|incarnation| incarnation == stamp.incarnation)
+            && tag.incarnation >= self.incarnation_min
+            && self.torn.incarnation.is_none_or(|incarnation| incarnation == tag.incarnation)
             && !no_head
     }
 
@@ -319,8 +317,8 @@ pub(super) struct MisplacedBatches {
 impl MisplacedBatches {
     const INCARNATIONS_MAX: usize = 1024;
 
-    pub fn note(&mut self, stamp: Option<Stamp>) {
-        let Some(Stamp { incarnation, batch }) = stamp else { return };
+    pub fn note(&mut self, tag: Option<SectorTag>) {
+        let Some(SectorTag { incarnation, batch }) = tag else { return };
         let highest = self.batches.entry(incarnation).or_default();
         *highest = batch.max(*highest);
         if self.batches.len() > MisplacedBatches::INCARNATIONS_MAX {
@@ -332,7 +330,7 @@ impl MisplacedBatches {
     pub fn note_all(&mut self, sectors: &[u8], location: SectorLocation) {
         for sector in sectors.chunks_exact(SECTOR_BYTES) {
             match inspect(sector, location) {
-                Sector::Valid(stamp, _) => self.note(Some(stamp)),
+                Sector::Valid(tag, _) => self.note(Some(tag)),
                 Sector::Invalid { claims } => self.note(claims),
                 Sector::Zero | Sector::HalfWritten => {}
             }

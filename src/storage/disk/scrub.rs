@@ -55,7 +55,7 @@ pub struct ScrubStep {
     /// [`super::Wal::rewrite_slots`] must repair them, on the wal's thread.
     pub slots_are_damaged: bool,
     /// The disk is too full for the mark. Nothing was repaired, and the pass is over.
-    pub no_room: Option<String>,
+    pub full_disk_error: Option<String>,
     /// The content of a part of the log is unknown, and nothing after it was read. The next start refuses this log, unless a
     /// later snapshot replaces that part. The pass is over.
     pub beyond_repair: Option<String>,
@@ -97,7 +97,7 @@ impl Scrub {
                 .extend(walk.stray_bytes.drain(..).map(|(segment, corruption)| (segment, corruption.location.offset)));
             match step {
                 Err(OpenError::Damaged(damage)) => {
-                    beyond_repair = Some(damage.place_and_what());
+                    beyond_repair = Some(damage.location_and_cause());
                     self.walk = None;
                 }
                 Err(error) => return Err(error.into()),
@@ -113,11 +113,11 @@ impl Scrub {
         let mut step = ScrubStep { is_finished, slots_are_damaged, beyond_repair, ..ScrubStep::default() };
         (step.bytes_done, step.bytes_total) = (self.bytes_done, self.bytes_total);
         if !found.is_empty() {
-            match repairer.mark(found.places()) {
+            match repairer.mark(found.ranges()) {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => {
-                    let no_room = Some(error.to_string());
-                    return Ok(ScrubStep { is_finished: true, no_room, ..step });
+                    let full_disk_error = Some(error.to_string());
+                    return Ok(ScrubStep { is_finished: true, full_disk_error, ..step });
                 }
                 Err(error) => return Err(error),
             }
@@ -174,7 +174,7 @@ impl Damages {
         headers.chain(stray_bytes).chain(self.batches.iter().map(describe)).collect()
     }
 
-    fn places(&self) -> Vec<MarkedRange> {
+    fn ranges(&self) -> Vec<MarkedRange> {
         let headers = self.headers.iter().map(MarkedRange::of_header);
         let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedRange::of_rest(segment, *offset));
         let batches = self.batches.iter().map(|batch| MarkedRange::of_batch(&batch.location));

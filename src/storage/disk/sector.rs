@@ -62,7 +62,7 @@ impl SectorMark {
 
 /// Names the write that a sector belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct SectorTag {
     /// The number of the process start that wrote the sector; never 0.
     pub incarnation: u32,
     /// The number of the batch, consecutive over the whole log; fits 56 bits.
@@ -89,11 +89,11 @@ pub(super) struct Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sector {
     Zero,
-    Valid(Stamp, Part),
+    Valid(SectorTag, Part),
     HalfWritten,
     /// `claims` is the write that the sector seems to come from, if it has something like a tag. It proves nothing.
     Invalid {
-        claims: Option<Stamp>,
+        claims: Option<SectorTag>,
     },
 }
 
@@ -121,12 +121,12 @@ impl AlignedBuffer {
 }
 
 /// Writes the trailer of a sector that already holds its payload.
-pub(super) fn seal(sector: &mut [u8], location: SectorLocation, stamp: Stamp, part: Part, mark: SectorMark) {
-    debug_assert!(stamp.incarnation != 0 && stamp.batch < 1 << 56);
+pub(super) fn seal(sector: &mut [u8], location: SectorLocation, tag: SectorTag, part: Part, mark: SectorMark) {
+    debug_assert!(tag.incarnation != 0 && tag.batch < 1 << 56);
     sector[NUMBER..FIRST_RECORD].copy_from_slice(&part.number.to_be_bytes());
     sector[FIRST_RECORD..INCARNATION].copy_from_slice(&part.first_record.unwrap_or(NO_RECORD).to_be_bytes());
-    sector[INCARNATION..CHECKSUM].copy_from_slice(&stamp.incarnation.to_be_bytes());
-    put_ending(sector, stamp.batch, mark);
+    sector[INCARNATION..CHECKSUM].copy_from_slice(&tag.incarnation.to_be_bytes());
+    put_ending(sector, tag.batch, mark);
     let checksum = checksum(sector, location);
     sector[CHECKSUM..BATCH].copy_from_slice(&checksum.to_be_bytes());
 }
@@ -149,20 +149,20 @@ pub(super) fn inspect(sector: &[u8], location: SectorLocation) -> Sector {
     if sector[SECTOR_BYTES - 1] == 0 {
         return Sector::HalfWritten;
     }
-    let stamp = Stamp { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
-    let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && stamp.incarnation != 0).then_some(stamp);
+    let tag = SectorTag { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
+    let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && tag.incarnation != 0).then_some(tag);
     let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, location) || !holds(Guard::SectorChecked);
     if claims.is_none() || !is_intact {
         return Sector::Invalid { claims };
     }
     let first_record = be_u16(sector, FIRST_RECORD);
     let first_record = (first_record != NO_RECORD).then_some(first_record);
-    Sector::Valid(stamp, Part { number: be_u16(sector, NUMBER), first_record })
+    Sector::Valid(tag, Part { number: be_u16(sector, NUMBER), first_record })
 }
 
 fn checksum(sector: &[u8], location: SectorLocation) -> u32 {
     let mut hasher = Hasher::new();
-    if holds(Guard::PlaceSealed) {
+    if holds(Guard::SectorOffsetSealed) {
         let location = u128::from(location.segment) << 64 | u128::from(location.offset);
         hasher.update(&location.to_be_bytes());
     }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     const LOCATION: SectorLocation = SectorLocation { segment: 3, offset: 8192 };
-    const TAG: Stamp = Stamp { incarnation: 7, batch: 41 };
+    const TAG: SectorTag = SectorTag { incarnation: 7, batch: 41 };
     const PART: Part = Part { number: 3, first_record: Some(17) };
 
     fn sealed() -> Vec<u8> {

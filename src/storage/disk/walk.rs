@@ -31,7 +31,7 @@ use super::scan::{
     Corruption, Head, IntactBatch, MisplacedBatches, Survey, TailState, Torn, read_batch, read_head, read_payload,
     rest_is_zero,
 };
-use super::sector::{SectorLocation, Stamp};
+use super::sector::{SectorLocation, SectorTag};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::{Window, read_around_damage};
 
@@ -124,13 +124,13 @@ impl Walk {
             Err(OpenError::Damaged(_)) => None,
             found => found?,
         };
-        let Some(Head { location, stamp, header }) = found else { return Ok(false) };
+        let Some(Head { location, tag, header }) = found else { return Ok(false) };
         let window = self.open(location.segment)?;
         if location.segment != self.at.segment {
             self.note_header(&window.segment)?;
         }
         (self.window, self.at) = (Some(window), location);
-        (self.batch, self.previous) = (stamp.batch, header.previous);
+        (self.batch, self.previous) = (tag.batch, header.previous);
         self.incarnation = header.previous.map_or(0, |previous| previous.incarnation);
         Ok(true)
     }
@@ -167,7 +167,7 @@ impl Walk {
         let mut survey = Survey::new(origin, self.batch, self.incarnation, own);
         let next = match self.look_ahead(&mut survey, origin)? {
             Some(head) => {
-                Some(NextBatch { location: head.location, batch: head.stamp.batch, previous: head.header.previous })
+                Some(NextBatch { location: head.location, batch: head.tag.batch, previous: head.header.previous })
             }
             None => self.limit.map(|(location, written)| NextBatch {
                 location: SectorLocation { segment: location.segment, offset: location.offset + location.extent },
@@ -176,7 +176,7 @@ impl Walk {
             }),
         };
         let own =
-            own.map(|head| (head.location, BatchSummary { run: head.header.run, incarnation: head.stamp.incarnation }));
+            own.map(|head| (head.location, BatchSummary { run: head.header.run, incarnation: head.tag.incarnation }));
         match (next, own) {
             (Some(next), _) if next.batch == self.batch => self.skip_stray_bytes(&next, survey.tail_state()),
             (Some(next), own) if next.batch == self.batch + 1 => self.identified_by(&next, own),
@@ -200,8 +200,8 @@ impl Walk {
         let mut window = self.open(location.segment)?;
         let head = read_head(&mut window, location.offset)?;
         Ok(head.filter(|head| {
-            head.stamp.batch == self.batch
-                && head.stamp.incarnation >= self.incarnation
+            head.tag.batch == self.batch
+                && head.tag.incarnation >= self.incarnation
                 && head.header.previous == self.previous
         }))
     }
@@ -278,15 +278,15 @@ impl Walk {
     // ---- going on --------------------------------------------------------------------------------------------
 
     fn whole(&mut self, batch: IntactBatch) -> Result<WalkStep, OpenError> {
-        let IntactBatch { stamp, header, records } = batch;
+        let IntactBatch { tag, header, records } = batch;
         let refused = |what: String| Err(Damage::at(segment_name(self.at.segment), self.at.offset, what).into());
-        if stamp.incarnation < self.incarnation {
-            return refused(format!("incarnation {} follows incarnation {}", stamp.incarnation, self.incarnation));
+        if tag.incarnation < self.incarnation {
+            return refused(format!("incarnation {} follows incarnation {}", tag.incarnation, self.incarnation));
         }
         if header.previous != self.previous {
-            return refused(format!("batch {} does not continue the batch before it", stamp.batch));
+            return refused(format!("batch {} does not continue the batch before it", tag.batch));
         }
-        let written = BatchSummary { run: header.run, incarnation: stamp.incarnation };
+        let written = BatchSummary { run: header.run, incarnation: tag.incarnation };
         let records = records.into_iter().map(Salvaged::Intact).collect();
         Ok(WalkStep::Batch(self.go_on(written, records, true)))
     }
@@ -297,8 +297,8 @@ impl Walk {
             let window = self.open(location.segment)?;
             self.move_to(window)?;
         }
-        let stamp = Stamp { incarnation: written.incarnation, batch: self.batch };
-        let Some((payload, _)) = read_payload(self.window()?, location.offset, &written.run, stamp)? else {
+        let tag = SectorTag { incarnation: written.incarnation, batch: self.batch };
+        let Some((payload, _)) = read_payload(self.window()?, location.offset, &written.run, tag)? else {
             let what = format!("batch {} would pass the segment's end", self.batch);
             return Err(Damage::at(segment_name(location.segment), location.offset, what).into());
         };

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common::secluded::shell;
-use crate::common::{PATIENCE, RAFTKV, signal};
+use crate::common::{RAFTKV, WAIT_MAX, signal};
 
 const PATH: &str = "/run/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -26,7 +26,7 @@ pub struct Container {
     pub dns_name: String,
     /// `USER:GROUP`, as numbers.
     pub user: String,
-    /// The name of the volume, and its place in the container.
+    /// The name of the volume, and its path in the container.
     pub volume: (String, String),
     pub arguments: Vec<String>,
     pub variables: BTreeMap<String, String>,
@@ -50,8 +50,8 @@ impl Hosts {
         }
         shell("ip link add hub up type bridge");
         let mut names = "127.0.0.1 localhost\n".to_string();
-        for (place, container) in containers.iter().enumerate() {
-            let (host, address) = (format!("host{place}"), format!("127.1.0.{}", place + 1));
+        for (index, container) in containers.iter().enumerate() {
+            let (host, address) = (format!("host{index}"), format!("127.1.0.{}", index + 1));
             names += &format!("{address} {}\n", container.dns_name);
             shell(&format!("ip netns add {host}"));
             shell(&format!("ip link add {host} type veth peer name eth0 netns {host}"));
@@ -61,7 +61,7 @@ impl Hosts {
                  echo 1 > /proc/sys/net/ipv4/conf/eth0/route_localnet
                  ip address add {address}/24 dev eth0 scope global; ip link set eth0 up"
             );
-            assert!(in_network(place).args(["sh", "-ec", &setup]).status().unwrap().success());
+            assert!(in_network(index).args(["sh", "-ec", &setup]).status().unwrap().success());
         }
         fs::write("/run/hosts", names).unwrap();
         shell("chmod 755 /run/bin /run/hosts");
@@ -69,7 +69,7 @@ impl Hosts {
         Hosts { _directory: directory, nodes: BTreeMap::new() }
     }
 
-    pub fn start(&mut self, place: usize, container: &Container) {
+    pub fn start(&mut self, index: usize, container: &Container) {
         let Container { hostname, user, volume: (volume, mount_path), .. } = container;
         let (uid, gid) = user.split_once(':').unwrap();
         let script = format!(
@@ -77,16 +77,16 @@ impl Hosts {
              mount -t tmpfs tmpfs /var/lib; mkdir {mount_path}; mount --bind {FILES}/{volume} {mount_path}
              exec setpriv --reuid {uid} --regid {gid} --clear-groups raftkv \"$@\""
         );
-        let mut command = in_network(place);
+        let mut command = in_network(index);
         command.args(["unshare", "--uts", "--mount", "sh", "-ec", &script, "sh"]).args(&container.arguments);
         // Small segments spare the disk. All other variables are those of the template.
         command.envs(&container.variables).env("RAFTKV_NODE_SEGMENT_MIB", "4");
         let log = File::options().create(true).append(true).open(format!("{FILES}/log")).unwrap();
-        self.nodes.insert(place, command.stderr(log).spawn().unwrap());
+        self.nodes.insert(index, command.stderr(log).spawn().unwrap());
     }
 
-    pub fn stop(&mut self, place: usize) {
-        let mut node = self.nodes.remove(&place).unwrap();
+    pub fn stop(&mut self, index: usize) {
+        let mut node = self.nodes.remove(&index).unwrap();
         signal(&node, Signal::TERM);
         assert!(node.wait().unwrap().success());
     }
@@ -96,19 +96,19 @@ impl Hosts {
     }
 
     /// Runs a command beside a node. Returns its output, or its complaint.
-    pub fn exec(&mut self, place: usize, words: &[impl AsRef<OsStr>]) -> Result<String, String> {
+    pub fn exec(&mut self, index: usize, words: &[impl AsRef<OsStr>]) -> Result<String, String> {
         assert!(self.nodes.values_mut().all(|node| node.try_wait().unwrap().is_none()), "a node has ended");
-        let output = in_network(place).args(words).output().unwrap();
+        let output = in_network(index).args(words).output().unwrap();
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
     /// Runs a client command beside a node, until it succeeds. The node may still be starting.
-    pub fn raftkv(&mut self, place: usize, line: &str) -> String {
+    pub fn raftkv(&mut self, index: usize, line: &str) -> String {
         let words: Vec<&str> = ["raftkv"].into_iter().chain(line.split(' ')).collect();
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_MAX;
         loop {
-            match self.exec(place, &words) {
+            match self.exec(index, &words) {
                 Ok(output) => return output,
                 Err(why) => assert!(Instant::now() < until, "{line}: {why}"),
             }
@@ -131,8 +131,8 @@ impl Drop for Hosts {
     }
 }
 
-fn in_network(place: usize) -> Command {
+fn in_network(index: usize) -> Command {
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", &format!("host{place}")]).env_clear().env("PATH", PATH).stdin(Stdio::null());
+    command.args(["netns", "exec", &format!("host{index}")]).env_clear().env("PATH", PATH).stdin(Stdio::null());
     command
 }

@@ -107,9 +107,9 @@ fn await_voters(hosts: &mut Hosts, containers: &[Container]) {
             |member: &Value| format!("{} {} {}", member["id"], member["address"], member["role"]).replace('"', "");
         listed["members"].as_array().unwrap().iter().map(row).eq(expected.iter().cloned())
     });
-    for (place, container) in containers.iter().enumerate() {
+    for (index, container) in containers.iter().enumerate() {
         for probe in &container.probes {
-            eventually(&format!("{probe:?} passes"), || hosts.exec(place, probe).is_ok());
+            eventually(&format!("{probe:?} passes"), || hosts.exec(index, probe).is_ok());
         }
     }
 }
@@ -118,7 +118,7 @@ fn await_voters(hosts: &mut Hosts, containers: &[Container]) {
 fn form_and_replace(template: fn(&str) -> Vec<Container>) {
     let containers = template("");
     let mut hosts = Hosts::prepare(&containers);
-    containers.iter().enumerate().for_each(|(place, container)| hosts.start(place, container));
+    containers.iter().enumerate().for_each(|(index, container)| hosts.start(index, container));
     await_voters(&mut hosts, &containers);
     hosts.raftkv(0, "put k kept");
 

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::common::small_file_system::{SmallFileSystem, mount};
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, RAFTKV, free_ports, signal, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, signal, skip};
 
 /// The key `k`, the value `v` and a few more, which make a backup of several MiB.
 const LARGE_VALUES: usize = 24;
@@ -311,7 +311,7 @@ impl Gate {
     }
 
     fn await_middle(&self) {
-        self.reached.recv_timeout(PATIENCE).expect("the backup begins");
+        self.reached.recv_timeout(WAIT_MAX).expect("the backup begins");
     }
 }
 

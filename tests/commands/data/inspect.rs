@@ -117,10 +117,10 @@ fn entries_are_listed_with_their_data_only_on_request() {
 }
 
 #[test]
-fn damage_in_each_kind_of_file_is_named_with_its_place() {
+fn damage_in_each_kind_of_file_is_named_with_its_location() {
     let snapshot = "snapshot/000000000000002c-0000000000000001.snap";
     let segment = "wal/0000000000000006.seg";
-    for (name, offset, place, starts) in [
+    for (name, offset, location, starts) in [
         ("identity", 30, None, false),
         ("term", 20, Some(0), true),
         ("term", BLOCK + 20, Some(BLOCK), true),
@@ -135,7 +135,7 @@ fn damage_in_each_kind_of_file_is_named_with_its_place() {
         flip(directory.path(), name, offset);
         let found = json_of(directory.path(), 1);
         let damage = found["damage"].as_array().unwrap();
-        let is_it = |damage: &Value| damage["file"] == json!(name) && damage["byte"] == json!(place);
+        let is_it = |damage: &Value| damage["file"] == json!(name) && damage["byte"] == json!(location);
         assert!(damage.iter().any(is_it), "{name}, byte {offset}: {damage:?}");
         assert_eq!(found["refusal"].is_null(), starts, "{name}, byte {offset}: {}", found["refusal"]);
         let text = printed(&run(directory.path(), &[]), 1);
@@ -177,7 +177,7 @@ fn an_inspection_leaves_no_trace() {
 
 /// Another user than the owner, or the owner without the right to write.
 #[test]
-fn who_may_only_read_can_inspect() {
+fn a_user_who_may_only_read_can_inspect() {
     const NOBODY: u32 = 65534;
     let directory = golden(FORMAT_3);
     fs::write(directory.path().join("lock"), "17\n").unwrap();

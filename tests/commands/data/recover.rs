@@ -45,7 +45,7 @@ fn stopped() -> Processes {
 }
 
 fn assert_has_all(cluster: &Processes, node: usize) {
-    let mut client = cluster.client_of(&[node], common::PATIENCE);
+    let mut client = cluster.client_of(&[node], common::WAIT_MAX);
     for key in 0..KEYS {
         let found = client.get(format!("key {key}")).expect("the cluster works").expect("the key is there");
         assert_eq!(&found.value[..], vec![key as u8; 100 * key], "key {key}");
@@ -78,7 +78,7 @@ fn one_survivor_becomes_a_cluster_that_other_nodes_join() {
     // The options still name the old peers.
     cluster.spawn(1);
     assert_has_all(&cluster, 1);
-    let written = cluster.client_of(&[1], common::PATIENCE).put("after", "1").expect("the node leads alone");
+    let written = cluster.client_of(&[1], common::WAIT_MAX).put("after", "1").expect("the node leads alone");
     assert!(written > Revision(RESTORE_REVISION_GAP) && written.to_string().len() <= 14, "{written}");
 
     // Node 3 comes back with its old directory, and the new cluster refuses it.

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common;
-use crate::common::{PATIENCE, Processes, RAFTKV, free_ports, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, signal};
 
 const KEYS: usize = 50;
 
@@ -86,7 +86,7 @@ fn start(folder: &Path, line: &str) -> Node {
 }
 
 fn client_of(address: &str) -> Client {
-    Client::new(vec![address.to_string()], ClientSettings { timeout: PATIENCE, ..ClientSettings::default() })
+    Client::new(vec![address.to_string()], ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() })
 }
 
 /// The folder with the backup is all that is left.
@@ -170,12 +170,12 @@ fn the_old_cluster_refuses_a_restored_node() {
     let mut new = client_of(&cluster.address(2));
     new.put("new", "1").expect("the node leads a cluster of its own");
     let refused = "node 2 has no peer";
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while ![1, 3].iter().all(|node| cluster.log(*node).contains(refused)) {
         assert!(Instant::now() < deadline, "no refusal:\n{}\n{}", cluster.log(1), cluster.log(3));
         std::thread::yield_now();
     }
-    let mut old = cluster.client_of(&[1, 3], PATIENCE);
+    let mut old = cluster.client_of(&[1, 3], WAIT_MAX);
     old.put("old", "1").expect("two of three nodes are a majority");
     assert_eq!(old.get("new").expect("the old cluster works"), None);
     assert_eq!(new.get("old").expect("the new cluster works"), None);
@@ -226,7 +226,7 @@ fn a_restore_that_fails_changes_nothing_and_says_why() {
 }
 
 #[test]
-fn verify_names_the_damaged_file_and_place() {
+fn verify_names_the_damaged_file_and_location() {
     let (folder, _cluster) = backed_up(1);
     let (intact, damaged) = (folder.path().join("backup"), folder.path().join("damaged"));
     let mut bytes = fs::read(&intact).expect("the backup is readable");
@@ -254,7 +254,7 @@ fn an_interrupted_restore_leaves_nothing_behind() {
     let mut restore = command.spawn().expect("raftkv starts");
     let mut pipe = restore.stdin.take().expect("it is piped");
     pipe.write_all(&backup[..backup.len() - 4096]).expect("the restore reads");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !tree(&data_dir).iter().any(|(path, _)| text(path).ends_with(".received.new")) {
         assert!(Instant::now() < deadline, "{:?}", tree(&data_dir));
         std::thread::yield_now();

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{assert_has, expect, objects, raftkv, said, write};
 use crate::common::site::eventually;
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, RAFTKV, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, signal};
 
 fn plans(cluster: &Processes) -> Vec<String> {
     let names =
@@ -42,7 +42,7 @@ fn a_revert_shows_its_plan_and_then_makes_ordinary_changes() {
     assert_eq!(expect(&cluster, "revert p/ --to 4 --yes", 0), format!("{plan}Reverted 3 keys, and left 0 alone.\n"));
     assert_eq!((expect(&cluster, "list p/ --values", 0), plans(&cluster)), (before, Vec::new()));
     assert_eq!(expect(&cluster, "get q", 0), "new\n");
-    let changes = watcher.next_within(PATIENCE).unwrap().unwrap();
+    let changes = watcher.next_within(WAIT_MAX).unwrap().unwrap();
     assert_eq!(changes.iter().map(|change| change.revision.0).collect::<Vec<_>>(), [9; 3]);
     assert_has(&expect(&cluster, "revert p/ --to 4", 0), &["Reverted 0 keys"]);
 
@@ -180,7 +180,7 @@ fn a_revert_outlasts_its_leader() {
     client.delete_range(KeyRange::prefix("p/")).unwrap();
     let (leader, mut watcher) = (cluster.leader(), client.watch(Watch::prefix("p/")).unwrap());
     let mut revert = raftkv(&cluster, &format!("revert p/ --to {to} --yes")).spawn().unwrap();
-    watcher.next_within(PATIENCE).unwrap().unwrap();
+    watcher.next_within(WAIT_MAX).unwrap().unwrap();
     signal(&revert, Signal::STOP);
     cluster.kill(leader);
     signal(&revert, Signal::CONT);
@@ -200,7 +200,7 @@ fn a_revert_from_a_backup_needs_no_history_beside_other_writes() {
     expect(&cluster, "backup old.backup", 0);
     client.delete_range(KeyRange::prefix("p/1999")).unwrap();
     let mut revert = raftkv(&cluster, "revert p/ --from-backup old.backup --yes").spawn().unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while revert.try_wait().unwrap().is_none() && Instant::now() < deadline {
         client.put("other", "v").unwrap();
     }

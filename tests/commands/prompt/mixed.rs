@@ -56,7 +56,7 @@ fn lines_of_all_kinds_get_the_same_answers_together_as_alone() {
 #[test]
 fn writes_of_all_kinds_share_entries_of_the_log() {
     let cluster = Processes::start(1);
-    let entries = || cluster.client().census().nodes.remove(0).status.unwrap().last.0;
+    let entries = || cluster.client().cluster_status().nodes.remove(0).status.unwrap().last.0;
     let before = entries();
     let lines = |line| format!("TTL 1h PUT t{line} v\nADD n 1\nIF ABSENT PUT i{line} v\nPUT p{line} v\n");
     let output = run(&cluster, &["client"], (0..1000).map(lines).collect::<String>());

@@ -14,7 +14,7 @@ use raftkv::base::{LogIndex, Operation, Revision, Role, Term};
 use raftkv::wire;
 
 use crate::common;
-use crate::common::{PATIENCE, Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, WAIT_MAX};
 
 fn client(cluster: &Processes, options: &[&str]) -> Child {
     client_of(&cluster.addresses(), options)
@@ -102,7 +102,7 @@ fn a_file_of_writes_takes_a_few_entries_of_the_log() {
     let cluster = Processes::start(1);
     let file = cluster.directory.path().join("writes");
     std::fs::write(&file, (0..10_000).map(|line| format!("PUT key{line} value\n")).collect::<String>()).unwrap();
-    let entries = || cluster.client().census().nodes.remove(0).status.unwrap().last.0;
+    let entries = || cluster.client().cluster_status().nodes.remove(0).status.unwrap().last.0;
     let before = entries();
     let output = Command::new(RAFTKV)
         .args(["client", &cluster.address(1)])
@@ -291,7 +291,7 @@ fn every_line_has_one_answer_although_the_leader_is_killed_in_the_middle() {
         assert_eq!(status, Some(if uncertain > 0 { 4 } else { 0 }));
         common::report(&format!("a leader killed in a script of {COUNT} lines: {uncertain} uncertain"));
 
-        let mut reader = cluster.client_of(&[1, 2, 3], PATIENCE);
+        let mut reader = cluster.client_of(&[1, 2, 3], WAIT_MAX);
         for key in 0..COUNT / 10 {
             let found = reader.get(format!("r{round}/{key}")).unwrap();
             let found: Option<usize> = found.map(|found| str::from_utf8(&found.value).unwrap().parse().unwrap());

@@ -38,33 +38,33 @@ fn no_log_report_file_or_child_has_a_secret() {
     site.cluster.start_all();
     let root = protect(&site.cluster).with("RUST_LOG", "trace");
     let token = root.succeed("user token add root marked").trim().to_string();
-    let mut places = answers_of_other_protocols(&site, &token);
+    let mut outputs = answers_of_other_protocols(&site, &token);
     let mut cluster = site.cluster;
     let by_token = Shell::anonymous(&cluster).with("RAFTKV_TOKEN", &token);
-    places.extend([root.succeed("status --json"), by_token.succeed("user list --json")]);
+    outputs.extend([root.succeed("status --json"), by_token.succeed("user list --json")]);
 
     let faulty = ["LOGIN root", "LGOIN root", "LOGIN\troot", "ANY LOGIN root", "TXN\nLOGIN root", "COMMIT\nLOGIN"];
     let script: String = faulty.iter().map(|start| format!("{start} {MARK}\n")).collect();
-    places.push(said(&root.run("client", &format!("{script}{token}\nLOGIN root \"{MARK}\n"))));
+    outputs.push(said(&root.run("client", &format!("{script}{token}\nLOGIN root \"{MARK}\n"))));
 
     let mut lock = root.command("lock name");
     let child = lock.env("RAFTKV_TOKEN", &token).args(["--", "env"]).output().unwrap();
     assert!(said(&child).contains("RAFTKV_USER=root"), "{}", said(&child));
-    places.push(said(&child));
+    outputs.push(said(&child));
 
     let mut running = root.command("client").spawn().unwrap();
     running.stdin.as_mut().unwrap().write_all(b"PING\n").unwrap();
     BufReader::new(running.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
     let arguments = fs::read_to_string(format!("/proc/{}/cmdline", running.id())).unwrap();
     assert!(arguments.contains("client"), "{arguments}");
-    places.push(arguments);
+    outputs.push(arguments);
     finish(running, b"");
 
     let archive = path(&cluster, "support.tar.gz");
     root.succeed(&format!("support {archive}"));
     let mut unpacked = Vec::new();
     flate2::read::GzDecoder::new(fs::File::open(archive).unwrap()).read_to_end(&mut unpacked).unwrap();
-    places.push(String::from_utf8_lossy(&unpacked).into_owned());
+    outputs.push(String::from_utf8_lossy(&unpacked).into_owned());
 
     cluster.stop(1);
     let inspected = Command::new(RAFTKV)
@@ -73,9 +73,9 @@ fn no_log_report_file_or_child_has_a_secret() {
         .output()
         .unwrap();
     assert!(inspected.status.success(), "{}", said(&inspected));
-    places.extend([said(&inspected), cluster.log(1)]);
-    for place in places {
-        assert!([MARK, &token, "$2a$"].iter().all(|secret| !place.contains(secret)), "{place}");
+    outputs.extend([said(&inspected), cluster.log(1)]);
+    for output in outputs {
+        assert!([MARK, &token, "$2a$"].iter().all(|secret| !output.contains(secret)), "{output}");
     }
 }
 

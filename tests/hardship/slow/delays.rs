@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use raftkv::api::{IfNotLeading, Request};
 use raftkv::base::limits::VALUE_BYTES_MAX;
 use raftkv::base::{LogIndex, Operation};
-use raftkv::client::{Connection, Patience};
+use raftkv::client::{Connection, Deadline};
 use rustix::process::Signal;
 
 use super::{Case, Delayed};
 use crate::common::site::eventually;
 use crate::common::talk::netcat;
-use crate::common::{self, PATIENCE, Processes};
+use crate::common::{self, Processes, WAIT_MAX};
 use crate::network::Network;
 use crate::quota::Quota;
 
@@ -42,8 +42,8 @@ fn after_the_delay(end_it: impl FnOnce()) -> impl FnOnce() {
     }
 }
 
-fn patience() -> Patience<'static> {
-    Patience { until: Instant::now() + PATIENCE, interrupt: None }
+fn deadline() -> Deadline<'static> {
+    Deadline { until: Instant::now() + WAIT_MAX, interrupt: None }
 }
 
 fn put(key: String, bytes: usize) -> Request {
@@ -56,11 +56,11 @@ fn large_puts() -> impl Iterator<Item = Request> {
 
 /// Sends all requests at once, and waits for any answers.
 fn pipeline(cluster: &Processes, node: usize, requests: impl Iterator<Item = Request>) {
-    let mut connection = Connection::dial(&cluster.address(node), patience()).expect("the node listens");
+    let mut connection = Connection::dial(&cluster.address(node), deadline()).expect("the node listens");
     requests.for_each(|request| _ = connection.queue(&request, IfNotLeading::Forward));
-    connection.flush(patience()).expect("the node reads");
+    connection.flush(deadline()).expect("the node reads");
     while connection.waiting() > 0 {
-        connection.receive(patience()).expect("the node answers");
+        connection.receive(deadline()).expect("the node answers");
     }
 }
 
@@ -88,12 +88,12 @@ pub fn slow_client(cluster: &mut Processes, case: &Case) -> Delayed {
     const READS: usize = 8;
     let at = roles(cluster)[case.number % 2];
     cluster.client().put(&case.key[..], vec![b'v'; VALUE_BYTES_MAX]).expect("the cluster works");
-    let mut connection = Connection::dial(&cluster.address(at), patience()).expect("the node listens");
+    let mut connection = Connection::dial(&cluster.address(at), deadline()).expect("the node listens");
     let get = Request::Get { key: case.key.clone().into(), revision: None };
     (0..READS).for_each(|_| _ = connection.queue(&get, IfNotLeading::Read));
-    connection.flush(patience()).expect("the node reads");
+    connection.flush(deadline()).expect("the node reads");
     std::thread::sleep(4 * DELAY);
-    (0..READS).for_each(|_| drop(connection.receive(patience()).expect("the node answers")));
+    (0..READS).for_each(|_| drop(connection.receive(deadline()).expect("the node answers")));
     cluster.client().delete(&case.key[..]).expect("the cluster works");
     Delayed { at, culprit: None }
 }
@@ -118,7 +118,7 @@ pub fn snapshot(cluster: &mut Processes, case: &Case) -> Delayed {
         );
         cluster.first_segment(leader) > last_known
     });
-    let (client, deadline) = (cluster.client(), Instant::now() + PATIENCE);
+    let (client, deadline) = (cluster.client(), Instant::now() + WAIT_MAX);
     cluster.spawn(away);
     while !client.status(&cluster.address(away)).is_ok_and(|status| status.leader.is_some()) {
         assert!(Instant::now() < deadline, "node {away} finds no leader");
@@ -176,7 +176,7 @@ pub fn link(network: &Network, cluster: &mut Processes, case: &Case) -> Delayed 
 /// Writes until the only node has used up its quota several times.
 pub fn quota(quota: &Quota, cluster: &mut Processes, case: &Case) -> Delayed {
     let (mut talk, enough) = (netcat(cluster, 1), quota.times_used_up() + 5);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while quota.times_used_up() < enough {
         assert!(Instant::now() < deadline, "the node does not use up its quota");
         // Many writes at once keep the node busy, even while it waits for a slow disk.

@@ -32,7 +32,7 @@ fn await_line(cluster: &Guarded, node: usize, pattern: Value) {
 }
 
 #[test]
-fn the_log_tells_who_did_what_and_holds_no_secret() {
+fn the_log_names_each_user_and_action_and_holds_no_secret() {
     const FORGED: &str = "k\"}\n{\"event\":\"forged\"}";
     let mut cluster = audited(2, &["--audit-writes"]);
     let (leader, follower) = (cluster.leader, cluster.follower());

@@ -6,9 +6,9 @@ use std::time::Instant;
 use raftkv::api::{Answer, Credentials, IfNotLeading, KeyRange, Outcome, Request};
 use raftkv::base::access::{AccessChange, AccessMode, NewUser, Permission, Rule, Secret};
 use raftkv::base::{Instruction, InstructionResult, Operation};
-use raftkv::client::{Connection, Patience};
+use raftkv::client::{Connection, Deadline};
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::Site;
 
 /// All users have it.
@@ -44,7 +44,7 @@ pub struct Link(Connection);
 impl Link {
     /// Logs in if there is a `user`.
     pub fn to(address: &str, user: Option<&str>) -> Link {
-        let mut link = Link(Connection::dial(address, Patience::until(Instant::now() + PATIENCE)).unwrap());
+        let mut link = Link(Connection::dial(address, Deadline::until(Instant::now() + WAIT_MAX)).unwrap());
         if let Some(user) = user {
             link.log_in(Credentials::password(user, PASSWORD)).expect(user);
         }
@@ -60,10 +60,10 @@ impl Link {
     }
 
     pub fn ask_by(&mut self, request: &Request, if_not_leading: IfNotLeading) -> Answer {
-        let patience = Patience::until(Instant::now() + PATIENCE);
+        let deadline = Deadline::until(Instant::now() + WAIT_MAX);
         self.0.queue(request, if_not_leading);
-        self.0.flush(patience).unwrap();
-        self.0.receive(patience).unwrap().1.result
+        self.0.flush(deadline).unwrap();
+        self.0.receive(deadline).unwrap().1.result
     }
 
     #[track_caller]

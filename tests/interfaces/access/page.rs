@@ -10,9 +10,12 @@ use crate::common::{has, skip};
 use crate::operation::browser::Browser;
 
 #[test]
-fn the_page_asks_for_a_login_and_shows_what_its_user_may_see() {
+fn the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read() {
     if !has("chromedriver", "--version") {
-        return skip("the_page_asks_for_a_login_and_shows_what_its_user_may_see", "chromium-driver is not installed");
+        return skip(
+            "the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read",
+            "chromium-driver is not installed",
+        );
     }
     let mut cluster = audited(1, &[]);
     cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("pub"))]);

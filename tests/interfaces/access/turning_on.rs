@@ -9,7 +9,7 @@ use crate::common::site::Site;
 use crate::foreign::rest::Gateway;
 
 #[test]
-fn a_trial_serves_and_counts_what_it_would_refuse_and_open_connections_follow_the_mode() {
+fn a_trial_serves_and_counts_forbidden_requests_and_open_connections_follow_the_mode() {
     let mut cluster = Guarded::over(Site::prepare(1).start(&[]), AccessMode::Trial);
     cluster.root.add_user(user("ada", &[]));
     let mut links = [cluster.link(1, None), cluster.link(1, Some("ada"))];

@@ -63,17 +63,19 @@ fn bytes_of_any_lifetime_are_accepted() {
 
 #[test]
 fn owned_bytes_are_not_copied() {
-    fn place_after<T: IntoBytes>(owned: T, place: *const u8) -> bool {
-        owned.into_bytes().as_ptr() == place
+    fn pointer_after<T: IntoBytes>(owned: T, pointer: *const u8) -> bool {
+        owned.into_bytes().as_ptr() == pointer
     }
     let (vector, text, boxed) = (vec![1; 100], "v".repeat(100), vec![1; 100].into_boxed_slice());
     let (bytes, shared) = (Bytes::from(vec![1; 100]), Arc::<[u8]>::from(vec![1; 100]));
-    let places = [vector.as_ptr(), text.as_ptr(), boxed.as_ptr(), bytes.as_ptr(), shared.as_ptr()];
-    assert!(place_after(vector, places[0]) && place_after(text, places[1]) && place_after(boxed, places[2]));
-    assert!(place_after(bytes, places[3]) && place_after(shared, places[4]));
+    let pointers = [vector.as_ptr(), text.as_ptr(), boxed.as_ptr(), bytes.as_ptr(), shared.as_ptr()];
+    assert!(
+        pointer_after(vector, pointers[0]) && pointer_after(text, pointers[1]) && pointer_after(boxed, pointers[2])
+    );
+    assert!(pointer_after(bytes, pointers[3]) && pointer_after(shared, pointers[4]));
     let cow = Cow::<str>::Owned("v".repeat(100));
-    let place = cow.as_ptr();
-    assert!(place_after(cow, place));
+    let pointer = cow.as_ptr();
+    assert!(pointer_after(cow, pointer));
 }
 
 /// A program's own function can accept the same types as the client.
@@ -106,5 +108,5 @@ fn a_timeout_without_end_is_accepted() {
     let client = &mut Shelf::default().client_with(settings);
     client.put("k", "v").unwrap();
     assert_eq!(client.get("k").unwrap().unwrap().value, "v");
-    assert!(client.census().leader().is_some());
+    assert!(client.cluster_status().leader().is_some());
 }

@@ -1,4 +1,4 @@
-//! A cluster in which some nodes have no room for another client.
+//! A cluster in which some nodes have no space for another client.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Instant;
 use rustix::process::Signal;
 
 use crate::client::{raftkv, succeed};
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 /// Takes both connections that `node` allows.
 fn fill(cluster: &Processes, node: usize) -> [TcpStream; 2] {
@@ -16,7 +16,7 @@ fn fill(cluster: &Processes, node: usize) -> [TcpStream; 2] {
 
 /// Tries again while earlier clients still hold their connections.
 fn take_connection(cluster: &Processes, node: usize) -> TcpStream {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let mut stream = TcpStream::connect(cluster.address(node)).expect("the node listens");
         stream.write_all(b"PING\n").expect("it is written");
@@ -28,7 +28,7 @@ fn take_connection(cluster: &Processes, node: usize) -> TcpStream {
     }
 }
 
-/// Three nodes with room for two connections each. Also returns their numbers, the leader's first.
+/// Three nodes with space for two connections each. Also returns their numbers, the leader's first.
 fn narrow_cluster() -> (Processes, [usize; 3]) {
     let mut cluster = Processes::start_with(3, &["--connections-max", "2"]);
     let leader = cluster.leader();
@@ -38,7 +38,7 @@ fn narrow_cluster() -> (Processes, [usize; 3]) {
 }
 
 #[test]
-fn a_write_succeeds_while_one_node_has_room() {
+fn a_write_succeeds_while_one_node_has_space() {
     let (cluster, nodes) = narrow_cluster();
     let servers = nodes.map(|node| cluster.address(node));
     let _full = [fill(&cluster, nodes[0]), fill(&cluster, nodes[1])];
@@ -53,16 +53,19 @@ fn a_write_succeeds_while_one_node_has_room() {
 }
 
 #[test]
-fn a_leader_without_room_for_this_client_leads_all_the_same() {
+fn a_leader_without_space_for_this_client_leads_all_the_same() {
     let (cluster, nodes) = narrow_cluster();
     let (leader, servers) = (nodes[0], nodes.map(|node| cluster.address(node)));
     let _full = fill(&cluster, leader);
     let (_, said) = succeed(&servers, &["status"]);
     assert!(said.contains(&format!("node {leader} leads, but can't be reached from here")), "{said}");
     succeed(&servers, &["status", "--wait"]);
-    let (census, _) = succeed(&servers, &["status", "--json"]);
-    let census: serde_json::Value = serde_json::from_str(&census).expect("it is JSON");
-    assert_eq!((&census["leader"]["id"], &census["leader"]["address"]), (&leader.into(), &servers[0].as_str().into()));
+    let (cluster_status, _) = succeed(&servers, &["status", "--json"]);
+    let cluster_status: serde_json::Value = serde_json::from_str(&cluster_status).expect("it is JSON");
+    assert_eq!(
+        (&cluster_status["leader"]["id"], &cluster_status["leader"]["address"]),
+        (&leader.into(), &servers[0].as_str().into())
+    );
 }
 
 /// Followers name their leader until their election timeout, which is long here.

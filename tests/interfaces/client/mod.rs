@@ -3,7 +3,7 @@
 //! | module | claim |
 //! |---|---|
 //! | `bytes` | any bytes can be a key or a value |
-//! | `full` | a write succeeds while one node has room, and a full leader still counts as the leader |
+//! | `full` | a write succeeds while one node has space, and a full leader still counts as the leader |
 //! | `names` | a host name works if one of its addresses does |
 
 mod bytes;

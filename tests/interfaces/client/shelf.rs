@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use raftkv::api::{Error, ErrorCode, Found, IfNotLeading, Leader, Outcome, Reply, Request, Status};
 use raftkv::base::{LogIndex, NodeId, Operation, Revision, Role, Term};
-use raftkv::client::{Channel, Client, ClientSettings, Dialer, Patience};
+use raftkv::client::{Channel, Client, ClientSettings, Deadline, Dialer};
 
 const ADDRESS: &str = "shelf:1";
 
@@ -79,7 +79,7 @@ fn status() -> Status {
 }
 
 impl Dialer for Shelf {
-    fn dial(&self, address: &str, _: Patience<'_>) -> io::Result<Box<dyn Channel>> {
+    fn dial(&self, address: &str, _: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         match address {
             ADDRESS => Ok(Box::new(Visit { shelf: self.clone(), last_id: 0, answers: VecDeque::new() })),
             _ => Err(ErrorKind::ConnectionRefused.into()),
@@ -102,11 +102,11 @@ impl Channel for Visit {
         self.last_id
     }
 
-    fn flush(&mut self, _: Patience<'_>) -> io::Result<()> {
+    fn flush(&mut self, _: Deadline<'_>) -> io::Result<()> {
         Ok(())
     }
 
-    fn receive(&mut self, _: Patience<'_>) -> io::Result<(u64, Reply)> {
+    fn receive(&mut self, _: Deadline<'_>) -> io::Result<(u64, Reply)> {
         self.answers.pop_front().ok_or_else(|| ErrorKind::TimedOut.into())
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raftkv::api::{ErrorCode, Lifetime, Watch};
 
 use crate::common::talk::{Running, back_up, netcat, restore};
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 #[test]
 fn a_follower_answers_the_lines_of_leases() {
@@ -65,7 +65,7 @@ fn a_key_expires_after_its_time_although_the_leader_is_killed() {
     let revision = client.put_expiring("k", "v", Lifetime::Ttl(ttl)).unwrap();
     let mut watcher = client.watch(Watch::key("k").from_revision(revision.next())).unwrap();
     cluster.kill(leader);
-    assert_eq!(watcher.next_within(PATIENCE).unwrap().unwrap()[0].current, None);
+    assert_eq!(watcher.next_within(WAIT_MAX).unwrap().unwrap()[0].current, None);
     assert!(sent.elapsed() >= ttl);
 }
 
@@ -81,5 +81,5 @@ fn a_restored_cluster_keeps_lifetimes_and_ends_watches() {
     restore(&mut cluster);
     assert!((ttl / 2..=ttl).contains(&client.key_time_left("timed").unwrap().expect("it still expires").time));
     assert_eq!(client.end_lease(id), Ok(1));
-    assert!(watcher.next_within(PATIENCE).unwrap_err().is(ErrorCode::RevisionCompacted));
+    assert!(watcher.next_within(WAIT_MAX).unwrap_err().is(ErrorCode::RevisionCompacted));
 }

@@ -6,7 +6,7 @@ use raftkv::api::{ErrorCode, KeyRange, Watch};
 use raftkv::base::{Instruction, Revision};
 use raftkv::client::WatchEvent;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::{Site, connect, eventually};
 
 const KEYS: usize = 9000;
@@ -28,7 +28,7 @@ fn each_kind_of_watch_passes_a_delete_that_exceeds_a_page_and_the_history() {
     assert!(changes.len() == KEYS && changes.is_sorted_by(|one, next| one.key < next.key));
     let mut set = client.watch_set();
     set.add(from(deleted)).unwrap();
-    assert!(matches!(set.next_within(PATIENCE), Ok(Some(WatchEvent::Changed { changes: all, .. })) if all == changes));
+    assert!(matches!(set.next_within(WAIT_MAX), Ok(Some(WatchEvent::Changed { changes: all, .. })) if all == changes));
     assert_eq!(site.succeed(&format!("raftkv watch k/ --from {deleted} --limit 1")).lines().count(), KEYS);
 
     let lines = |address: &str, request: String| {

@@ -9,7 +9,7 @@ use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, has, signal, skip};
 
 #[test]
-fn the_exit_status_tells_what_became_of_the_command() {
+fn the_exit_status_tells_the_outcome_of_the_command() {
     let cluster = Processes::start(1);
     let mut holder = Running::start(
         &cluster,

@@ -7,7 +7,7 @@ use raftkv::client::ClientSettings;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
 use crate::common::talk::{back_up, restore};
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -42,14 +42,14 @@ fn a_plain_key_is_no_holder_and_no_leader() {
     // The next candidate must watch the holder, and not the plain key between them.
     client.put("lock/a/8", "plain").unwrap();
     let (mut queue, mut other) = (client.watch(Watch::prefix("lock/")).unwrap(), cluster.client());
-    let next = std::thread::spawn(move || other.try_lock("a", LONG, PATIENCE).unwrap().is_some());
-    queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
+    let next = std::thread::spawn(move || other.try_lock("a", LONG, WAIT_MAX).unwrap().is_some());
+    queue.next_within(WAIT_MAX).unwrap().expect("a candidate joins");
     held.unlock().unwrap();
     assert!(next.join().unwrap());
 
     assert_eq!(client.observe("a").unwrap().leader(), None);
     let leadership = client.elect("a", "real", LONG).unwrap();
-    assert_eq!(early.wait_changed(PATIENCE), Ok(true));
+    assert_eq!(early.wait_changed(WAIT_MAX), Ok(true));
     assert_eq!(early.leader().unwrap().lease, leadership.lease().id());
 }
 
@@ -82,7 +82,7 @@ fn a_lock_outlasts_its_time_to_live_but_not_its_key() {
     assert!(!lock.lease().wait_lost(ttl + ttl / 10) && client.transact(guarded()).unwrap().is_committed());
     client.delete_range(KeyRange::prefix("lock/")).unwrap();
     assert!(!client.transact(guarded()).unwrap().is_committed());
-    assert!(lock.lease().wait_lost(PATIENCE) && !lock.is_held());
+    assert!(lock.lease().wait_lost(WAIT_MAX) && !lock.is_held());
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_candidate_from_a_backup_gets_a_higher_number_than_all_before() {
     let first = client.lock("a", LONG).unwrap();
     let mut queue = client.watch(Watch::prefix("lock/")).unwrap();
     let second = std::thread::spawn(move || other.lock("a", LONG).unwrap().fencing());
-    queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
+    queue.next_within(WAIT_MAX).unwrap().expect("a candidate joins");
     back_up(&cluster);
     let lost_number = client.lock("b", LONG).unwrap().fencing();
     restore(&mut cluster);
@@ -103,7 +103,7 @@ fn a_candidate_from_a_backup_gets_a_higher_number_than_all_before() {
 #[test]
 fn an_observer_sees_the_candidates_lead_in_the_order_of_their_arrival() {
     let cluster = EmbeddedCluster::start(EmbeddedSettings::default()).unwrap();
-    let connect = || cluster.connect(ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+    let connect = || cluster.connect(ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() });
     let mut observer = connect().observe("e").unwrap();
     let first = connect().elect("e", "z", LONG).unwrap();
     let mut queue = connect().watch(Watch::prefix("election/")).unwrap();
@@ -111,13 +111,13 @@ fn an_observer_sees_the_candidates_lead_in_the_order_of_their_arrival() {
         for value in ["y", "x"] {
             let mut client = connect();
             scope.spawn(move || client.elect("e", value, LONG).unwrap().resign().unwrap());
-            queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
+            queue.next_within(WAIT_MAX).unwrap().expect("a candidate joins");
         }
         assert_eq!(connect().observe("e").unwrap().leader().unwrap().lease, first.lease().id());
         first.resign().unwrap();
     });
     for expected in [Some("z"), Some("y"), Some("x"), None] {
-        assert_eq!(observer.wait_changed(PATIENCE), Ok(true));
+        assert_eq!(observer.wait_changed(WAIT_MAX), Ok(true));
         assert_eq!(observer.leader().map(|leader| &leader.value[..]), expected.map(str::as_bytes));
     }
     assert_eq!(observer.wait_changed(Duration::ZERO), Ok(false));

@@ -9,12 +9,12 @@ use raftkv::base::{Instruction, Random, Revision, WatchSetCall};
 use raftkv::client::{Client, WatchEvent, WatchId, WatchSet};
 
 use crate::common::site::Site;
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 
 type Received = BTreeMap<WatchId, Vec<Vec<Change>>>;
 
 fn next(set: &mut WatchSet) -> WatchEvent {
-    set.next_within(PATIENCE).unwrap().expect("an event comes")
+    set.next_within(WAIT_MAX).unwrap().expect("an event comes")
 }
 
 fn next_changes(set: &mut WatchSet) -> (WatchId, Vec<Change>) {
@@ -56,7 +56,7 @@ fn write_randomly(client: &mut Client, random: &mut Random) -> Revision {
 }
 
 #[test]
-fn each_watch_gets_what_a_single_watcher_gets_while_watches_join_late_and_nodes_fail() {
+fn each_watch_gets_the_events_of_a_single_watcher_while_watches_join_late_and_nodes_fail() {
     let (mut cluster, random) = (Processes::start(3), &mut Random::new(40));
     let (mut client, mut set) = (cluster.client(), cluster.client().watch_set());
     let (mut watches, mut received, mut revision) = (BTreeMap::new(), Received::new(), Revision::ZERO);
@@ -96,7 +96,7 @@ fn each_watch_gets_what_a_single_watcher_gets_while_watches_join_late_and_nodes_
 fn a_full_set_at_a_follower_wakes_for_its_keys_and_refuses_one_more_watch() {
     let mut cluster = Processes::start(3);
     let follower = cluster.leader() % 3 + 1;
-    let mut reader = cluster.client_of(&[follower], PATIENCE);
+    let mut reader = cluster.client_of(&[follower], WAIT_MAX);
     reader.set_read_by(raftkv::api::ReadBy::Any);
     let mut set = reader.watch_set();
     let ids = set.add_all((0..WATCH_SET_WATCHES_MAX).map(|number| Watch::key(format!("k{}", number / 2)))).unwrap();

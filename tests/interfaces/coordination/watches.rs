@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use crate::common::talk::{Running, netcat};
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, has, skip};
+use crate::common::{Processes, WAIT_MAX, has, skip};
 
 fn next_revisions(watcher: &mut Watcher) -> Vec<u64> {
-    watcher.next_within(PATIENCE).unwrap().expect("a change comes").iter().map(|change| change.revision.0).collect()
+    watcher.next_within(WAIT_MAX).unwrap().expect("a change comes").iter().map(|change| change.revision.0).collect()
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_thousand_watchers_get_every_transaction_once_although_the_leader_is_killed(
 }
 
 #[test]
-fn idle_watchers_leave_room_for_requests() {
+fn idle_watchers_leave_space_for_requests() {
     let cluster = Processes::start_with(1, &["--requests-max", "16", "--connection-requests-max", "16"]);
     let mut lines: Vec<_> = (0..40).map(|_| netcat(&cluster, 1)).collect();
     cluster.client().put("k", "v").unwrap();
@@ -112,7 +112,7 @@ fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
 fn a_watcher_leaves_a_frozen_node() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
-    let mut watcher = cluster.client_of(&[leader], PATIENCE).watch(Watch::key("k")).unwrap();
+    let mut watcher = cluster.client_of(&[leader], WAIT_MAX).watch(Watch::key("k")).unwrap();
     cluster.signal(leader, Signal::STOP);
     cluster.client().put("k", "v").unwrap();
     assert_eq!(next_revisions(&mut watcher), [1]);
@@ -168,7 +168,7 @@ fn another_cluster_at_the_same_address_ends_a_watch() {
     std::fs::remove_dir_all(cluster.directory.path().join("node1")).unwrap();
     cluster.start_all();
     cluster.client().put("k", "v").unwrap();
-    let error = watcher.next_within(PATIENCE).unwrap_err();
+    let error = watcher.next_within(WAIT_MAX).unwrap_err();
     assert!(
         error.is(raftkv::api::ErrorCode::RevisionCompacted) && error.message().contains("another cluster"),
         "{error}"

@@ -53,7 +53,7 @@ fn a_range_and_a_compaction_cover_many_pages() {
 }
 
 #[test]
-fn the_history_reaches_back_to_a_compaction_within_the_room_that_the_data_leave() {
+fn the_history_reaches_back_to_a_compaction_within_the_space_that_the_data_leave() {
     let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "13"]);
     let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
     let mut random = raftkv::base::Random::new(1);

@@ -71,7 +71,7 @@ fn a_snapshot_of_etcd_becomes_a_cluster_with_the_same_keys_and_leases() {
     assert!(answer["kvs"] == expected["kvs"], "the cluster has other keys than etcd");
     assert!(revision(&answer) > revision(&expected));
     eventually("three nodes have the same digest", || {
-        let statuses = site.cluster.client().census().nodes.into_iter().filter_map(|seen| seen.status.ok());
+        let statuses = site.cluster.client().cluster_status().nodes.into_iter().filter_map(|seen| seen.status.ok());
         let digests: Vec<u64> = statuses.map(|status| status.digest).collect();
         digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0])
     });

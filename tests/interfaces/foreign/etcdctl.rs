@@ -2,7 +2,7 @@
 
 use crate::common::site::Site;
 use crate::common::{has, skip};
-use crate::foreign::grpc::PATIENT;
+use crate::foreign::grpc::LONG_TIMEOUT;
 
 const PRELUDE: &str = r#"export ETCDCTL_API=3
 etcdctl() { timeout 60 etcdctl --dial-timeout 60s --command-timeout 60s "$@"; }"#;
@@ -51,7 +51,7 @@ fn etcdctl_works_in_clear_text() {
     if !has("etcdctl", "version") {
         return skip("etcdctl_works_in_clear_text", "etcd-client is not installed");
     }
-    use_and_restore(&mut Site::prepare(1).start(PATIENT), "http", "");
+    use_and_restore(&mut Site::prepare(1).start(LONG_TIMEOUT), "http", "");
 }
 
 #[test]
@@ -59,5 +59,5 @@ fn etcdctl_works_with_tls() {
     if !has("etcdctl", "version") {
         return skip("etcdctl_works_with_tls", "etcd-client is not installed");
     }
-    use_and_restore(&mut Site::prepare(1).secured().start(PATIENT), "https", CERTIFICATES);
+    use_and_restore(&mut Site::prepare(1).secured().start(LONG_TIMEOUT), "https", CERTIFICATES);
 }

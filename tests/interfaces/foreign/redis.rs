@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use crate::common::site::{Site, eventually};
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, RAFTKV, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, has, skip};
 use crate::foreign::resp::Redis;
 use crate::foreign::rest::Gateway;
 
@@ -85,7 +85,7 @@ fn malformed_input_gets_its_cause_after_the_earlier_answers() {
 #[test]
 fn a_client_may_write_a_long_pipeline_before_it_reads() {
     let ((_cluster, mut redis), word) = (single(), "w".repeat(500));
-    redis.0.get_ref().set_write_timeout(Some(PATIENCE)).unwrap();
+    redis.0.get_ref().set_write_timeout(Some(WAIT_MAX)).unwrap();
     redis.expect(&format!("SET {word} {word}{word}"), "+OK");
     redis.expect_each(28_000, &format!("GET {word}"), "$www");
 }
@@ -191,7 +191,7 @@ fn raise(redis: &mut Redis) -> Option<u64> {
 /// Raises the counter a few times on each node in turn, until `is_done`.
 fn keep_raising(addresses: &[String], is_done: impl Fn() -> bool, raised: &mpsc::Sender<u64>) {
     for stream in addresses.iter().cycle().take_while(|_| !is_done()).flat_map(TcpStream::connect) {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let mut redis = Redis(BufReader::new(stream));
         (0..10).filter_map(|_| raise(&mut redis)).for_each(|number| raised.send(number).unwrap());
     }
@@ -206,15 +206,15 @@ fn transactions_lose_no_update_while_leaders_are_killed() {
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                keep_raising(&addresses, || is_done.load(Ordering::Relaxed) || begun.elapsed() > 2 * PATIENCE, &sender)
+                keep_raising(&addresses, || is_done.load(Ordering::Relaxed) || begun.elapsed() > 2 * WAIT_MAX, &sender)
             });
         }
         for _ in 0..3 {
             let leader = cluster.leader();
-            numbers.extend((0..40).map(|_| raised.recv_timeout(PATIENCE).unwrap()));
+            numbers.extend((0..40).map(|_| raised.recv_timeout(WAIT_MAX).unwrap()));
             cluster.kill(leader);
             numbers.extend(raised.try_iter());
-            numbers.extend((0..40).map(|_| raised.recv_timeout(PATIENCE).unwrap()));
+            numbers.extend((0..40).map(|_| raised.recv_timeout(WAIT_MAX).unwrap()));
             cluster.spawn(leader);
         }
         is_done.store(true, Ordering::Relaxed);

@@ -19,8 +19,8 @@ fn fill(redis: &mut Redis, keys: &[String]) {
 #[test]
 fn a_follower_deletes_100_000_keys_of_a_database_in_a_home_at_one_revision() {
     // A loaded machine must not cause an election, after which the outcome is unknown.
-    let patient = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1500"];
-    let mut cluster = Guarded::over(Site::prepare(2).start(&patient), AccessMode::On);
+    let long_timeouts = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1500"];
+    let mut cluster = Guarded::over(Site::prepare(2).start(&long_timeouts), AccessMode::On);
     cluster.root.add_user(tenant("shop"));
     let keys = keys(100_000);
     let mut redis = Redis::to(&cluster.site.cluster.address(cluster.follower()));

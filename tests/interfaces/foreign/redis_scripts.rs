@@ -7,7 +7,7 @@ use raftkv::api::KeyRange;
 use raftkv::base::access::{AccessChange, NewUser, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant, user};
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 use crate::foreign::resp::{Redis, eval};
 
 /// Only its atomicity makes it a counter.
@@ -70,7 +70,7 @@ fn no_number_comes_twice_while_leaders_are_killed() {
             scope.spawn(move || {
                 let began = std::time::Instant::now();
                 for attempt in
-                    (client..).take_while(|_| !is_done.load(Ordering::Relaxed) && began.elapsed() < 4 * PATIENCE)
+                    (client..).take_while(|_| !is_done.load(Ordering::Relaxed) && began.elapsed() < 4 * WAIT_MAX)
                 {
                     let Some(mut redis) = Redis::try_to(&addresses[attempt % 3]) else { continue };
                     for _ in 0..20 {
@@ -85,7 +85,7 @@ fn no_number_comes_twice_while_leaders_are_killed() {
         }
         for _ in 0..3 {
             counted.extend(numbers.try_iter());
-            counted.extend((0..200).map(|_| numbers.recv_timeout(PATIENCE).unwrap()));
+            counted.extend((0..200).map(|_| numbers.recv_timeout(WAIT_MAX).unwrap()));
             let leader = cluster.leader();
             cluster.kill(leader);
             cluster.leader();
@@ -102,7 +102,7 @@ fn no_number_comes_twice_while_leaders_are_killed() {
 }
 
 #[test]
-fn a_script_keeps_its_place_in_a_pipeline_and_needs_no_entry_for_reads() {
+fn a_script_keeps_its_position_in_a_pipeline_and_needs_no_entry_for_reads() {
     let mut cluster = Processes::start(3);
     let follower = cluster.leader() % 3 + 1;
     let (mut redis, read) = (Redis::to(&cluster.address(follower)), eval("return redis.call('get', 'k')", "0"));

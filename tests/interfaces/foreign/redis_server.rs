@@ -13,9 +13,9 @@ fn each_node_names_the_leader_as_the_master_and_tells_of_the_next_one() {
     let old = cluster.leader();
     let (mut redis, mut listener) =
         (Redis::to(&cluster.address(old % 3 + 1)), Redis::to(&cluster.address(old % 3 + 1)));
-    let place = |address: String| address.replace(':', " ");
-    let old_place = place(cluster.address(old));
-    redis.expect("SENTINEL get-master-addr-by-name mymaster", &format!("*2 ${}", old_place.replace(' ', " $")));
+    let host_and_port = |address: String| address.replace(':', " ");
+    let old_host_and_port = host_and_port(cluster.address(old));
+    redis.expect("SENTINEL get-master-addr-by-name mymaster", &format!("*2 ${}", old_host_and_port.replace(' ', " $")));
     redis.expect("SENTINEL get-master-addr-by-name other", "*-1");
     redis.expect("SENTINEL masters", "*2 *16 $name");
     redis.expect("SENTINEL replicas mymaster", "*2 ");
@@ -23,7 +23,7 @@ fn each_node_names_the_leader_as_the_master_and_tells_of_the_next_one() {
     redis.expect("PUBLISH +switch-master forged", ":0");
     cluster.kill(old);
     let new = cluster.leader();
-    let switch = format!("{old_place} {}", place(cluster.address(new)));
+    let switch = format!("{old_host_and_port} {}", host_and_port(cluster.address(new)));
     assert!(listener.receive().unwrap().flat().ends_with(&switch));
     listener.hear(&format!("*3 $message $+switch-master $mymaster {switch}"));
     redis.expect(

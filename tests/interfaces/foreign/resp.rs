@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::connect;
 use crate::foreign::templates::resp_bytes;
 
@@ -35,7 +35,7 @@ impl Redis {
 
     pub fn try_to(address: &str) -> Option<Redis> {
         let stream = TcpStream::connect(address).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         Some(Redis(BufReader::new(stream)))
     }
 

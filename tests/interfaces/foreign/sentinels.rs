@@ -10,7 +10,7 @@ use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant};
 use crate::common::talk::{Running, Talk};
-use crate::common::{PATIENCE, Processes};
+use crate::common::{Processes, WAIT_MAX};
 use crate::foreign::libraries::installed;
 
 const REDIS_PY: [&str; 2] = ["python/bin/python", "with_sentinel.py"];
@@ -22,7 +22,7 @@ fn start(cluster: &mut Processes, [interpreter, program]: [&str; 2], variables: 
     let mut sentinels = cluster.addresses();
     sentinels.rotate_left(cluster.leader() - 1);
     let (own, other) = UnixStream::pair().unwrap();
-    own.set_read_timeout(Some(PATIENCE)).unwrap();
+    own.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let end = || OwnedFd::from(other.try_clone().unwrap());
     // `env` finds a relative interpreter in the new directory.
     let mut command = Command::new("env");

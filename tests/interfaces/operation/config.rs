@@ -4,7 +4,7 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::Site;
 
 #[test]
@@ -238,7 +238,7 @@ fn a_node_from_a_file_reports_its_start_and_its_stop_to_systemd() {
     let (mut site, short) = (Site::prepare(3), tempfile::tempdir().unwrap());
     let (path, file) = (short.path().join("notify"), site.path("n.toml"));
     let manager = UnixDatagram::bind(&path).unwrap();
-    manager.set_read_timeout(Some(PATIENCE)).unwrap();
+    manager.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let next = || {
         let mut message = [0; 64];
         let length = manager.recv(&mut message).unwrap();

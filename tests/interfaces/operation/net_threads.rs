@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use raftkv::api::ReadBy;
 use raftkv::base::limits::DESCRIPTORS_RESERVED;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
 
@@ -20,7 +20,7 @@ fn talk(address: &str) -> Talk<TcpStream> {
 fn each_loop_of_each_node_reads_the_last_write_through_tls() {
     let mut site = Site::prepare(3).secured().start(&THREE_LOOPS);
     site.cluster.leader();
-    let mut readers: Vec<_> = (1..=3).cycle().take(9).map(|node| site.cluster.client_of(&[node], PATIENCE)).collect();
+    let mut readers: Vec<_> = (1..=3).cycle().take(9).map(|node| site.cluster.client_of(&[node], WAIT_MAX)).collect();
     readers.iter_mut().for_each(|reader| reader.set_read_by(ReadBy::Any));
     let mut writer = site.cluster.client();
     for value in (0..50).map(|number| number.to_string()) {

@@ -42,7 +42,7 @@ fn only_the_probes_for_a_majority_fail_without_a_leader() {
 }
 
 #[test]
-fn each_node_shows_a_full_store_until_a_delete_makes_room() {
+fn each_node_shows_a_full_store_until_a_delete_makes_space() {
     let mut site = Site::prepare(2).start(&["--data-mib", "1"]);
     let fill =
         "head -c 100000 /dev/zero >value; curl -X PUT -H 'X-Raftkv: 1' --data-binary @value \"$HTTP/v1/kv/k[0-11]\"";

@@ -5,7 +5,7 @@ use std::io::BufRead;
 use raftkv::client::{Client, ClientSettings};
 use rustix::process::Signal;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::{Site, eventually};
 
 #[test]
@@ -60,7 +60,7 @@ fn input_that_only_the_tls_layer_holds_is_served() {
 fn a_running_cluster_changes_to_tls_in_two_rounds() {
     let mut site = Site::prepare(3).start(&[]).secured();
     let mut client =
-        Client::new(site.cluster.addresses(), ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+        Client::new(site.cluster.addresses(), ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() });
     for mode in ["optional", "required"] {
         for node in 1..=3 {
             site.cluster.signal(node, Signal::TERM);

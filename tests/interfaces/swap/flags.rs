@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Member, READY, members, start_all};
 use crate::common::site::eventually;
-use crate::common::{PATIENCE, RAFTKV, has, skip};
+use crate::common::{RAFTKV, WAIT_MAX, has, skip};
 use crate::foreign::rest::Gateway;
 
 const PUT: &str = r#"kv/put {"key": "YQ==", "value": "MQ=="}"#;
@@ -35,7 +35,7 @@ impl ServiceManager {
         let path = folder.path().join("notify");
         member.variable("NOTIFY_SOCKET", path.to_str().unwrap());
         let socket = UnixDatagram::bind(path).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         ServiceManager { socket, _folder: folder }
     }
 
@@ -57,7 +57,7 @@ fn the_notices_reach_an_abstract_socket_under_both_names_of_the_program() {
     let name = folder.path().to_str().unwrap();
     member.variable("NOTIFY_SOCKET", format!("@{name}"));
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let systemd = ServiceManager { socket, _folder: folder };
     let assert_notices = |member: &mut Member| {
         assert_eq!(systemd.next_notice(), "READY=1");

@@ -123,7 +123,7 @@ fn wiped_members_join_the_survivor_of_a_lost_quorum_after_a_takeover() {
 }
 
 #[test]
-fn a_copy_a_restored_folder_and_a_wipe_mean_what_they_mean_in_etcd() {
+fn a_copy_a_restored_folder_and_a_wipe_mean_the_same_as_in_etcd() {
     if lacks_etcd() {
         return;
     }

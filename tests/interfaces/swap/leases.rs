@@ -22,11 +22,11 @@ use crate::foreign::grpc::client::GrpcClient;
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// A loaded machine must cause neither a timeout nor an election.
-const PATIENT: &[&str] =
+const LONG_TIMEOUT: &[&str] =
     &["--request-timeout-ms", "60000", "--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
 
 fn start(nodes: usize, options: &[&str]) -> Site {
-    let site = Site::prepare(nodes).start(&[PATIENT, options].concat());
+    let site = Site::prepare(nodes).start(&[LONG_TIMEOUT, options].concat());
     (1..=nodes).for_each(|node| site.cluster.await_log(node, &format!("feature level {MANY_LEASES_LEVEL}"), 1));
     site
 }
@@ -94,7 +94,7 @@ fn more_leases_than_one_answer_holds_are_listed_and_saved() {
 }
 
 #[test]
-fn a_user_leaves_room_for_the_leases_of_others() {
+fn a_user_leaves_space_for_the_leases_of_others() {
     let mut cluster = Guarded::over(start(1, &["--data-mib", "1"]), AccessMode::On);
     cluster.root.add_user(tenant("shop"));
     let mut shop = cluster.link(1, Some("shop"));
@@ -156,7 +156,7 @@ fn a_large_comparison_needs_the_right_to_read_its_range_and_its_write_is_audited
     let site = Site::prepare(1);
     let audit = site.path("audit.log");
     let options = ["--audit-log", audit.to_str().unwrap(), "--audit-writes"];
-    let mut cluster = Guarded::over(site.start(&[PATIENT, &options].concat()), AccessMode::On);
+    let mut cluster = Guarded::over(site.start(&[LONG_TIMEOUT, &options].concat()), AccessMode::On);
     lease_with_keys(&mut cluster.site.cluster.client(), TRANSACTION_KEYS_MAX + 1);
     let put = RequestPut(PutRequest { key: "sum".into(), ..Default::default() });
     let get = RequestRange(RangeRequest { key: "sum".into(), ..Default::default() });

@@ -226,8 +226,8 @@ fn a_restored_cluster_starts_without_a_missing_member_in_the_way_that_its_log_na
     let snapshot = source.dir().join("snapshot").display().to_string();
     source.etcdctl(&["snapshot", "save", &snapshot]);
     let restore_and_spawn = |member: &mut Member, cluster: &str| {
-        let place = ["--data-dir=data", "--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url];
-        member.etcdctl(&[&["snapshot", "restore", &snapshot, "--initial-cluster", cluster], &place[..]].concat());
+        let identity = ["--data-dir=data", "--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url];
+        member.etcdctl(&[&["snapshot", "restore", &snapshot, "--initial-cluster", cluster], &identity[..]].concat());
         member.spawn();
     };
     let mut all = members(3);

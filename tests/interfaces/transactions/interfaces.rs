@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use crate::common::commands::{run, succeed, text};
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, RAFTKV, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, has, skip};
 
 fn netcat(cluster: &Processes, node: usize, lines: &str) -> String {
     let mut stream = TcpStream::connect(cluster.address(node)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.write_all(lines.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     let mut answers = String::new();
@@ -148,9 +148,9 @@ fn the_largest_transaction_fits_an_entry_and_a_larger_one_is_refused() {
             .when(Condition::value("k", vec![1; bytes]))
             .otherwise(Action::put("k", vec![2; VALUE_BYTES_MAX]))
     };
-    let room = TRANSACTION_BYTES_MAX - with(0).cost_bytes();
-    assert_eq!(cluster.client().transact(with(room)).unwrap().revision, Revision(1));
-    assert_eq!(cluster.client().transact(with(room + 1)).unwrap_err().code(), "transaction_too_large");
+    let space = TRANSACTION_BYTES_MAX - with(0).cost_bytes();
+    assert_eq!(cluster.client().transact(with(space)).unwrap().revision, Revision(1));
+    assert_eq!(cluster.client().transact(with(space + 1)).unwrap_err().code(), "transaction_too_large");
     let half = "v".repeat(TRANSACTION_BYTES_MAX / 2);
     let answer = netcat(&cluster, 1, &format!("TXN\nIF VALUE != {half} k\nPUT a {half}\nPUT b 1\nCOMMIT\nCOUNT\n"));
     assert!(answer.starts_with("ERR transaction_too_large") && answer.ends_with("\n1\n"), "{answer}");
@@ -171,7 +171,7 @@ fn each_budget_trims_the_history_and_the_error_names_the_oldest_revision() {
         let mut client = cluster.client();
         client.put("unchanged", "v").unwrap();
         (0..2).for_each(|_| assert!(client.put("k", vec![0; VALUE_BYTES_MAX]).is_ok()));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while client.get_at("unchanged", Revision(2)).is_ok() {
             assert!(Instant::now() < deadline, "{option} has no effect");
         }

@@ -12,7 +12,7 @@ use raftkv::node::EmbeddedClient;
 use raftkv::node::settings::Tuning;
 
 use crate::common::embedded::Embedded;
-use crate::common::{PATIENCE, id};
+use crate::common::{WAIT_MAX, id};
 
 const WRITERS: u64 = 8;
 const KEYS: u64 = 5;
@@ -82,7 +82,7 @@ fn write_on(
 
 fn await_writes(done: &AtomicU64, count: u64) {
     let goal = done.load(Ordering::Relaxed) + count;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while done.load(Ordering::Relaxed) < goal {
         assert!(Instant::now() < deadline, "the writers made no progress");
         thread::yield_now();
@@ -112,7 +112,7 @@ fn under_load(seed: u64, disturb: impl FnOnce(&mut Rig, &AtomicU64)) {
     let all = rig.nodes.cluster.ids();
     rig.lose_power(&all);
     let mut client = rig.nodes.cluster.client(rig.nodes.leader());
-    client.set_timeout(PATIENCE);
+    client.set_timeout(WAIT_MAX);
     for (key, known) in &known {
         let found = client.get(key.clone()).expect("a healed cluster answers");
         let value = found.map_or(0, |found| str::from_utf8(&found.value).unwrap().parse::<u64>().unwrap());

@@ -6,7 +6,7 @@ use raftkv::disk::{Wal, WalSettings};
 use raftkv::node::settings::Tuning;
 use raftkv::raft::Persist;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::embedded::{Embedded, says};
 
 const LOG: &str = "wal/0000000000000001.seg";
@@ -47,7 +47,7 @@ fn value_of(key: usize) -> String {
 
 fn assert_everything_is_there(nodes: &Embedded) {
     let mut client = nodes.cluster.client(nodes.leader());
-    client.set_timeout(PATIENCE);
+    client.set_timeout(WAIT_MAX);
     for key in 0..KEYS {
         let found = client.get(format!("k{key}")).unwrap().expect("it was acknowledged");
         assert_eq!(found.value, value_of(key));
@@ -104,11 +104,11 @@ fn a_bit_flipped_under_a_running_node_is_found_and_refilled_without_a_restart() 
     for id in [follower, leader] {
         let before = log_of(&nodes, id);
         damage(&nodes, id, 20, 1);
-        let asked = nodes.cluster.scrub(id, PATIENCE).expect("the node answers");
+        let asked = nodes.cluster.scrub(id, WAIT_MAX).expect("the node answers");
         let done = nodes.await_status(id, "the end of the pass", |status| status.scrub.passes > asked.scrub.passes);
         assert_eq!(done.scrub.damaged, 1, "{done:?}");
         await_healed(&nodes, id, &before);
-        let again = nodes.cluster.scrub(id, PATIENCE).expect("the node answers");
+        let again = nodes.cluster.scrub(id, WAIT_MAX).expect("the node answers");
         let done = nodes.await_status(id, "the second pass", |status| status.scrub.passes > again.scrub.passes);
         assert_eq!(done.scrub.damaged, 1, "nothing is damaged any more");
     }
@@ -116,7 +116,7 @@ fn a_bit_flipped_under_a_running_node_is_found_and_refilled_without_a_restart() 
 }
 
 #[test]
-fn a_node_whose_log_lost_its_end_is_intact_again_once_it_has_what_the_leader_has() {
+fn a_node_whose_log_lost_its_end_is_intact_again_once_it_has_the_log_of_the_leader() {
     let mut nodes = start();
     let (leader, follower) = nodes.leader_and_follower();
     nodes.cluster.kill(follower);
@@ -143,7 +143,7 @@ fn a_running_node_whose_log_is_damaged_beyond_repair_says_so_and_goes_on() {
     for block in 20..=21 {
         damage(&nodes, leader, block, 1);
     }
-    nodes.cluster.scrub(leader, PATIENCE).expect("the node answers");
+    nodes.cluster.scrub(leader, WAIT_MAX).expect("the node answers");
     let done = nodes.await_status(leader, "the end of the pass", |status| status.scrub.passes > 0);
     assert!(says(&done, "damaged beyond repair"), "{done:?}");
     assert_everything_is_there(&nodes);

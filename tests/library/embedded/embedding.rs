@@ -10,7 +10,7 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::{Leases, MoreSettings, Tuning};
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings, Node, Settings};
 
-use crate::common::{PATIENCE, id};
+use crate::common::{WAIT_MAX, id};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -88,7 +88,7 @@ fn the_smallest_bounds_on_memory_work() {
     let storage = Storage::Directory(directory.path().to_path_buf());
     let cluster = EmbeddedCluster::start(EmbeddedSettings { storage, tuning, ..EmbeddedSettings::default() });
     let cluster = cluster.expect("it starts");
-    let mut client = cluster.connect(patient());
+    let mut client = cluster.connect(long_timeouts());
     for key in 0..20 {
         client.put(format!("k{key}"), vec![b'v'; 1000]).expect("the cluster takes one write after the other");
     }
@@ -105,7 +105,7 @@ fn a_program_may_wait_for_ever() {
     client.put("k", "v").expect("the cluster takes writes");
     client.set_timeout(Duration::MAX);
     client.put("k", "w").expect("the cluster takes writes");
-    assert!(cluster.status(leader, PATIENCE).is_some());
+    assert!(cluster.status(leader, WAIT_MAX).is_some());
 }
 
 /// A function of a program. It also works with a cluster of processes.
@@ -117,32 +117,32 @@ fn visit(client: &mut Client, user: &str) -> Result<u32, Error> {
     Ok(visits)
 }
 
-fn patient() -> ClientSettings {
-    ClientSettings { timeout: PATIENCE, ..ClientSettings::default() }
+fn long_timeouts() -> ClientSettings {
+    ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() }
 }
 
 #[test]
 fn a_program_for_a_client_runs_on_an_embedded_cluster() {
     let cluster = EmbeddedCluster::start(EmbeddedSettings::default()).expect("the defaults can work");
-    let mut client = cluster.connect(patient());
+    let mut client = cluster.connect(long_timeouts());
     assert_eq!([1, 2].map(|_| visit(&mut client, "ada").unwrap()), [1, 2]);
     assert_eq!(visit(&mut client, "bob"), Ok(1));
     let keys: Vec<_> = client.list_all("visits/", None, None).flat_map(|page| page.unwrap().keys).collect();
     assert_eq!(keys, ["visits/ada", "visits/bob"]);
     assert_eq!(client.delete("visits/ada"), Ok(true));
-    let mut other = cluster.connect(ClientSettings { read_by: ReadBy::Any, ..patient() });
+    let mut other = cluster.connect(ClientSettings { read_by: ReadBy::Any, ..long_timeouts() });
     assert_eq!(other.get("visits/ada"), Ok(None));
 
-    let census = client.census();
-    assert_eq!(census.nodes.len(), 3);
-    let leader = census.leader().expect("somebody has taken the writes");
+    let cluster_status = client.cluster_status();
+    assert_eq!(cluster_status.nodes.len(), 3);
+    let leader = cluster_status.leader().expect("somebody has taken the writes");
     assert!(!client.latency(&leader.address).unwrap().stages.is_empty());
 }
 
 #[test]
 fn a_client_of_an_embedded_cluster_outlives_its_leader() {
     let mut cluster = EmbeddedCluster::start(EmbeddedSettings::default()).expect("the defaults can work");
-    let mut client = cluster.connect(patient());
+    let mut client = cluster.connect(long_timeouts());
     client.put("k", "v").unwrap();
     let (_, asked) = client.server().expect("it has asked a node");
     cluster.kill(asked.expect("the node has said who it is"));
@@ -161,8 +161,8 @@ fn an_embedded_cluster_runs_transactions_and_keeps_its_budget_of_history() {
     more.history.bytes_max = 1000;
     let cluster =
         EmbeddedCluster::start_with(EmbeddedSettings { nodes: 1, ..EmbeddedSettings::default() }, &more).unwrap();
-    let mut client = cluster.client(cluster.wait_for_leader(PATIENCE).unwrap());
-    client.set_timeout(PATIENCE);
+    let mut client = cluster.client(cluster.wait_for_leader(WAIT_MAX).unwrap());
+    client.set_timeout(WAIT_MAX);
     assert_eq!(client.add("n", 2), Ok(2));
     let change = Transaction::new().when(Condition::exists("n")).when(Condition::version("n", 1));
     let change = change.then(Action::add("n", 1)).then(Action::put("large", vec![0; 2000]));
@@ -172,7 +172,7 @@ fn an_embedded_cluster_runs_transactions_and_keeps_its_budget_of_history() {
     let (revision, page) = client.scan_page(Scan::count(KeyRange::default()), None).unwrap();
     assert_eq!((revision, page.count), (Revision(2), 2));
     client.delete("large").unwrap();
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + WAIT_MAX;
     while client.get_at("n", Revision(1)).map_err(|error| error.code) != Err(ErrorCode::RevisionCompacted) {
         assert!(std::time::Instant::now() < deadline, "the history stays above its budget");
     }

@@ -9,7 +9,7 @@ use raftkv::node::settings::Tuning;
 use raftkv::raft::{Body, Config, Input, LogTail, Outputs, Raft, Recovered};
 
 use crate::common::embedded::Embedded;
-use crate::common::{PATIENCE, id};
+use crate::common::{WAIT_MAX, id};
 
 const FIRST_SEGMENT: &str = "wal/0000000000000001.seg";
 
@@ -20,7 +20,7 @@ fn fill(nodes: &Embedded, id: NodeId) -> usize {
         for key in 0..10 {
             client.put(format!("k{round}.{key}"), vec![round as u8; 500_000]).expect("a majority runs");
         }
-        nodes.cluster.snapshot(id, PATIENCE).expect("the node takes a snapshot");
+        nodes.cluster.snapshot(id, WAIT_MAX).expect("the node takes a snapshot");
         if !nodes.disks[&id].files().contains(&FIRST_SEGMENT.to_string()) {
             return 10 * round;
         }

@@ -11,21 +11,21 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::Tuning;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn start(disk: &MemoryDisk, tuning: Tuning) -> EmbeddedCluster {
     let disk = disk.clone();
     let storage = Storage::Disks(Arc::new(move |_| disk.attach()));
     let cluster = EmbeddedCluster::start(EmbeddedSettings { nodes: 1, storage, tuning, seed: 11 }).unwrap();
-    cluster.wait_for_leader(PATIENCE).expect("a leader");
+    cluster.wait_for_leader(WAIT_MAX).expect("a leader");
     cluster
 }
 
 /// Waits until everything up to `index` is applied.
 fn replayed(cluster: &EmbeddedCluster, index: LogIndex) -> Status {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let status = cluster.status(NodeId::new(1).unwrap(), PATIENCE).expect("the node answers");
+        let status = cluster.status(NodeId::new(1).unwrap(), WAIT_MAX).expect("the node answers");
         if status.applied >= index {
             return status;
         }

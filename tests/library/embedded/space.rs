@@ -1,5 +1,5 @@
 //! Embedded nodes whose disks become full. They refuse puts and accept deletes. They keep running, start again after a
-//! loss of power, and continue by themselves once there is room.
+//! loss of power, and continue by themselves once there is space.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use raftkv::base::NodeId;
 use raftkv::node::EmbeddedClient;
 use raftkv::node::settings::Tuning;
 
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::embedded::{Embedded, says};
 
 const VALUE_BYTES: usize = 64 * 1024;
@@ -43,7 +43,7 @@ impl Rig {
     /// Waits until two segments are ready on each disk: one to continue in, and the reserve. Also waits for the newest
     /// format of each directory, which needs a small file. Then no file there can grow.
     fn fill(&self, nodes: &[NodeId]) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         for id in nodes {
             let disk = &self.nodes.disks[id];
             let has_format = || disk.contents("identity").is_some_and(|text| text.starts_with(NEWEST_FORMAT));
@@ -55,13 +55,13 @@ impl Rig {
         }
     }
 
-    fn make_room(&self) {
+    fn make_space(&self) {
         self.nodes.disks.values().for_each(|disk| disk.set_capacity(u64::MAX));
     }
 
     /// Asks the leader until it accepts the request, or refuses it for lack of space.
     fn ask<T>(&self, mut what: impl FnMut(&mut EmbeddedClient) -> Result<T, Error>) -> Result<T, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             match what(&mut self.nodes.cluster.client(self.nodes.leader())) {
                 Err(error) if error.code != ErrorCode::NoSpace => {
@@ -90,7 +90,7 @@ impl Rig {
     }
 
     fn put_until_taken(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while let Err(error) = self.put() {
             assert!(Instant::now() < deadline, "there is room, but: {error}");
             std::thread::yield_now();
@@ -123,7 +123,7 @@ impl Rig {
 }
 
 #[test]
-fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_room() {
+fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_space() {
     let mut rig = Rig::start();
     let all = rig.nodes.cluster.ids();
     rig.put().unwrap();
@@ -152,20 +152,20 @@ fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_room(
             .restart(*id)
             .unwrap_or_else(|error| panic!("a full disk kept node {id} from starting: {error}"));
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !all.iter().any(|id| says(&rig.nodes.status(*id), "its disk is full")) {
         assert!(Instant::now() < deadline, "no node knows after its start that its disk is full");
         std::thread::yield_now();
     }
 
-    rig.make_room();
+    rig.make_space();
     rig.put_until_taken();
     rig.assert_everything_is_there(deleted);
     rig.await_integrity();
 }
 
 #[test]
-fn one_full_follower_stops_nobody_and_catches_up_once_it_has_room() {
+fn one_full_follower_stops_nobody_and_catches_up_once_it_has_space() {
     let mut rig = Rig::start();
     let (leader, follower) = rig.nodes.leader_and_follower();
     rig.fill(&[follower]);
@@ -184,7 +184,7 @@ fn one_full_follower_stops_nobody_and_catches_up_once_it_has_room() {
     rig.nodes.cluster.restart(follower).expect("a node with a full disk starts");
     rig.put().unwrap();
     rig.nodes.await_status(follower, "a full disk", |status| says(status, "its disk is full"));
-    rig.make_room();
+    rig.make_space();
     rig.await_integrity();
     rig.assert_everything_is_there(0);
 }
@@ -205,23 +205,23 @@ fn a_leader_whose_disk_is_full_names_it_and_another_one_goes_on_in_its_place() {
     rig.nodes.cluster.restart(leader).expect("a node with a full disk starts");
     rig.nodes.await_status(leader, "a leader", |status| status.leader.as_ref().is_some_and(|other| other.id != leader));
     rig.put().expect("the others have room");
-    rig.make_room();
+    rig.make_space();
     rig.await_integrity();
     rig.assert_everything_is_there(1);
 }
 
 #[test]
-fn a_cluster_forms_on_full_disks_and_its_directories_learn_its_id_once_there_is_room() {
+fn a_cluster_forms_on_full_disks_and_its_directories_learn_its_id_once_there_is_space() {
     let mut rig = Rig::start();
     let fresh: Vec<Vec<u8>> = rig.nodes.disks.values().map(|disk| disk.contents("identity").unwrap()).collect();
     rig.nodes.disks.values().for_each(|disk| disk.set_capacity(0));
     let error = rig.put_until_refused();
     assert!(error.message.contains("make room"), "{error}");
     rig.nodes.assert_all_run();
-    rig.make_room();
+    rig.make_space();
     rig.put_until_taken();
     rig.await_integrity();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     for (disk, fresh) in rig.nodes.disks.values().zip(&fresh) {
         while disk.contents("identity").as_ref() == Some(fresh) {
             assert!(Instant::now() < deadline, "the cluster's id is never recorded");

@@ -65,15 +65,16 @@ pub fn describe(message: &Message) -> String {
         Body::ReadIndex { .. } => "ReadIndex".to_string(),
         Body::ReadIndexReply { index, .. } => format!("ReadIndexReply {index}"),
         Body::Refill { wanted, .. } => format!("Refill [{}]", list(wanted, describe_id)),
-        Body::Refilled { entries, absent, barrier } => {
+        Body::Refilled { entries, absent, catch_up_target } => {
             let absent = list(absent, |(id, absence)| match absence {
                 Absence::Never => format!("never {}", describe_id(id)),
                 Absence::Replaced => format!("replaced {}", describe_id(id)),
                 Absence::Lost => format!("lost {}", describe_id(id)),
                 Absence::Dropped => format!("dropped {}", describe_id(id)),
             });
-            let barrier = barrier.map_or(String::new(), |barrier| format!(" barrier={}", barrier.index));
-            format!("Refilled [{}] [{absent}]{barrier}", describe_log(entries))
+            let catch_up_target =
+                catch_up_target.map_or(String::new(), |catch_up_target| format!(" barrier={}", catch_up_target.index));
+            format!("Refilled [{}] [{absent}]{catch_up_target}", describe_log(entries))
         }
         Body::LogDropped { start } => format!("LogDropped {start}"),
         Body::SnapshotWanted { last, offset, .. } => format!("SnapshotWanted {} from={offset}", describe_id(last)),

@@ -164,7 +164,7 @@ fn sent_after_a_cut(seed: u64) -> (usize, usize) {
 }
 
 #[test]
-fn after_a_cut_the_leader_sends_at_most_twice_what_is_missing() {
+fn after_a_cut_the_leader_sends_at_most_twice_the_missing_entries() {
     let mut worst = (0, 0.0);
     for seed in 0..SEEDS {
         let (sent, allowed) = sent_after_a_cut(seed);

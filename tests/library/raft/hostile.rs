@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use raftkv::base::limits::{REFILL_ENTRIES_MAX, REFILL_WAITING_MAX};
 use raftkv::base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Role, Space, Term};
-use raftkv::raft::{Absence, Barrier, Body, Check, DiskEvent, EntryId, Input, Message, StateDigest};
+use raftkv::raft::{Absence, Body, CatchUpTarget, Check, DiskEvent, EntryId, Input, Message, StateDigest};
 
 use crate::raft::cluster::{Cluster, ELECTION_TIMEOUT_MAX, Settings, id};
 
@@ -114,7 +114,7 @@ fn a_commit_index_counts_only_as_far_as_this_leader_has_verified_the_log() {
 /// No correct leader replaces a committed entry. A node that accepted this would create two histories.
 #[test]
 #[should_panic(expected = "two histories exist")]
-fn a_leader_that_contradicts_what_is_committed_stops_the_node() {
+fn a_leader_that_contradicts_a_committed_entry_stops_the_node() {
     let mut cluster = formed(3);
     cluster.run(std::time::Duration::from_millis(100), &Default::default());
     assert_eq!(state(&cluster, id(2)), (Term(1), LogIndex(1), LogIndex(1)));
@@ -143,7 +143,7 @@ fn a_vote_is_not_granted_to_a_shorter_log_even_after_a_pre_vote() {
 }
 
 #[test]
-fn what_was_fetched_is_believed_only_as_far_as_its_terms_are_the_logs() {
+fn fetched_entries_count_only_as_far_as_their_terms_match_the_log() {
     let mut cluster = Cluster::new(1, Settings { log_memory_bytes_max: 0, ..Settings::default() });
     cluster.run(std::time::Duration::from_millis(10), &Default::default());
     cluster.crash(id(1));
@@ -192,7 +192,7 @@ fn members_that_are_truncated_no_longer_count() {
 }
 
 #[test]
-fn an_acknowledgement_of_what_was_never_sent_commits_nothing() {
+fn an_acknowledgement_of_unsent_entries_commits_nothing() {
     let mut cluster = formed(3);
     cluster.propose(id(1), "a");
     cluster.persist(id(1));
@@ -225,7 +225,7 @@ fn a_non_member_neither_votes_nor_counts() {
 }
 
 #[test]
-fn noise_of_every_kind_neither_panics_nor_moves_what_is_committed() {
+fn noise_of_every_kind_causes_no_panic_and_changes_no_committed_entry() {
     for seed in 0..2000 {
         let mut random = Random::new(seed);
         let mut cluster = formed(3);
@@ -262,7 +262,7 @@ fn noise(random: &mut Random) -> Message {
         8 => Body::Refilled {
             entries: Vec::new(),
             absent: vec![(EntryId { index: c, term: b }, Absence::Never)],
-            barrier: Some(Barrier { nonce: round, index: a }),
+            catch_up_target: Some(CatchUpTarget { nonce: round, index: a }),
         },
         9 => Body::ReadIndex { token: round },
         10 => Body::ReadIndexReply { token: round, index: a },
@@ -276,7 +276,7 @@ fn noise(random: &mut Random) -> Message {
 /// Peers ask for entries that this node can't read for now. They ask again before the next tick, and then get the
 /// entries from another node.
 #[test]
-fn who_asked_for_what_could_not_be_read_is_not_waited_for() {
+fn a_peer_that_asked_for_unreadable_entries_is_not_waited_for() {
     let settings = Settings { log_memory_bytes_max: 0, ..Settings::default() };
     let mut cluster = Cluster::new(3, settings);
     cluster.pass_awake(&[id(1)], ELECTION_TIMEOUT_MAX);

@@ -395,8 +395,8 @@ impl Script {
                 for node in asked {
                     let Some(raft) = cluster.raft(node) else { continue };
                     let short: Vec<_> =
-                        raft.short_of_room().map(|(id, space)| format!(", node {id} is {space:?}")).collect();
-                    writeln!(output, "{node}: {:?}{}", raft.room(cluster.now), short.concat())?;
+                        raft.short_of_space().map(|(id, space)| format!(", node {id} is {space:?}")).collect();
+                    writeln!(output, "{node}: {:?}{}", raft.usable_space(cluster.now), short.concat())?;
                 }
             }
             // members [NODE ...]: the members that the node knows; a leader also says which learners keep up

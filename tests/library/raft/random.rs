@@ -475,7 +475,7 @@ fn random_faults_never_break_safety_and_everything_commits_once_they_end() {
 }
 
 #[test]
-fn what_disks_lose_comes_back_from_the_others_and_nothing_that_was_committed_is_lost() {
+fn lost_entries_come_back_from_the_peers_and_no_committed_entry_is_lost() {
     let (seeds, Tally { committed, damaged, ended, .. }) = run_seeds(Also::Damage);
     println!("{damaged} losses over {seeds} runs; {committed} entries committed; {ended} runs reported a lost entry");
     assert!(committed as u64 >= 10 * seeds && damaged as u64 >= 2 * seeds, "too few entries or losses for a test");

@@ -73,7 +73,7 @@ fn on_a_full_disk_the_new_format_waits_for_space_and_the_entry_waits_with_it() {
     let (data_dir, mut opened) = open_directory(&disk);
     disk.set_capacity(0);
     let refused = opened.wal.persist(&[level(2)]);
-    assert!(matches!(refused, Err(WalError::NoRoom(_))), "{refused:?}");
+    assert!(matches!(refused, Err(WalError::DiskFull(_))), "{refused:?}");
     assert_eq!((data_dir.format(), opened.wal.space()), (DATA_FORMAT_VERSION_MIN, Space::Exhausted));
     disk.set_capacity(u64::MAX);
     opened.wal.resume().unwrap();
@@ -96,7 +96,7 @@ fn on_a_disk_that_stays_full_the_new_format_gets_the_space_of_a_prepared_segment
     let mut written = opened.wal.persist(&[level(2)]);
     let mut refused = 0;
     while let Err(error) = written {
-        assert!(matches!(error, WalError::NoRoom(_)) && refused < 2, "after {refused} refusals: {error}");
+        assert!(matches!(error, WalError::DiskFull(_)) && refused < 2, "after {refused} refusals: {error}");
         refused += 1;
         written = opened.wal.resume();
     }

@@ -48,7 +48,7 @@ fn persist_with_retries(
 ) -> u64 {
     let (mut refused, mut written) = (0, opened.wal.persist(batch));
     while let Err(error) = written {
-        assert!(matches!(error, WalError::NoRoom(_)), "{what}: {error}");
+        assert!(matches!(error, WalError::DiskFull(_)), "{what}: {error}");
         check_every_end(disk, model, batch, what);
         refused += 1;
         written = opened.wal.resume();
@@ -158,8 +158,8 @@ fn a_segment_that_arrives_after_a_refused_write_is_still_there_when_the_log_reac
     let prepared = job.run(&*disk.attach()).unwrap();
     disk.refuse_writes(1, 2, 600);
     let batch = [persist(Some(hard_state(1, 1)), vec![entry(1, 1, 700)])];
-    assert!(matches!(opened.wal.persist(&batch), Err(WalError::NoRoom(_))));
-    assert!(matches!(opened.wal.resume(), Err(WalError::NoRoom(_))));
+    assert!(matches!(opened.wal.persist(&batch), Err(WalError::DiskFull(_))));
+    assert!(matches!(opened.wal.resume(), Err(WalError::DiskFull(_))));
     opened.wal.add_segment(prepared);
     opened.wal.resume().unwrap();
     model.apply(&batch);
@@ -226,15 +226,15 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
         assert_eq!(opened.repairer.missing().len(), 1);
         disk.refuse_writes(nth, 2, 512);
         let mut offered = opened.repairer.offer(&lost).unwrap();
-        if opened.repairer.has_no_room() {
+        if opened.repairer.is_waiting_for_space() {
             interrupted += 1;
             assert_eq!(offered, Offered::Kept);
             assert_eq!(opened.repairer.go_on().unwrap(), [], "the second attempt has no room either");
-            assert!(opened.repairer.has_no_room());
+            assert!(opened.repairer.is_waiting_for_space());
             offered = Offered::Repaired(opened.repairer.go_on().unwrap());
         }
         assert_eq!(offered, Offered::Repaired(vec![lost.index]), "write {nth}");
-        assert!(!opened.repairer.has_no_room() && opened.repairer.missing().is_empty());
+        assert!(!opened.repairer.is_waiting_for_space() && opened.repairer.missing().is_empty());
         opened.repairer.clear_mark().unwrap();
         disk.crash();
         let opened = open_intact(&disk);
@@ -262,11 +262,11 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
         if opened.repairer.missing().is_empty() {
             opened.repairer.clear_mark().unwrap();
         }
-        if opened.repairer.has_no_room() {
+        if opened.repairer.is_waiting_for_space() {
             interrupted += 1;
             assert!(opened.repairer.progress().suspect, "write {nth}: the mark went before the damage");
             opened.repairer.go_on().unwrap();
-            assert!(!opened.repairer.has_no_room());
+            assert!(!opened.repairer.is_waiting_for_space());
         }
         if opened.repairer.progress().suspect {
             opened.repairer.clear_mark().unwrap();
@@ -307,10 +307,10 @@ fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found(
     assert!(opened.repairer.progress().suspect);
     disk.fail_nth_with(DiskOperation::Remove, 1, ErrorKind::QuotaExceeded);
     opened.repairer.clear_mark().unwrap();
-    assert!(opened.repairer.has_no_room() && opened.repairer.progress().suspect);
+    assert!(opened.repairer.is_waiting_for_space() && opened.repairer.progress().suspect);
     let damaged = disk.fork();
     assert_eq!(opened.repairer.go_on().unwrap(), []);
-    assert!(!opened.repairer.has_no_room() && !opened.repairer.progress().suspect);
+    assert!(!opened.repairer.is_waiting_for_space() && !opened.repairer.progress().suspect);
     disk.crash();
     assert!(!open_intact(&disk).recovered.damage.suspect);
     damaged.crash();

@@ -175,7 +175,7 @@ fn damage_on_a_full_disk_is_found_again_once_there_is_space_for_the_mark() {
     disk.set_capacity(disk.used_bytes());
     for _ in 0..2 {
         let step = opened.reader.scrub().step(&mut opened.repairer, u64::MAX).unwrap();
-        assert!(step.no_room.is_some_and(|why| why.contains("suspect")));
+        assert!(step.full_disk_error.is_some_and(|why| why.contains("suspect")));
         assert_eq!((step.missing, opened.repairer.progress().suspect), (vec![], false));
     }
     disk.set_capacity(u64::MAX);

@@ -90,8 +90,8 @@ impl RoutineCondition {
                 world.checks.locks.on_acquired(now, self.lease, self.until, revision)?;
                 LockStep::Hold
             }
-            Some(place) => {
-                let watch = Watch::key(queue[place - 1].1).from_revision(revision.next());
+            Some(position) => {
+                let watch = Watch::key(queue[position - 1].1).from_revision(revision.next());
                 LockStep::Wait(Box::new(CheckedWatch::new(watch)))
             }
         })

@@ -14,7 +14,7 @@ use super::super::faults::Fault;
 use super::super::plan::MILLI;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
-use super::{FIRST_AGENT, PATIENCE};
+use super::{FIRST_AGENT, WAIT_MAX};
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;
@@ -170,7 +170,7 @@ impl EtcdAgent {
         world.asked += 1;
         world.send_to_server(conn, Parcel::Bytes(asked.in_http().into()));
         self.asked = Some((asked, world.checks.linear.floor()));
-        self.sleep(world, PATIENCE);
+        self.sleep(world, WAIT_MAX);
     }
 
     /// A small answer comes in one parcel.
@@ -191,7 +191,7 @@ impl EtcdAgent {
         if let Some(sentence) = answer["error"].as_str() {
             world.refused += 1;
             let is_trimmed = matches!(asked, Asked::Range(_)) && sentence.ends_with("has been compacted");
-            // The other two codes are those of gRPC for a lack of room, and for an unavailable node.
+            // The other two codes are those of gRPC for a lack of space, and for an unavailable node.
             return ensure(
                 "an answer fits its request",
                 is_trimmed || answer["code"] == 8 || answer["code"] == 14,

@@ -41,7 +41,7 @@ use super::world::{Event, Time, World};
 /// The client number of the first agent. All other owners of connections have lower numbers.
 pub const FIRST_AGENT: usize = 100;
 /// An agent leaves a node whose answer is this late.
-const PATIENCE: Time = SECOND;
+const WAIT_MAX: Time = SECOND;
 
 trait Behaviour {
     fn request(&mut self, world: &mut World) -> Request;
@@ -142,7 +142,7 @@ impl Agent {
         raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
-        self.sleep(world, wait + PATIENCE);
+        self.sleep(world, wait + WAIT_MAX);
         self.call = Some(Call {
             request,
             floor: world.checks.linear.floor(),

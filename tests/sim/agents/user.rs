@@ -160,8 +160,8 @@ impl User {
     /// A node makes such a run of the writes that a client has pipelined. Each write has a verdict of its own.
     fn run_of_puts(&mut self, rights: &mut Rights, random: &mut Random, number: u64) -> Request {
         let mut run = WriteRun::new(RunAdmission::EachWrite);
-        for place in 0..3 {
-            let (key, value) = (self.draw_key(random), Bytes::from(format!("{TAG_PREFIX}{number}.{place}")));
+        for position in 0..3 {
+            let (key, value) = (self.draw_key(random), Bytes::from(format!("{TAG_PREFIX}{number}.{position}")));
             assert!(run.push_simple(&SimpleWrite::Put { key: &key, value: &value }));
             rights.on_sent(value, self.credential.clone(), Write::Put(self.key.clone()));
         }

@@ -14,7 +14,7 @@ use super::{Verdict, ensure};
 
 /// A longer wait for a turn or a commit is a disturbance.
 const DELAY_MAX: Time = 60 * MILLI;
-/// A shorter time to live leaves no room for a tick and two commits.
+/// A shorter time to live leaves no space for a tick and two commits.
 pub const TTL_MIN_MS: u64 = 5 * DELAY_MAX / MILLI;
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl Late {
             return Ok(());
         }
         // A leader that hands over names no leader.
-        let can_propose = view.leader.is_some() && leader.is_intact() && leader.short_of_room().next().is_none();
+        let can_propose = view.leader.is_some() && leader.is_intact() && leader.short_of_space().next().is_none();
         let is_new = std::mem::replace(&mut self.term, view.term) < view.term;
         if is_new || now > self.mark.1 + DELAY_MAX || !can_propose {
             self.undisturbed_from = now;

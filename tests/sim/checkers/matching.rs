@@ -22,11 +22,11 @@ pub struct Matching {
 impl Matching {
     /// `before` is the term of the previous entry in that node's log.
     pub fn on_entry(&mut self, entry: &Entry, before: Term) -> Verdict {
-        let place = entry.index.0 as usize - 1;
-        if self.entries.len() <= place {
-            self.entries.resize_with(place + 1, Vec::new);
+        let position = entry.index.0 as usize - 1;
+        if self.entries.len() <= position {
+            self.entries.resize_with(position + 1, Vec::new);
         }
-        match self.entries[place].iter().find(|known| known.entry.term == entry.term) {
+        match self.entries[position].iter().find(|known| known.entry.term == entry.term) {
             Some(known) => ensure("log matching", known.before == before && known.entry == *entry, || {
                 format!(
                     "entry {} of term {} exists twice: after term {} ({} bytes) and after term {before} ({} bytes)",
@@ -38,7 +38,7 @@ impl Matching {
                 )
             }),
             None => {
-                self.entries[place].push(Known { before, entry: entry.clone() });
+                self.entries[position].push(Known { before, entry: entry.clone() });
                 Ok(())
             }
         }

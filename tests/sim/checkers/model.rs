@@ -257,7 +257,7 @@ impl WorkingCopy {
                 .map_or(InstructionResult::Nothing, |found| InstructionResult::Value(found.value.clone())),
             Instruction::Delete(key) => InstructionResult::Number(self.delete(|other| other == key) as i64),
             Instruction::Clear(range) => InstructionResult::Number(self.delete(|key| is_in(range, key)) as i64),
-            Instruction::Put { key, value, end: Expiry::Never } => {
+            Instruction::Put { key, value, expiry: Expiry::Never } => {
                 self.put(key, value);
                 self.lifetimes.detach(key);
                 InstructionResult::Done

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftkv_interthread::events::{Lane, LoopId, Origin, ReplyAddress};
+use raftkv_interthread::events::{LoopId, Origin, ReplyAddress, RequestClass};
 use raftkv_net::PendingRequest;
 
 use super::{Verdict, Violation, ensure};
@@ -64,7 +64,7 @@ impl Shares {
         if let Some((_, next_since)) = waiting.front_mut() {
             *next_since = admitted.count;
         }
-        if origin.charge.lane != Lane::Writes {
+        if origin.charge.class != RequestClass::Writes {
             return Ok(());
         }
         let side = usize::from(origin.requester.address() == GREEDY_ADDRESS);

@@ -28,11 +28,11 @@ impl States {
         if applied == LogIndex::ZERO {
             return Ok(());
         }
-        let place = applied.0 as usize;
-        if self.digests.len() <= place {
-            self.digests.resize(place + 1, None);
+        let position = applied.0 as usize;
+        if self.digests.len() <= position {
+            self.digests.resize(position + 1, None);
         }
-        let (first, known) = *self.digests[place].get_or_insert((id, digest));
+        let (first, known) = *self.digests[position].get_or_insert((id, digest));
         ensure("equal applied indexes mean equal states", known == digest, || {
             format!("node {id} differs from node {first} after entry {applied}: {digest:016x} and {known:016x}")
         })

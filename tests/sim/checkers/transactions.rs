@@ -74,7 +74,7 @@ impl WriteName {
 
 /// A committed entry, and the last entry of the last snapshot that its leader has installed.
 #[derive(Clone, Copy, Debug)]
-pub struct CommitPlace {
+pub struct CommitPosition {
     pub index: LogIndex,
     pub installed: LogIndex,
 }
@@ -82,7 +82,7 @@ pub struct CommitPlace {
 /// The effect of one committed copy of a request in the model.
 #[derive(Clone, Copy, Debug)]
 pub struct Effect {
-    pub place: CommitPlace,
+    pub position: CommitPosition,
     pub handling: Handling,
     /// The revision after the copy. A repeated answer names an earlier revision.
     pub revision: Revision,
@@ -124,7 +124,7 @@ impl Transactions {
         copies.check_count()
     }
 
-    pub fn on_committed(&mut self, model: &mut Model, command: &Command, place: CommitPlace) -> Verdict {
+    pub fn on_committed(&mut self, model: &mut Model, command: &Command, position: CommitPosition) -> Verdict {
         let Some(copies) = self.sent.get_mut(&WriteName::of_command(command)) else {
             return Err(Violation { property: SENT, what: format!("no client has sent {command:?}") });
         };
@@ -135,11 +135,11 @@ impl Transactions {
                 Handling::Executed,
                 Ok(Outcome::Session { revision: before, id: self.sessions.open(SessionId(model.next_id(*after))) }),
             ),
-            (Request::Once { id, write }, _) => self.sessions.once(*id, place.index, || model.run(write, after)),
+            (Request::Once { id, write }, _) => self.sessions.once(*id, position.index, || model.run(write, after)),
             (request, _) => (Handling::Executed, model.run(request, after)),
         };
         let revision = model.revision();
-        copies.committed.push((Effect { place, handling, revision, made_revision: revision > before }, answer));
+        copies.committed.push((Effect { position, handling, revision, made_revision: revision > before }, answer));
         copies.check_count()
     }
 
@@ -147,7 +147,7 @@ impl Transactions {
     /// committed entry when the client sent `request`.
     pub fn on_answer(&self, request: &Request, committed: LogIndex, answer: &Answer) -> Result<Vec<Effect>, Violation> {
         let all = &self.sent[&WriteName::of_request(request)].committed;
-        let since = &all[all.partition_point(|(effect, _)| effect.place.index <= committed)..];
+        let since = &all[all.partition_point(|(effect, _)| effect.position.index <= committed)..];
         let effects: Vec<Effect> =
             since.iter().filter(|(_, right)| right == answer).map(|(effect, _)| *effect).collect();
         let is_first = since.iter().all(|(effect, _)| effect.handling == Handling::Executed);

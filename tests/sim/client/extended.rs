@@ -121,7 +121,7 @@ impl World {
 /// How the totals of a run count an answered write.
 fn counted(effect: Effect, answer: &Answer) -> &'static [Fault] {
     match (effect.handling, answer) {
-        (Handling::Recognized { first }, _) if first <= effect.place.installed => {
+        (Handling::Recognized { first }, _) if first <= effect.position.installed => {
             &[Fault::ResendRecognized, Fault::ResendAfterInstall]
         }
         (Handling::Recognized { .. }, _) => &[Fault::ResendRecognized],

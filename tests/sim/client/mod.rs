@@ -130,23 +130,23 @@ impl Client {
         self.asked.iter().map(|asked| asked.ids.len().max(1)).sum()
     }
 
-    /// A request of any kind. Some writes become lists of at most `room` writes.
+    /// A request of any kind. Some writes become lists of at most `space` writes.
     fn draw_request(
         &mut self,
         who: usize,
         keys: &[Bytes],
         value_bytes_max: usize,
         wants: Wants,
-        room: usize,
+        space: usize,
     ) -> Request {
         let request = self.draw_one(who, keys, value_bytes_max, wants);
-        let may_be_list = self.speech == Speech::Frames && wants == Wants::Anything && room > 1;
+        let may_be_list = self.speech == Speech::Frames && wants == Wants::Anything && space > 1;
         let Request::Write(first) = request else { return request };
         if !may_be_list || self.random.below(4) > 0 {
             return Request::Write(first);
         }
         let mut operations = vec![first];
-        for _ in 0..=self.random.index(room - 1) {
+        for _ in 0..=self.random.index(space - 1) {
             self.next += 1;
             if let Request::Write(operation) = self.draw_one(who, keys, value_bytes_max, wants) {
                 operations.push(operation);
@@ -330,15 +330,15 @@ impl World {
             self.connect(who);
             return Ok(());
         };
-        let patience = self.plan.client_patience;
-        let overdue = self.clients[who].asked.front().is_some_and(|asked| asked.at + patience <= self.now);
+        let wait_max = self.plan.client_timeout;
+        let overdue = self.clients[who].asked.front().is_some_and(|asked| asked.at + wait_max <= self.now);
         if overdue {
             return self.hang_up(who);
         }
         let is_live = self.phase == Phase::Liveness;
         let pipelined_max = if is_live { 1 } else { self.pipelined_max_of(who) };
-        let has_room = self.clients[who].open_operations() < pipelined_max;
-        if has_room && self.phase != Phase::Quiet && !self.clients[who].is_content {
+        let has_space = self.clients[who].open_operations() < pipelined_max;
+        if has_space && self.phase != Phase::Quiet && !self.clients[who].is_content {
             let wants = match self.plan.drill {
                 _ if is_live => Wants::Writes,
                 Some(Drill::LateForward) => Wants::Writes, // in this drill, one write overtakes another
@@ -380,14 +380,14 @@ impl World {
         let count = if is_one || most <= 1 || client.random.below(3) > 0 { 1 } else { 1 + client.random.index(most) };
         let mut out = BytesMut::new();
         for _ in 0..count {
-            let room = pipelined_max - self.clients[who].open_operations();
-            if room == 0 {
+            let space = pipelined_max - self.clients[who].open_operations();
+            if space == 0 {
                 break;
             }
             let extended = self.draw_extended(who, wants);
             let client = &mut self.clients[who];
             let request =
-                extended.unwrap_or_else(|| client.draw_request(who, &self.keys, value_bytes_max, wants, room));
+                extended.unwrap_or_else(|| client.draw_request(who, &self.keys, value_bytes_max, wants, space));
             let number = client.next;
             client.next += 1;
             let if_not_leading = client.draw_if_not_leading(&request);

@@ -201,8 +201,8 @@ impl World {
 
     /// Damages the last write, and starts a scrub as an operator would.
     fn damage_and_scrub(&mut self, at: usize) {
-        if let Some(place) = self.last_written(at) {
-            self.damage_if_held(at, Nemesis::BitFlip, &place);
+        if let Some(location) = self.last_written(at) {
+            self.damage_if_held(at, Nemesis::BitFlip, &location);
         }
         if let Some((_, mut exits)) = self.turn(at, Actor::Consensus) {
             exits.to_background(BackgroundEvent::Scrub);

@@ -30,7 +30,7 @@ mod leases;
 use raftkv_base::{Role, Term};
 
 use super::chance::Chance;
-use super::disk::{Place, reliable_copy};
+use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
 use super::nemesis::{Pairs, across};
 use super::plan::{MILLI, Nemesis, SECOND};
@@ -335,8 +335,8 @@ impl World {
     /// vote for it.
     fn hurry(&mut self, at: Option<usize>) {
         let Some(at) = at else { return };
-        let patience = self.plan.election_timeout_min.as_nanos() as Time;
-        self.schedule(patience, Event::Hurry { at, by: patience });
+        let wait_max = self.plan.election_timeout_min.as_nanos() as Time;
+        self.schedule(wait_max, Event::Hurry { at, by: wait_max });
     }
 
     pub fn on_hurry(&mut self, at: usize, by: Time) {
@@ -366,8 +366,8 @@ impl World {
     fn lose_end_of_log(&mut self) {
         let at = self.course.cast[1];
         self.kill(at);
-        if let Some(place) = self.last_written(at) {
-            self.damage_if_held(at, Nemesis::BitFlip, &place);
+        if let Some(location) = self.last_written(at) {
+            self.damage_if_held(at, Nemesis::BitFlip, &location);
         }
         // No other node helps it while it starts twice.
         let others: Vec<usize> = (0..self.plan.nodes).filter(|other| *other != at).collect();
@@ -387,8 +387,8 @@ impl World {
         self.stage_in(3, 6 * self.election());
     }
 
-    /// A place at the end of a node's log, if that is durable.
-    fn last_written(&self, at: usize) -> Option<Place> {
+    /// A location at the end of a node's log, if that is durable.
+    fn last_written(&self, at: usize) -> Option<Location> {
         let disk = reliable_copy(&self.nodes[at].disk).attach();
         let mut last = None;
         for name in disk.list("wal").ok()?.into_iter().filter(|name| name.ends_with(".seg")) {
@@ -401,6 +401,6 @@ impl World {
             let newest = ends.map(|end| (&bytes[end - 7..end], end)).max();
             last = last.max(newest.map(|(batch, end)| (batch.to_vec(), name, end)));
         }
-        last.map(|(_, name, end)| Place { name, byte: end - 20, bit: 3 })
+        last.map(|(_, name, end)| Location { name, byte: end - 20, bit: 3 })
     }
 }

@@ -13,7 +13,7 @@ use raftkv_wire::PeerFrame;
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, memory};
 use super::super::faults::Fault;
-use super::super::node::Life;
+use super::super::node::ProcessState;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::shown::Shown;
@@ -42,9 +42,9 @@ impl World {
             ToNet::Tell { to: Some(to), note: note @ PeerNote::FitnessReport(_) } => {
                 self.queue_for(at, to, Urgency::Control, &PeerFrame::Note(note));
             }
-            ToNet::Dismiss(_) => {}
+            ToNet::DrainClients(_) => {}
             ToNet::SetMembers { members } => self.on_set_members(at, members),
-            ToNet::Notices(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
+            ToNet::Notifications(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
             ToNet::SetClusterId { cluster } => self.on_set_cluster_id(at, cluster),
         }
     }
@@ -60,7 +60,7 @@ impl World {
     /// Sends everything that is queued for peers and clients.
     pub fn finish_net(&mut self, at: usize) -> Verdict {
         self.serve_watchers(at);
-        let Life::Up(running) = &mut self.nodes[at].life else { return Ok(()) };
+        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return Ok(()) };
         let net = &mut running.actors.net;
         let id = net.me.id;
         let mut out: Vec<(WireId, BytesMut)> = Vec::new();

@@ -7,26 +7,26 @@ use super::super::faults::Fault;
 use super::super::plan::SECOND;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
-use super::{Actor, Life};
+use super::{Actor, ProcessState};
 
 impl World {
     /// Kills the process in the middle of its work.
     pub fn kill(&mut self, at: usize) {
         let operations = 1 + self.random.below(8);
-        match self.nodes[at].life {
-            Life::Up(_) => self.cut_short(at, operations),
-            Life::Starting => {
+        match self.nodes[at].process_state {
+            ProcessState::Up(_) => self.cut_short(at, operations),
+            ProcessState::Starting => {
                 self.nodes[at].disk.power_off_at(operations);
                 let _ = self.open(at);
             }
-            Life::Down | Life::Refused => {}
+            ProcessState::Down | ProcessState::Refused => {}
         }
         let node = &mut self.nodes[at];
         node.disk.kill();
         node.epoch += 1;
         node.end_pause();
-        if !matches!(node.life, Life::Refused) {
-            node.life = Life::Down;
+        if !matches!(node.process_state, ProcessState::Refused) {
+            node.process_state = ProcessState::Down;
         }
         self.break_all_of(at);
     }
@@ -58,7 +58,7 @@ impl World {
     pub(super) fn end(&mut self, at: usize, why: &str) {
         self.trace.note(self.now, at + 1, Kind::End, 0, format_args!("{why}"));
         let node = &mut self.nodes[at];
-        node.life = Life::Down;
+        node.process_state = ProcessState::Down;
         node.disk.kill();
         node.epoch += 1;
         let epoch = node.epoch;
@@ -69,7 +69,7 @@ impl World {
 
     /// The disk completes no operation before `until`.
     pub fn stall(&mut self, at: usize, until: Time) {
-        let Life::Up(running) = &mut self.nodes[at].life else { return };
+        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return };
         self.tally.count(Fault::Stalled);
         if let Some(busy) = &mut running.actors.wal_busy_until {
             *busy = until.max(*busy);

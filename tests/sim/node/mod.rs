@@ -63,7 +63,7 @@ pub struct Node {
     pub clock: Clock,
     /// Counts the processes of this node. Events for an earlier process are dropped.
     pub epoch: u32,
-    pub life: Life,
+    pub process_state: ProcessState,
     /// The highest feature level that the node's program can read. Some nodes begin with an older program, and get the
     /// new one at a later start.
     pub level: u32,
@@ -86,7 +86,7 @@ pub struct Node {
     pub is_wiped: bool,
     /// The disk completes no operation before this time.
     pub stalled_until: Time,
-    /// The operator runs no process in this place.
+    /// The operator runs no process in this slot.
     pub is_absent: bool,
     /// The operator's options name a cluster that the node joins. Those of a founder name the other founders.
     pub joins: bool,
@@ -94,7 +94,7 @@ pub struct Node {
     pub removed: Option<InstanceId>,
 }
 
-pub enum Life {
+pub enum ProcessState {
     /// No process runs.
     Down,
     Starting,
@@ -158,7 +158,7 @@ impl Node {
             disk: MemoryDisk::seeded(random.split()),
             clock: Clock::new(random.below(1000 * SECOND)),
             epoch: 0,
-            life: Life::Down,
+            process_state: ProcessState::Down,
             level: SNAPSHOTS_LEVEL,
             installed: LogIndex::ZERO,
             paused_until: 0,
@@ -181,8 +181,8 @@ impl Node {
     }
 
     pub fn running(&mut self) -> Option<&mut Running> {
-        match &mut self.life {
-            Life::Up(running) => Some(running),
+        match &mut self.process_state {
+            ProcessState::Up(running) => Some(running),
             _ => None,
         }
     }
@@ -200,11 +200,11 @@ impl Node {
     }
 
     pub fn is_up(&self) -> bool {
-        matches!(self.life, Life::Up(_))
+        matches!(self.process_state, ProcessState::Up(_))
     }
 
     pub fn leads(&self) -> bool {
-        matches!(&self.life, Life::Up(running) if running.replica().view().role == Role::Leader)
+        matches!(&self.process_state, ProcessState::Up(running) if running.replica().view().role == Role::Leader)
     }
 }
 
@@ -223,7 +223,7 @@ pub fn log_terms(log: &raftkv_raft::LogTail, commit: &Commit) -> Vec<Term> {
 impl World {
     /// The process of node `at`, if it runs, and the exits for a turn of its actor `from`.
     pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimEventSink<'_>)> {
-        let Life::Up(running) = &mut self.nodes[at].life else { return None };
+        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return None };
         let Running { actors, lanes, .. } = &mut **running;
         let (now, wake) = (self.now, self.plan.delays.wake);
         Some((actors, SimEventSink { lanes, from, now, wake, random: &mut self.random }))

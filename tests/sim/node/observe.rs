@@ -4,17 +4,17 @@ use raftkv_base::{EntryKind, LogIndex, Role};
 use raftkv_workers::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
-use super::super::checkers::transactions::CommitPlace;
+use super::super::checkers::transactions::CommitPosition;
 use super::super::checkers::{Verdict, completeness, levels, memory, state};
 use super::super::faults::Fault;
 use super::super::trace::Kind;
 use super::super::world::World;
-use super::{Life, Seen};
+use super::{ProcessState, Seen};
 
 impl World {
     /// Checks the entries that consensus has just handed to the wal.
     pub(super) fn observe_queued(&mut self, at: usize) -> Verdict {
-        let Life::Up(running) = &self.nodes[at].life else { return Ok(()) };
+        let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
         let Some(WalEvent::Persist { persists }) = running.lanes.wal[0].newest() else { return Ok(()) };
         let last = persists.last().map(|persist| persist.seq);
         if last <= self.checks.queued_seq[at] {
@@ -42,7 +42,7 @@ impl World {
     /// Compares the node with everything that the checkers know.
     pub(super) fn observe(&mut self, at: usize) -> Verdict {
         let node = &mut self.nodes[at];
-        let Life::Up(running) = &mut node.life else { return Ok(()) };
+        let ProcessState::Up(running) = &mut node.process_state else { return Ok(()) };
         let replica = running.actors.consensus.replica();
         let view = replica.view();
         let (id, seen) = (replica.id(), running.seen);
@@ -62,8 +62,8 @@ impl World {
             let new = view.commit.0 + 1 - new..=view.commit.0;
             let deciding = if new.is_empty() { Vec::new() } else { self.checks.deciding(new.clone(), &view.members) };
             for index in new.map(LogIndex) {
-                let place = CommitPlace { index, installed: node.installed };
-                let kind = self.checks.on_committed(self.clocks.fastest(self.now), place, &deciding)?;
+                let position = CommitPosition { index, installed: node.installed };
+                let kind = self.checks.on_committed(self.clocks.fastest(self.now), position, &deciding)?;
                 self.tally.add(Fault::LevelRaised, u64::from(kind == EntryKind::Level));
             }
         }
@@ -100,7 +100,7 @@ impl World {
 
     fn check_lease(&self, at: usize) -> Verdict {
         let node = &self.nodes[at];
-        let Life::Up(running) = &node.life else { return Ok(()) };
+        let ProcessState::Up(running) = &node.process_state else { return Ok(()) };
         let until = running.actors.net.shared.served.until();
         let Some(lease) = Lease::of(running.replica(), until, node.clock.now(self.now)) else { return Ok(()) };
         lease.check_intact()?;

@@ -26,15 +26,15 @@ use super::super::plan::SECOND;
 use super::super::trace::Kind;
 use super::super::world::{Event, World};
 use super::scripts::NoLua;
-use super::{Actors, CLUSTER_NAME, Lanes, Life, Running, Seen, log_terms};
+use super::{Actors, CLUSTER_NAME, Lanes, ProcessState, Running, Seen, log_terms};
 
 impl World {
     pub fn start(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.is_absent || !matches!(node.life, Life::Down | Life::Refused) {
+        if node.is_absent || !matches!(node.process_state, ProcessState::Down | ProcessState::Refused) {
             return;
         }
-        node.life = Life::Starting;
+        node.process_state = ProcessState::Starting;
         let delay = self.plan.delays.start.draw(&mut self.random);
         let epoch = node.epoch;
         self.schedule(delay, Event::Started { at, epoch });
@@ -129,7 +129,7 @@ impl World {
             AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };
         let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]).guarded(access);
         let mut replica = replica.running_scripts(true);
-        if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::LABELS_LEVEL {
+        if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::CHANGE_METADATA_LEVEL {
             replica = replica.placing_leader((seed % 3) as u32);
         }
         self.checks.past.on_state(&self.checks.model, &replica)?;
@@ -137,7 +137,7 @@ impl World {
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
         let scrubbing = Scrubber::new(Some(self.plan.scrub_interval), now);
-        // Each life of each node compresses its history at another pace.
+        // Each incarnation of each node compresses its history at another pace.
         let mut pace = raftkv_base::Random::new(seed);
         let compression = CompressionPolicy {
             plain_age_s: pace.below(3),
@@ -157,7 +157,7 @@ impl World {
             stood_since: None,
         };
         let running = Running { actors, lanes: Lanes::new(), wakes: Default::default(), seen };
-        self.nodes[at].life = Life::Up(Box::new(running));
+        self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         // Before its first sleep, the wal asks for another segment.
         self.run_wal(at)?;
         self.dial_all(at);
@@ -184,12 +184,12 @@ impl World {
         match error {
             // The disk has lost so much that recovery can't tell what. The node stays down.
             OpenError::Damaged(_) if node.is_damaged || node.is_wiped => {
-                node.life = Life::Refused;
+                node.process_state = ProcessState::Refused;
                 self.tally.count(Fault::StartRefused);
                 Ok(())
             }
             OpenError::Io(_) => {
-                node.life = Life::Down;
+                node.process_state = ProcessState::Down;
                 let (delay, epoch) = (self.random.within(SECOND / 10, 2 * SECOND), node.epoch);
                 self.schedule(delay, Event::Restart { at, epoch });
                 Ok(())
@@ -207,7 +207,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.disk.kill();
         node.epoch += 1;
-        node.life = Life::Refused;
+        node.process_state = ProcessState::Refused;
         self.tally.count(Fault::StartRefused);
         ensure("an intact directory opens", node.is_damaged, || format!("node {} refuses to start: {why}", node.id))
     }

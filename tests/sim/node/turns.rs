@@ -15,14 +15,14 @@ use super::super::plan::SnapshotPlan;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::lanes::take_due;
-use super::{Actor, Life};
+use super::{Actor, ProcessState};
 
 impl World {
     /// Call this when the node's clock has changed. Events that are due at a clock time then have another simulated
     /// time.
     pub fn rearm(&mut self, at: usize) {
         self.clocks.follow(self.now, self.nodes.iter().map(|node| &node.clock));
-        if let Life::Up(running) = &mut self.nodes[at].life {
+        if let ProcessState::Up(running) = &mut self.nodes[at].process_state {
             running.wakes.iter_mut().for_each(|wakes| wakes.next = None);
             self.arm(at);
         }
@@ -32,7 +32,7 @@ impl World {
     pub fn arm(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let (epoch, stands_until) = (node.epoch, Actor::ALL.map(|actor| node.stands_until(actor)));
-        let Life::Up(running) = &mut node.life else { return };
+        let ProcessState::Up(running) = &mut node.process_state else { return };
         let actors = &running.actors;
         let tick = actors.consensus.sleeps_until().map_or(self.now, |moment| node.clock.when(moment));
         for actor in Actor::ALL {
@@ -71,7 +71,7 @@ impl World {
             return Ok(());
         }
         let stands_until = node.stands_until(actor);
-        let Life::Up(running) = &mut node.life else { return Ok(()) };
+        let ProcessState::Up(running) = &mut node.process_state else { return Ok(()) };
         let wakes = &mut running.wakes[actor as usize];
         wakes.scheduled.retain(|due| *due != self.now);
         if wakes.next != Some(self.now) {

@@ -106,7 +106,7 @@ impl Home {
             }
             Request::Script(call) => {
                 let call = Arc::make_mut(call);
-                self.enter_key(&mut call.base);
+                self.enter_key(&mut call.key_prefix);
                 call.watched.iter_mut().for_each(|(key, _)| self.enter_key(key));
             }
             Request::Run(run) => **run = self.enter_run(run)?,
@@ -202,7 +202,7 @@ impl Home {
     fn enter_condition(&self, condition: &mut RoutineCondition) {
         use RoutineCondition::*;
         match condition {
-            Exists(key) | Absent(key) | Life { key, .. } | Unchanged { key, .. } | Holds { key, .. } => {
+            Exists(key) | Absent(key) | Ttl { key, .. } | Unchanged { key, .. } | Holds { key, .. } => {
                 self.enter_key(key)
             }
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => self.enter_range(range),

@@ -274,7 +274,7 @@ impl Needs for RoutineCondition {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         use RoutineCondition::*;
         match self {
-            Exists(key) | Absent(key) | Life { key, .. } | Unchanged { key, .. } => meet(on_key("compare", Read, key)),
+            Exists(key) | Absent(key) | Ttl { key, .. } | Unchanged { key, .. } => meet(on_key("compare", Read, key)),
             Holds { key, .. } => meet(Need::get(key)),
             RedisPrefix(_) => Ok(()),
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => {
@@ -300,8 +300,8 @@ impl Needs for Instruction {
                 meet(need("scan", Right::Range(Read, &scan.range)))
             }
             RequireRead(range) => meet(need("read", Right::Range(Read, range))),
-            Put { key, end, .. } | Retime { key, end } => {
-                meet(on_key("put", Write, key)).and_then(|()| end.try_each_need(meet))
+            Put { key, expiry, .. } | Retime { key, expiry } => {
+                meet(on_key("put", Write, key)).and_then(|()| expiry.try_each_need(meet))
             }
             Copy { from, to } => meet(on_key("copy", Read, from)).and_then(|()| meet(on_key("put", Write, to))),
             Move { from, to } => meet(on_key("move", ReadWrite, from)).and_then(|()| meet(on_key("put", Write, to))),

@@ -194,7 +194,7 @@ impl Command {
 
     /// The lease that the command revokes.
     #[inline]
-    pub fn ended_lease(&self) -> Option<LeaseId> {
+    pub fn revoked_lease(&self) -> Option<LeaseId> {
         if let CommandKind::Lease { command: LeaseCommand::End(id), .. } = self.kind { Some(id) } else { None }
     }
 

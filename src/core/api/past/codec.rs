@@ -49,7 +49,7 @@ impl Author {
 impl KeyState {
     pub fn pack<'o>(out: &'o mut Vec<u8>, state: &KeyState) -> &'o mut Vec<u8> {
         out.sized(&state.value);
-        match state.end {
+        match state.expiry {
             PastExpiry::Never => out.tag(0),
             PastExpiry::DeadlineMs(ms) => out.tag(1).number(ms),
             PastExpiry::Lease(id) => out.tag(2).number(id.0),
@@ -58,13 +58,13 @@ impl KeyState {
 
     pub fn unpack(from: &mut Unpacker<'_>) -> Option<KeyState> {
         let value = from.sized()?.into();
-        let end = match from.tag()? {
+        let expiry = match from.tag()? {
             0 => PastExpiry::Never,
             1 => PastExpiry::DeadlineMs(from.number()?),
             2 => PastExpiry::Lease(LeaseId(from.number()?)),
             _ => return None,
         };
-        Some(KeyState { value, end })
+        Some(KeyState { value, expiry })
     }
 }
 

@@ -95,7 +95,7 @@ pub struct Difference {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyState {
     pub value: Value,
-    pub end: PastExpiry,
+    pub expiry: PastExpiry,
 }
 
 /// When a version expires, or would have expired.

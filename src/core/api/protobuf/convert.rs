@@ -216,7 +216,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::ImageChunk(proto::AskImageChunk { image, chunk }) => Request::ImageChunk { image, chunk },
         Op::OfMember(proto::AskMember { node, question }) => Request::OfMember {
             node: NodeId::new(node)?,
-            question: crate::MemberQuestion::ALL.into_iter().find(|known| *known as u32 == question)?,
+            question: crate::MemberRequest::ALL.into_iter().find(|known| *known as u32 == question)?,
         },
         Op::EtcdImage(proto::AskEtcdImage { taken_ms, cluster_name }) => {
             Request::EtcdImage { taken_ms, cluster_name, may_be_stale: false }

@@ -989,7 +989,7 @@ pub struct Storage {
     #[prost(message, optional, tag = "12")]
     pub history: ::core::option::Option<HistorySize>,
 }
-/// The past versions on one node: their size without compression, their memory, and the room for them.
+/// The past versions on one node: their size without compression, their memory, and the space for them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistorySize {
     #[prost(uint64, tag = "1")]
@@ -1636,7 +1636,7 @@ pub struct HistoryFetch {
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub block: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// The history that the sender holds, and its room. src/core/api/incident.rs describes the fields.
+/// The history that the sender holds, and its space. src/core/api/incident.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryReport {
     #[prost(uint64, tag = "1")]

@@ -134,8 +134,8 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         CountKeys => out.tag(5),
         Scan { scan, at } => out.tag(6).scan(scan).option(at.map(|at| at.0), Pack::number),
         Page { scan, at } => out.tag(7).scan(scan).option(at.map(|at| at.0), Pack::number),
-        Put { key, value, end } => pack_expiry(out.tag(8).sized(key).sized(value), *end),
-        Retime { key, end } => pack_expiry(out.tag(9).sized(key), *end),
+        Put { key, value, expiry } => pack_expiry(out.tag(8).sized(key).sized(value), *expiry),
+        Retime { key, expiry } => pack_expiry(out.tag(9).sized(key), *expiry),
         Copy { from, to } => out.tag(10).sized(from).sized(to),
         Splice { key, offset, bytes } => out.tag(11).sized(key).option(*offset, Pack::number).sized(bytes),
         Add { key, amount } => out.tag(12).sized(key).signed(*amount),
@@ -172,8 +172,8 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
     }
 }
 
-fn pack_expiry(out: &mut Vec<u8>, end: Expiry) -> &mut Vec<u8> {
-    match end {
+fn pack_expiry(out: &mut Vec<u8>, expiry: Expiry) -> &mut Vec<u8> {
+    match expiry {
         Expiry::Never => out.tag(0),
         Expiry::Kept => out.tag(1),
         Expiry::AfterMs(ms) => out.tag(2).number(ms),
@@ -186,7 +186,7 @@ fn pack_condition<'o>(out: &'o mut Vec<u8>, condition: &RoutineCondition) -> &'o
     match condition {
         RoutineCondition::Exists(key) => out.tag(0).sized(key),
         RoutineCondition::Absent(key) => out.tag(1).sized(key),
-        RoutineCondition::Life { key, how, ms } => out.tag(2).sized(key).tag(*how as u8).option(*ms, Pack::signed),
+        RoutineCondition::Ttl { key, how, ms } => out.tag(2).sized(key).tag(*how as u8).option(*ms, Pack::signed),
         RoutineCondition::Unchanged { key, since } => out.tag(3).sized(key).number(since.0),
         RoutineCondition::Holds { key, hash } => out.tag(5).sized(key).number(*hash),
         RoutineCondition::Lists { range, hash } => out.tag(6).range(range).number(*hash),
@@ -253,8 +253,8 @@ impl ElementBudget {
             5 => CountKeys,
             6 => Scan { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
             7 => Page { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
-            8 => Put { key: from.bytes()?, value: from.bytes()?, end: unpack_expiry(from)? },
-            9 => Retime { key: from.bytes()?, end: unpack_expiry(from)? },
+            8 => Put { key: from.bytes()?, value: from.bytes()?, expiry: unpack_expiry(from)? },
+            9 => Retime { key: from.bytes()?, expiry: unpack_expiry(from)? },
             10 => Copy { from: from.bytes()?, to: from.bytes()? },
             11 => Splice { key: from.bytes()?, offset: from.option(Unpacker::number)?, bytes: from.bytes()? },
             12 => Add { key: from.bytes()?, amount: from.signed()? },
@@ -349,7 +349,7 @@ fn unpack_condition(from: &mut Unpacker<'_>) -> Option<RoutineCondition> {
     Some(match from.tag()? {
         0 => RoutineCondition::Exists(from.bytes()?),
         1 => RoutineCondition::Absent(from.bytes()?),
-        2 => RoutineCondition::Life { key: from.bytes()?, how: how(from)?, ms: from.option(Unpacker::signed)? },
+        2 => RoutineCondition::Ttl { key: from.bytes()?, how: how(from)?, ms: from.option(Unpacker::signed)? },
         3 => RoutineCondition::Unchanged { key: from.bytes()?, since: from.revision()? },
         4 => RoutineCondition::Each { range: from.range()?, how: how(from)?, attribute: unpack_attribute(from)? },
         5 => RoutineCondition::Holds { key: from.bytes()?, hash: from.number()? },
@@ -393,7 +393,7 @@ mod tests {
         let golden = [
             (BeginScript, "20"),
             (Publish { channel: key(), message: "m".into() }, "21 000000016b 000000016d"),
-            (Retime { key: key(), end: Expiry::AtMs(5) }, "09 000000016b 04 0000000000000005"),
+            (Retime { key: key(), expiry: Expiry::AtMs(5) }, "09 000000016b 04 0000000000000005"),
             (
                 ScanOn { scan: scan.clone(), from: Resume::Key(key()) },
                 "22 0000000161 01 0000000162 00 01 0000000000000003 000000016b",
@@ -429,7 +429,7 @@ mod tests {
             commands: vec![vec!["w".into()]],
             is_transaction: true,
             watched: vec![("k".into(), Revision(5))],
-            base: "b".into(),
+            key_prefix: "b".into(),
             has_home: false,
             database: 7,
             is_resp3: true,

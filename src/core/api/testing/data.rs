@@ -139,7 +139,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
     );
     match random.below(9) {
         0 => one_of::<fn(_) -> _, _>([RoutineCondition::Exists, RoutineCondition::Absent], random)(key),
-        1 => RoutineCondition::Life { key, how, ms: flag(random).then_some(signed) },
+        1 => RoutineCondition::Ttl { key, how, ms: flag(random).then_some(signed) },
         2 => RoutineCondition::Unchanged { key, since: revision(random) },
         3 => RoutineCondition::Holds { key, hash: random.next() },
         4 => RoutineCondition::Lists { range: range(random), hash: random.next() },
@@ -156,7 +156,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
 pub fn instruction(random: &mut Random) -> Instruction {
     use Instruction::*;
     let (key, id, amount) = (bytes(random, 1), LeaseId(number(random)), random.next().cast_signed());
-    let end =
+    let expiry =
         one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(id.0), Expiry::Lease(id), Expiry::AtMs(id.0)], random);
     match random.below(14) {
         0 => If {
@@ -166,8 +166,8 @@ pub fn instruction(random: &mut Random) -> Instruction {
         },
         1 => Instruction::Scan { scan: scan(random).into(), at: maybe(random, revision) },
         2 => Page { scan: scan(random).into(), at: maybe(random, revision) },
-        3 => Put { key, value: bytes(random, 0), end },
-        4 => Retime { key, end },
+        3 => Put { key, value: bytes(random, 0), expiry },
+        4 => Retime { key, expiry },
         5 if flag(random) => Move { from: key, to: bytes(random, 1) },
         5 => Copy { from: key, to: bytes(random, 1) },
         6 => Splice { key, offset: maybe(random, number), bytes: bytes(random, 0) },
@@ -201,7 +201,7 @@ pub fn script_call(random: &mut Random) -> ScriptCall {
         commands: if is_transaction { several(random, command) } else { vec![command(random)] },
         is_transaction,
         watched: several(random, |random| (bytes(random, 1), revision(random))),
-        base: bytes(random, 0),
+        key_prefix: bytes(random, 0),
         has_home: flag(random),
         database: random.below(DATABASES.into()) as u8,
         is_resp3: flag(random),

@@ -176,7 +176,7 @@ pub fn request(random: &mut Random) -> Request {
         9 => Request::Image { prefix: bytes(random, 0) },
         10 => Request::ImageChunk { image: random.next(), chunk: random.next() as u32 },
         11 if flag(random) => {
-            Request::OfMember { node: any_node(random), question: one_of(crate::MemberQuestion::ALL, random) }
+            Request::OfMember { node: any_node(random), question: one_of(crate::MemberRequest::ALL, random) }
         }
         11 => Request::Storage,
         12 => Request::Report,

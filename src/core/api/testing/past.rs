@@ -79,9 +79,9 @@ fn version(random: &mut Random) -> KeyVersion {
 
 fn difference(random: &mut Random) -> Difference {
     let state = |random: &mut Random| {
-        let end =
+        let expiry =
             [PastExpiry::Never, PastExpiry::DeadlineMs(number(random)), PastExpiry::Lease(LeaseId(number(random)))];
-        KeyState { value: bytes(random, 0)[..].into(), end: one_of(end, random) }
+        KeyState { value: bytes(random, 0)[..].into(), expiry: one_of(expiry, random) }
     };
     Difference { key: bytes(random, 1), old: maybe(random, state), new: maybe(random, state) }
 }

@@ -80,7 +80,8 @@ impl ExpiryBatch {
 
 impl Expiries {
     fn live_lease(&self, id: LeaseId, time_ms: u64) -> Result<&StoredLease, TransactionError> {
-        let is_live = |lease: &&StoredLease| time_ms < lease.head.deadline_ms || !holds(Guard::EndedLeaseStaysEnded);
+        let is_live =
+            |lease: &&StoredLease| time_ms < lease.head.deadline_ms || !holds(Guard::ExpiredLeaseStaysExpired);
         self.lease(id).filter(is_live).ok_or(TransactionError::LeaseExpired(id))
     }
 
@@ -245,7 +246,7 @@ impl View<'_> {
     }
 
     /// Whether the lease is over, and later pieces still have to delete some of its keys.
-    pub fn is_lease_ending(self, id: LeaseId) -> bool {
+    pub fn is_lease_expiring(self, id: LeaseId) -> bool {
         let expiries = self.expiries();
         expiries.live_lease(id, self.time_ms()).is_err() && expiries.lease(id).is_some_and(|lease| lease.keys > 0)
     }

@@ -179,8 +179,8 @@ fn a_script_copies_a_key_out_of_the_lease_of_another_user_too() {
             panic!("it writes")
         };
         let Instruction::If { then, .. } = effects.root() else { panic!("it has conditions") };
-        let Some(Instruction::Put { end, .. }) = then.last() else { panic!("it puts the copy") };
-        assert_eq!(*end == Expiry::Lease(id), keeps_lease, "{end:?}");
+        let Some(Instruction::Put { expiry, .. }) = then.last() else { panic!("it puts the copy") };
+        assert_eq!(*expiry == Expiry::Lease(id), keeps_lease, "{expiry:?}");
     }
 }
 

@@ -30,7 +30,7 @@ fn is_unchanged() -> RoutineCondition {
 }
 
 fn put_of(key: &'static str) -> Instruction {
-    Instruction::Put { key: key.into(), value: "".into(), end: Expiry::Never }
+    Instruction::Put { key: key.into(), value: "".into(), expiry: Expiry::Never }
 }
 
 fn in_slices(instruction: Instruction) -> Instruction {

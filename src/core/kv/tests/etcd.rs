@@ -28,7 +28,7 @@ fn perform(store: &mut Store, root: Instruction) -> Option<InstructionResult> {
 }
 
 fn put_instruction(key: &str, value: impl Into<Bytes>) -> Instruction {
-    Instruction::Put { key: key.to_string().into(), value: value.into(), end: Expiry::Never }
+    Instruction::Put { key: key.to_string().into(), value: value.into(), expiry: Expiry::Never }
 }
 
 fn with_keys(count: usize) -> Store {

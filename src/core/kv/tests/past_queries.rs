@@ -152,13 +152,13 @@ fn each_change_names_its_user_or_its_expiry() {
 
 #[test]
 fn a_past_version_keeps_its_deadline_only_from_the_level_on() {
-    for (level, end) in [(REDIS_LEVEL, PastExpiry::Never), (CHANGE_METADATA_LEVEL, PastExpiry::DeadlineMs(501))] {
+    for (level, expiry) in [(REDIS_LEVEL, PastExpiry::Never), (CHANGE_METADATA_LEVEL, PastExpiry::DeadlineMs(501))] {
         let mut store = Store::new();
         store.on_level(level);
         apply_at(&mut store, 7, vec![doing([put_for("k", 500)]), delete("k")]);
         let query = PastQuery::Differences { range: KeyRange::default(), from: Some(Revision(1)), to: None };
         let Ok(PastAnswer::Differences(page)) = reloaded(&store).view().query_past(&query, 0) else { panic!() };
-        assert_eq!(page.differences[0].old.as_ref().unwrap().end, end);
+        assert_eq!(page.differences[0].old.as_ref().unwrap().expiry, expiry);
     }
 }
 

@@ -47,8 +47,8 @@ fn instruction(random: &mut Random) -> Instruction {
         4 => Instruction::Move { from: key, to },
         5 => Instruction::Splice { key, offset: None, bytes: value },
         6 => Instruction::Add { key, amount: 1 },
-        7 => Instruction::Retime { key, end: Expiry::AfterMs(200) },
-        _ => Instruction::Put { key, value, end: Expiry::Never },
+        7 => Instruction::Retime { key, expiry: Expiry::AfterMs(200) },
+        _ => Instruction::Put { key, value, expiry: Expiry::Never },
     }
 }
 

@@ -32,7 +32,7 @@ fn perform(store: &mut Store, instruction: Instruction) -> InstructionResult {
 }
 
 fn set(key: &'static str, value: &'static str, expiry: Expiry) -> Instruction {
-    Instruction::Put { key: key.into(), value: value.into(), end: expiry }
+    Instruction::Put { key: key.into(), value: value.into(), expiry }
 }
 
 /// Returns whether the conditions have held.
@@ -53,7 +53,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
     match random.below(4) {
         0 => RoutineCondition::Exists(key),
         1 => RoutineCondition::Absent(key),
-        2 => RoutineCondition::Life { key, how: one_of([Comparison::Less, Comparison::Greater], random), ms },
+        2 => RoutineCondition::Ttl { key, how: one_of([Comparison::Less, Comparison::Greater], random), ms },
         _ => RoutineCondition::Counts { range: range(random), keys: random.below(3) },
     }
 }
@@ -65,8 +65,8 @@ fn instruction(random: &mut Random) -> Instruction {
     let expiry = one_of([Expiry::Never, Expiry::Kept, Expiry::AfterMs(100), Expiry::AfterMs(200)], random);
     let scan = Box::new(raftkv_api::Scan::keys(range(random)).limit(random.below(3)));
     match random.below(16) {
-        0..=2 => Put { key, value, end: expiry },
-        3 => Retime { key, end: expiry },
+        0..=2 => Put { key, value, expiry },
+        3 => Retime { key, expiry },
         4 => one_of([Copy { from: key.clone(), to: other.clone() }, Move { from: key, to: other }], random),
         5 => Splice { key, offset: None, bytes: value },
         6 | 7 => Add { key, amount: 1 },

@@ -85,7 +85,7 @@ fn a_routine_in_a_session_runs_once_and_keeps_its_result_or_error_across_a_snaps
 
     let add = |amount| Instruction::Add { key: "n".into(), amount };
     let future = Instruction::Scan { scan: Scan::keys(KeyRange::key(b"n")).into(), at: Some(Revision(99)) };
-    let leased = Instruction::Put { key: "k".into(), value: "v".into(), end: Expiry::Lease(LeaseId(1)) };
+    let leased = Instruction::Put { key: "k".into(), value: "v".into(), expiry: Expiry::Lease(LeaseId(1)) };
     let mut store = store();
     let session = open(&mut store);
     let numbered = |sequence, last| {

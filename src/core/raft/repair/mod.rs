@@ -185,12 +185,12 @@ impl Repair {
 pub(super) struct Refilled {
     pub entries: Vec<Entry>,
     pub absent: Vec<(EntryId, Absence)>,
-    pub barrier: Option<Barrier>,
+    pub catch_up_target: Option<CatchUpTarget>,
 }
 
 /// The end of the leader's log when it answered the request with this `nonce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Barrier {
+pub struct CatchUpTarget {
     pub nonce: u64,
     pub index: LogIndex,
 }
@@ -371,8 +371,8 @@ impl Raft {
         refilled: Refilled,
         out: &mut Outputs,
     ) {
-        let Refilled { entries, absent, barrier } = refilled;
-        if let Some(Barrier { nonce, index }) = barrier
+        let Refilled { entries, absent, catch_up_target } = refilled;
+        if let Some(CatchUpTarget { nonce, index }) = catch_up_target
             && nonce == self.repair.nonce
         {
             self.repair.catch_up_target = Some((term, index));

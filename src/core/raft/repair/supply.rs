@@ -6,7 +6,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REFILL_ENTRIES_MAX;
 use raftkv_base::{Entry, EntryId, LogIndex, NodeId};
 
-use super::{Absence, Barrier};
+use super::{Absence, CatchUpTarget};
 use crate::limits::REFILL_WAITING_MAX;
 use crate::log::cut;
 use crate::{Body, Outputs, Raft, RoleState};
@@ -30,9 +30,9 @@ impl Raft {
         }
         let entries: Vec<Entry> = cut(entries.iter(), self.config.append_bytes_max).cloned().collect();
         let leads = matches!(self.state, RoleState::Leader(_));
-        let barrier = leads.then(|| Barrier { nonce, index: self.log.last_index() });
+        let catch_up_target = leads.then(|| CatchUpTarget { nonce, index: self.log.last_index() });
         if !entries.is_empty() || !absent.is_empty() || leads {
-            out.send.push(self.header().message(from, Body::Refilled { entries, absent, barrier }));
+            out.send.push(self.header().message(from, Body::Refilled { entries, absent, catch_up_target }));
         }
     }
 
@@ -62,7 +62,7 @@ impl Raft {
                 continue; // the read failed for now; the peers ask again
             };
             for peer in peers {
-                let body = Body::Refilled { entries: vec![entry.clone()], absent: Vec::new(), barrier: None };
+                let body = Body::Refilled { entries: vec![entry.clone()], absent: Vec::new(), catch_up_target: None };
                 out.send.push(header.message(peer, body));
             }
         }

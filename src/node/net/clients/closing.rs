@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_base::Moment;
 use raftkv_base::limits::WARNING_PAUSE;
-use raftkv_interthread::events::{ConnectionId, Deliver, Dismissal};
+use raftkv_interthread::events::{ConnectionId, Deliver, DrainCause};
 
 use crate::clients::recipients::TableRecipients;
 use crate::clients::{ClientPort, Clients, LoopPhase};
@@ -157,20 +157,20 @@ impl Clients {
     /// although it may have been applied. A multiplexed protocol is only woken: it ends its calls itself, so that each
     /// call gets a status.
     #[cold]
-    pub fn drain_connections(&mut self, table: &mut ConnectionTable, cause: Dismissal) {
+    pub fn drain_connections(&mut self, table: &mut ConnectionTable, cause: DrainCause) {
         for id in table.ids() {
             match table.get_mut(id).map(|connection| &mut connection.role) {
                 Some(ConnectionRole::Ordered(client))
-                    if cause == Dismissal::Removed || client.pipeline.closes_at_stop() =>
+                    if cause == DrainCause::Removed || client.pipeline.closes_at_stop() =>
                 {
                     client.pipeline.begin_drain()
                 }
                 Some(ConnectionRole::Multiplexed(client))
-                    if cause == Dismissal::StillRemoved && client.idle_since().is_some() =>
+                    if cause == DrainCause::StillRemoved && client.idle_since().is_some() =>
                 {
                     self.close(table, id, CloseReason::Dismissed)
                 }
-                Some(ConnectionRole::Multiplexed(client)) if cause != Dismissal::Isolated => client.wake(),
+                Some(ConnectionRole::Multiplexed(client)) if cause != DrainCause::Isolated => client.wake(),
                 _ => continue,
             }
             table.schedule_write(id);

@@ -137,7 +137,7 @@ impl InFlightRequests {
     /// until the answer is written.
     #[inline]
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
-        let slot = id.place()?;
+        let slot = id.slot()?;
         let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
         timing.ready = ready.max(timing.handed_on);
         timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
@@ -205,7 +205,7 @@ impl InFlightRequests {
     /// Builds the timeline of a traced request whose answer has just arrived. `node` is the id of this node.
     #[cold]
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
-        let (stages, slot) = (self.stages.as_ref()?, id.place()?);
+        let (stages, slot) = (self.stages.as_ref()?, id.slot()?);
         let timing = &self.table[slot as usize % REQUESTS_MAX].timing;
         let RequestTiming { began, handed_on, ready, .. } = *timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));

@@ -14,7 +14,7 @@ use raftkv_api::access::Need;
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
-use raftkv_interthread::subscribers::Notice;
+use raftkv_interthread::subscribers::Notification;
 use raftkv_redis::Delivery;
 use raftkv_redis::SharedRedis;
 
@@ -37,7 +37,7 @@ const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
 /// The notifications that the loop has not delivered yet, oldest first.
 #[derive(Debug, Default)]
 pub struct NotificationQueue {
-    waiting: VecDeque<Notice>,
+    waiting: VecDeque<Notification>,
     bytes: usize,
 }
 
@@ -49,22 +49,22 @@ impl NotificationQueue {
 
     /// Appends notifications. If the queue is over its limit, a gap replaces all of them, which ends the subscribers'
     /// connections.
-    pub fn add(&mut self, mut notifications: Vec<Notice>) {
+    pub fn add(&mut self, mut notifications: Vec<Notification>) {
         if self.bytes > WAITING_BYTES_MAX {
             *self = NotificationQueue::default();
-            notifications = vec![Notice::Gap];
+            notifications = vec![Notification::Gap];
         }
-        self.bytes += notifications.iter().map(Notice::held_bytes).sum::<usize>();
+        self.bytes += notifications.iter().map(Notification::held_bytes).sum::<usize>();
         self.waiting.extend(notifications);
     }
 
-    pub fn take(&mut self) -> Option<Notice> {
+    pub fn take(&mut self) -> Option<Notification> {
         self.waiting.pop_front().inspect(|notification| self.bytes -= notification.held_bytes())
     }
 }
 
 impl Clients {
-    pub fn add_notifications(&mut self, notifications: Vec<Notice>) {
+    pub fn add_notifications(&mut self, notifications: Vec<Notification>) {
         self.notifications.add(notifications);
     }
 
@@ -115,12 +115,12 @@ fn deliver_notification(
     loop_id: LoopId,
     shared: &SharedState,
     redis: &SharedRedis,
-    notification: &Notice,
+    notification: &Notification,
     budget: &mut TurnBudget,
 ) -> Vec<(ConnectionId, CloseReason)> {
     let channels = redis.channels();
     let mut lost = Vec::new();
-    if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notification {
+    if let Notification::Message { channel: name, .. } | Notification::Key { key: name, .. } = notification {
         budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
     }
     channels.deliver(notification, &mut |number, delivery| {
@@ -141,7 +141,7 @@ fn push(
     table: &mut ConnectionTable,
     shared: &SharedState,
     id: ConnectionId,
-    notification: &Notice,
+    notification: &Notification,
     delivery: &Delivery<'_>,
 ) -> Result<(), CloseReason> {
     let bytes_max =
@@ -149,7 +149,7 @@ fn push(
     let Some(OrderedClient { pipeline, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
         return Ok(());
     };
-    if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notification
+    if let Notification::Message { channel: key, .. } | Notification::Key { key, .. } = notification
         && shared.served.access_changes() > 0
         && shared.served.enforce(pipeline.caller(), &Need::get(key)).is_err()
     {

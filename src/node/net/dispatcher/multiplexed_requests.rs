@@ -7,7 +7,7 @@
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, ConnectionId, FromNet, Lane, Requester};
+use raftkv_interthread::events::{Charge, ConnectionId, FromNet, RequestClass, Requester};
 
 use super::scheduler::demand::Demand;
 use super::waiting::{CallRequest, QueuedCall, QueuedWork};
@@ -43,7 +43,7 @@ impl Dispatcher {
             CallRoute::Unscheduled => self.start_call(call, Charge::NONE),
             CallRoute::ReadRound => self.hold_call(call),
             CallRoute::Scheduled(demand) => {
-                if demand.class == Lane::Writes {
+                if demand.class == RequestClass::Writes {
                     writes.count += 1;
                     writes.cost_bytes += demand.cost() as usize;
                 }

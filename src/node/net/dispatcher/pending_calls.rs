@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{Answer, ReadBy, Request, WriteRun};
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use smallvec::{SmallVec, smallvec};
 
 use super::runs;
@@ -64,9 +64,9 @@ enum RequestKind {
 
 pub(super) struct PendingCalls {
     loop_id: LoopId,
-    sent: Slots<TicketId, SentRequest>,
+    sent: Slots<RequestHandle, SentRequest>,
     /// The handle of each waiting poll, by its connection and the number of its call.
-    polls: BTreeMap<(ConnectionId, u32), TicketId>,
+    polls: BTreeMap<(ConnectionId, u32), RequestHandle>,
     get: Option<JoinableRequest<Request>>,
     run: Option<JoinableRequest<Box<WriteRun>>>,
     /// The client behind `get` and `run`. A request has one requester, so only calls of the same client may join them.
@@ -106,7 +106,7 @@ impl PendingCalls {
         level: u32,
         outgoing: &mut OutgoingQueue,
     ) {
-        let open_run = self.run.as_mut().filter(|run| run.charge.lane == charge.lane).map(|run| &mut *run.request);
+        let open_run = self.run.as_mut().filter(|run| run.charge.class == charge.class).map(|run| &mut *run.request);
         let joined = if level >= runs::MULTIPLEXED_LEVEL { runs::join(open_run, write) } else { Err(write) };
         match joined {
             Ok(Joined::Open { .. }) => self.run.as_mut().expect("the write has joined this run").add_call(call, charge),
@@ -146,7 +146,7 @@ impl PendingCalls {
     /// Makes the watch engine answer the waiting poll of this call now, if the call has one.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
         if let Some(handle) = self.polls.remove(&(connection, call)) {
-            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, handle));
+            outgoing.end_wait(ReplyAddress::Multiplexed(self.loop_id, handle));
         }
     }
 
@@ -187,11 +187,11 @@ impl PendingCalls {
         kind: RequestKind,
         charge: Charge,
         outgoing: &mut OutgoingQueue,
-    ) -> TicketId {
+    ) -> RequestHandle {
         let requests = calls.len() as u32;
         let (client, _) = calls[0];
         let handle = self.sent.insert(SentRequest { calls, kind });
-        let address = ReplyAddress::Ticket(self.loop_id, handle);
+        let address = ReplyAddress::Multiplexed(self.loop_id, handle);
         let origin =
             Origin { requests, admitted: requests, requester: self.requester, charge, ..Origin::new(address, 0) };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
@@ -200,23 +200,23 @@ impl PendingCalls {
     }
 
     /// The calls that wait for the answer to this request. Returns `None` if they have been answered already.
-    pub fn calls(&self, handle: TicketId) -> Option<&[CallAddress]> {
+    pub fn calls(&self, handle: RequestHandle) -> Option<&[CallAddress]> {
         self.sent.get(handle).map(|sent| &sent.calls[..])
     }
 
-    pub fn is_write(&self, handle: TicketId) -> bool {
+    pub fn is_write(&self, handle: RequestHandle) -> bool {
         self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::Run))
     }
 
     /// The handles of all requests without an answer.
-    pub fn ids(&self) -> Vec<TicketId> {
+    pub fn ids(&self) -> Vec<RequestHandle> {
         self.sent.ids()
     }
 
     /// Passes an answer to all calls that wait for it. Each call of a run gets the result of its own write.
     pub fn answer(
         &mut self,
-        handle: TicketId,
+        handle: RequestHandle,
         mut answer: Answer,
         admission: &mut Admission,
         recipients: &mut impl Recipients,

@@ -6,7 +6,7 @@
 
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, ConnectionId, Origin, ReplyAddress, TicketId};
+use raftkv_interthread::events::{Charge, ConnectionId, Origin, ReplyAddress, RequestHandle};
 use raftkv_interthread::users::UnmatchedCertificate;
 
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
@@ -18,7 +18,7 @@ use crate::{PendingRequest, Recipients, UnreadAnswer};
 impl Dispatcher {
     /// The connection that waits for the answer with this `address`, or the first of several that share it.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
-        let ReplyAddress::Ticket(_, handle) = address else { return address.connection() };
+        let ReplyAddress::Multiplexed(_, handle) = address else { return address.connection() };
         self.pending_calls.calls(handle)?.first().map(|(connection, _)| *connection)
     }
 
@@ -29,7 +29,7 @@ impl Dispatcher {
         self.scheduler.on_answer(origin.charge, &reply.result);
         match origin.address {
             ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
-            ReplyAddress::Ticket(_, handle) => self.answer_calls(handle, reply, recipients),
+            ReplyAddress::Multiplexed(_, handle) => self.answer_calls(handle, reply, recipients),
             ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
         }
     }
@@ -65,7 +65,7 @@ impl Dispatcher {
     }
 
     /// Passes an answer to all multiplexed calls that share the request.
-    fn answer_calls(&mut self, handle: TicketId, reply: Reply, recipients: &mut impl Recipients) {
+    fn answer_calls(&mut self, handle: RequestHandle, reply: Reply, recipients: &mut impl Recipients) {
         let Some(calls) = self.pending_calls.calls(handle).map(|calls| calls.len() as u32) else { return };
         self.count_reply(&reply, calls, calls);
         self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);

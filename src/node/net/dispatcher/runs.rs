@@ -40,7 +40,7 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     }
     // Revoking a lease deletes its keys in several log entries. Later writes must wait for that, which they can't do
     // within a run.
-    if request.ends_lease() {
+    if request.revokes_lease() {
         return Err(request);
     }
     if let Some(run) = open {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_api::{Error, ErrorCode, Reply, Request};
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, ConnectionId, Lane, Requester};
+use raftkv_interthread::events::{Charge, ConnectionId, RequestClass, Requester};
 use raftkv_interthread::fair_queue::Flow;
 
 use super::STOPPED;
@@ -26,7 +26,7 @@ impl Dispatcher {
     }
 
     /// The size of this loop's admission window for one request class, in bytes of cost.
-    pub fn window_of(&self, class: Lane) -> u64 {
+    pub fn window_of(&self, class: RequestClass) -> u64 {
         self.scheduler.window_of(class)
     }
 
@@ -34,8 +34,8 @@ impl Dispatcher {
     /// this call.
     pub(crate) fn publish_gauges(&self) {
         self.counters.waiting_requests.store(self.waiting.count(), Relaxed);
-        self.counters.read_window_bytes.store(self.window_of(Lane::Reads) as usize, Relaxed);
-        self.counters.write_window_bytes.store(self.window_of(Lane::Writes) as usize, Relaxed);
+        self.counters.read_window_bytes.store(self.window_of(RequestClass::Reads) as usize, Relaxed);
+        self.counters.write_window_bytes.store(self.window_of(RequestClass::Writes) as usize, Relaxed);
     }
 
     /// The user, address and connection under which a fair queue files this client's work.

@@ -80,8 +80,8 @@ impl Net {
                 clients.on_reply(table, origin, reply, ready);
             }
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
-            ToNet::Notices(notifications) => clients.add_notifications(notifications),
-            ToNet::Dismiss(cause) => clients.drain_connections(table, cause),
+            ToNet::Notifications(notifications) => clients.add_notifications(notifications),
+            ToNet::DrainClients(cause) => clients.drain_connections(table, cause),
             ToNet::Send { message } => peers.on_send(table, consensus, message),
             ToNet::Forward { to, id, term, caller, request } => {
                 peers.on_forward(table, consensus, to, ForwardedRequest { id, term, caller, request })

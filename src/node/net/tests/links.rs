@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use raftkv_api::{ActionResult, CloseReason, IfNotLeading, RecordMaker, Transaction, TransactionResult};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, READ_QUESTIONS_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL};
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL};
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Check, Message};
@@ -605,7 +605,7 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
 
 #[test]
 fn a_peer_of_an_older_level_gets_no_message_that_it_does_not_know() {
-    for (level, knows) in [(1, false), (READ_QUESTIONS_LEVEL, true)] {
+    for (level, knows) in [(1, false), (READ_INDEX_LEVEL, true)] {
         let (node, mut peer) = linked_to(level);
         let read_index = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
         let messages = [read_index.clone(), heartbeat(1, 2, 1)];

@@ -70,10 +70,10 @@ pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
 /// Why the first entry of this leader's term is not committed and reads have to wait, if the reason is a lack of
 /// space.
 pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<String> {
-    if !cluster.raft().awaits_first_commit() || cluster.raft().room(now) < Space::Exhausted {
+    if !cluster.raft().awaits_first_commit() || cluster.raft().usable_space(now) < Space::Exhausted {
         return None;
     }
-    let full = cluster.raft().short_of_room().filter(|(_, space)| *space == Space::Exhausted);
+    let full = cluster.raft().short_of_space().filter(|(_, space)| *space == Space::Exhausted);
     let nodes = nodes(&full.map(|(node, _)| node).collect::<Vec<NodeId>>())?;
     Some(format!(
         "the first log entry of node {}'s term {} waits for space on the disks of {nodes}, and all reads and \
@@ -86,7 +86,7 @@ pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<Strin
 /// Why this node can't campaign although its log is complete: it has no space for the first entry of its term.
 fn why_no_campaign(cluster: &ClusterState) -> Option<String> {
     let is_own = |(node, space): &(NodeId, Space)| (*node, *space) == (cluster.id(), Space::Exhausted);
-    cluster.raft().short_of_room().find(is_own)?;
+    cluster.raft().short_of_space().find(is_own)?;
     let id = cluster.id();
     Some(match cluster.shortage() {
         Some(SpaceShortage { is_full: false, what }) => {
@@ -181,8 +181,8 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
 }
 
 pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
-    let space = cluster.raft().room(now);
-    let short = cluster.raft().short_of_room().filter(|(_, of_node)| *of_node >= space);
+    let space = cluster.raft().usable_space(now);
+    let short = cluster.raft().short_of_space().filter(|(_, of_node)| *of_node >= space);
     let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
     let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));
     reply::no_space(space, short, own, cluster.leader())

@@ -354,9 +354,9 @@ impl Replica {
         self.cluster.raft().health()
     }
 
-    /// See [`raftkv_raft::Raft::short_of_room`]. For a node that is down, this is its last report.
-    pub fn short_of_room(&self) -> impl Iterator<Item = (NodeId, Space)> {
-        self.cluster.raft().short_of_room()
+    /// See [`raftkv_raft::Raft::short_of_space`]. For a node that is down, this is its last report.
+    pub fn short_of_space(&self) -> impl Iterator<Item = (NodeId, Space)> {
+        self.cluster.raft().short_of_space()
     }
 
     /// Whether a script, or a command that takes several turns, holds the other writes back.

@@ -173,7 +173,7 @@ impl Replica {
         let within_limit = self.proposer.count_within_copies(&self.cluster, &self.state, history_bytes_max);
         let postponed = self.proposer.split_off(if self.scripts.holds_writes(now) { 0 } else { within_limit });
         // The disk of this node, or those of a majority, are nearly full. Deletes still pass.
-        if self.cluster.raft().room(now) > Space::Plenty {
+        if self.cluster.raft().usable_space(now) > Space::Plenty {
             self.proposer.refuse_growing(&no_space_reply(&self.cluster, now), effects);
         }
         let puts_bytes = self.budget.refuse_growth(&self.cluster, &self.state, &mut self.proposer, now, effects);

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use raftkv_base::Moment;
-use raftkv_interthread::events::Dismissal;
+use raftkv_interthread::events::DrainCause;
 use raftkv_interthread::status::NodeCondition;
 
 use crate::cluster::ClusterState;
@@ -20,7 +20,7 @@ const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes whether this node is removed, has lost its leader, or is isolated. If its clients must leave, returns the cause of the drain and
 /// the pause between its repetitions.
-pub fn update_drain_cause(cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<(Dismissal, Duration)> {
+pub fn update_drain_cause(cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<(DrainCause, Duration)> {
     let is_leader_lost = has_lost_leader(cluster, now);
     let is_isolated = is_leader_lost && cluster.leaderless_time(now) >= LEADERLESS_MAX;
     // After a snapshot, the log no longer shows that the node has been a member.
@@ -32,9 +32,9 @@ pub fn update_drain_cause(cluster: &ClusterState, state: &StateMachine, now: Mom
     conditions.publish(NodeCondition::LeaderLost, is_leader_lost);
     conditions.publish(NodeCondition::Isolated, is_isolated);
     Some(match (is_removed, was_removed) {
-        (true, false) => (Dismissal::Removed, Duration::ZERO),
-        (true, true) => (Dismissal::StillRemoved, REMOVED_INTERVAL),
-        (false, _) if is_isolated => (Dismissal::Isolated, LEADERLESS_MAX),
+        (true, false) => (DrainCause::Removed, Duration::ZERO),
+        (true, true) => (DrainCause::StillRemoved, REMOVED_INTERVAL),
+        (false, _) if is_isolated => (DrainCause::Isolated, LEADERLESS_MAX),
         (false, _) => return None,
     })
 }

@@ -47,7 +47,7 @@ pub struct NodeHealth {
     duplicate_ids: BTreeMap<NodeId, (Moment, String)>,
     refusal_report: RefusalReport,
     observer: ClusterObserver,
-    /// The time of the last [`ToNet::Dismiss`].
+    /// The time of the last [`ToNet::DrainClients`].
     drained_at: Moment,
 }
 
@@ -101,7 +101,7 @@ impl NodeHealth {
             && now.since(self.drained_at) >= interval
         {
             self.drained_at = now;
-            effects.net.push(ToNet::Dismiss(cause));
+            effects.net.push(ToNet::DrainClients(cause));
         }
     }
 
@@ -109,7 +109,7 @@ impl NodeHealth {
     /// nodes, and not with its election.
     pub fn is_healthy(&self, cluster: &ClusterState, budget: &DataBudget) -> bool {
         is_intact(cluster)
-            && cluster.raft().short_of_room().next().is_none()
+            && cluster.raft().short_of_space().next().is_none()
             && budget.has_memory()
             && cluster.raft().elected_past().is_empty()
             && cluster.raft().went_back().next().is_none()
@@ -151,7 +151,7 @@ impl NodeHealth {
         }));
         let is_recent = |(at, _): &&(Moment, String)| now.since(*at) < RIVAL_MEMORY;
         problems.extend(self.duplicate_ids.values().filter(is_recent).map(|(_, text)| text.clone()));
-        problems.extend(cluster.raft().short_of_room().map(|(node, space)| disk_space_problem(cluster, node, space)));
+        problems.extend(cluster.raft().short_of_space().map(|(node, space)| disk_space_problem(cluster, node, space)));
         problems.extend(budget.memory_problems(cluster, now));
         problems.extend(why_term_uncommitted(cluster, now));
         problems.extend(cluster.raft().went_back().map(|node| {

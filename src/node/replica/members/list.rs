@@ -54,7 +54,7 @@ fn member_problem(
     id: NodeId,
 ) -> Option<String> {
     link_problem(cluster, state, budget, now, id).or_else(|| {
-        let (_, space) = cluster.raft().short_of_room().find(|(short, _)| *short == id)?;
+        let (_, space) = cluster.raft().short_of_space().find(|(short, _)| *short == id)?;
         Some(if space == Space::Low { "its disk is nearly full" } else { "its disk is full" }.to_string())
     })
 }

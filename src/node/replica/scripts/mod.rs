@@ -286,7 +286,7 @@ impl Scripts {
 
     /// Takes the queued scripts for the next job. It may begin a write pause.
     fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
-        if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || !holds(Guard::ScriptFence) {
+        if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || !holds(Guard::ScriptWritePause) {
             return self.queue.take_job(state.applied(), now + self.request_timeout / 2, state.shared());
         }
         if !self.proposed.is_empty() {

@@ -38,7 +38,7 @@ fn leader_with_lease(pieces: usize) -> Rig {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     call(&mut rig, grants([LEASE.0].into_iter())).result.unwrap();
     let put =
-        |key: usize| Instruction::Put { key: key.to_string().into(), value: "".into(), end: Expiry::Lease(LEASE) };
+        |key: usize| Instruction::Put { key: key.to_string().into(), value: "".into(), expiry: Expiry::Lease(LEASE) };
     for keys in Vec::from_iter(0..(pieces - 1) * EXPIRED_KEYS_MAX + 1).chunks(EXPIRED_KEYS_MAX) {
         call(&mut rig, Instruction::all(keys.iter().copied().map(put).collect()).into()).result.unwrap();
     }

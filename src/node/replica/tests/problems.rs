@@ -272,7 +272,7 @@ fn an_entry_without_an_intact_copy_is_named_and_no_client_is_told_to_try_again()
     let id = EntryId { index: LogIndex(2), term: Term(1) };
     for peer in 2..=5 {
         let (entries, absent) = (Vec::new(), vec![(id, Absence::Lost)]);
-        rig.receive(peer, 1, Body::Refilled { entries, absent, barrier: None });
+        rig.receive(peer, 1, Body::Refilled { entries, absent, catch_up_target: None });
     }
     let why = no_leader(&mut rig);
     assert!(why.contains("every copy of log entry 2 of term 1 is bad") && !why.contains("try again"), "{why}");

@@ -89,7 +89,7 @@ fn a_lost_entry_that_others_have_dropped_does_not_keep_a_node_from_voting() {
     let (members, applied) = (vec![(LogIndex(1), members().into())], LogIndex(6));
     let mut rig = Rig::recovered(Recovered { hard_state, log, members, applied, damage }, 0);
     let absent = vec![(id(4, 1), Absence::Dropped)];
-    let told = rig.receive(2, 1, Body::Refilled { entries: Vec::new(), absent, barrier: None });
+    let told = rig.receive(2, 1, Body::Refilled { entries: Vec::new(), absent, catch_up_target: None });
     assert_eq!((told.raft.log_begins_after, told.raft.cleared), (Some(id(6, 1)), true));
     rig.now = rig.now + PROMISE_MAX + Duration::from_secs(1);
     let wanted = Body::PreVote { proposed: Term(2), last_index: LogIndex(8), last_term: Term(1) };
@@ -558,7 +558,7 @@ fn a_lost_entry_that_its_own_snapshot_includes_keeps_no_node_from_voting() {
         rig.now = rig.now + Duration::from_secs(1);
         rig.tick();
         let absent = vec![(id(4, 1), Absence::Never)];
-        rig.receive(2, 1, Body::Refilled { entries: Vec::new(), absent, barrier: None });
+        rig.receive(2, 1, Body::Refilled { entries: Vec::new(), absent, catch_up_target: None });
     }
     let wanted = Body::PreVote { proposed: Term(2), last_index: LogIndex(8), last_term: Term(1) };
     let votes = |event: &ToNet| matches!(event, ToNet::Send { message } if matches!(message.body, Body::PreVoteReply { granted: true, .. }));
@@ -605,7 +605,7 @@ fn a_removed_snapshot_replaces_no_lost_entry() {
     rig.on_disk(DiskEvent::Damaged { missing });
     rig.on_disk(DiskEvent::Repaired { done: Vec::new(), refused: vec![LogIndex(3)] });
     let absent = vec![(id(3, 2), Absence::Dropped)];
-    let told = rig.receive(3, 2, Body::Refilled { entries: Vec::new(), absent, barrier: None });
+    let told = rig.receive(3, 2, Body::Refilled { entries: Vec::new(), absent, catch_up_target: None });
     assert_eq!((told.raft.log_begins_after, told.raft.cleared), (None, false));
 }
 
@@ -639,7 +639,7 @@ fn entries_after_a_lost_entry_are_acknowledged_only_once_the_snapshot_is_install
     acknowledged(&mut rig);
     assert_eq!(acknowledged(&mut rig), Some(LogIndex(3)));
     let absent = vec![(id(4, 1), Absence::Dropped)];
-    rig.receive(2, 2, Body::Refilled { entries: Vec::new(), absent, barrier: None });
+    rig.receive(2, 2, Body::Refilled { entries: Vec::new(), absent, catch_up_target: None });
     rig.tick();
     assert_eq!(stored(&rig.receive(2, 2, part(id(6, 1), 0))), [id(6, 1)]);
     rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 8192, is_complete: true });

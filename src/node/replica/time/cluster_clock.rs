@@ -38,7 +38,7 @@ impl ClusterClock {
     }
 
     pub fn learn(&mut self, timestamp_ms: u64, now: Moment) {
-        if timestamp_ms > self.timestamp_ms || holds(Guard::TimeFromLastStamp) {
+        if timestamp_ms > self.timestamp_ms || holds(Guard::TimeFromLastTimestamp) {
             self.timestamp_ms = timestamp_ms;
             self.at = Some(now);
         }

@@ -75,7 +75,7 @@ impl ClusterTime {
     /// Whether this node leads, and may give entries a timestamp.
     pub fn may_timestamp(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
         (state.has_applied_own_entry(cluster) && !self.outage.is_open())
-            || (!holds(Guard::StampAfterOwnEntry) && cluster.raft().role() == Role::Leader)
+            || (!holds(Guard::TimestampAfterOwnEntry) && cluster.raft().role() == Role::Leader)
     }
 
     /// The timestamp for an entry that this leader proposes now.

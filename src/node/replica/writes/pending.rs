@@ -43,7 +43,7 @@ impl PendingWrite {
     /// Whether a lease that the request has revoked still has keys.
     #[inline]
     pub(super) fn awaits_keys(&self, view: View<'_>) -> bool {
-        self.revoked_leases.iter().any(|(_, lease)| view.is_lease_ending(*lease))
+        self.revoked_leases.iter().any(|(_, lease)| view.is_lease_expiring(*lease))
     }
 
     /// Step 8: builds the answer from the results of the request's commands, which it takes off `results`.

@@ -60,7 +60,7 @@ impl Proposal {
             let commands = SmallVec::from_buf([Command::of_write(write)]);
             return Proposal { term, recipient, kind: WriteKind::Single, commands, run: None, refusals };
         };
-        let changes_leases = run.grants_lease() || run.ends_lease();
+        let changes_leases = run.grants_lease() || run.revokes_lease();
         let mut proposal =
             Proposal { term, recipient, kind: WriteKind::Run, commands: SmallVec::new(), run: Some(run), refusals };
         if changes_leases {
@@ -176,7 +176,7 @@ impl Proposal {
         let Proposed { index, term } = proposed;
         let mut revoked_leases = Vec::new();
         for (position, command) in self.commands.iter().enumerate() {
-            if let Some(lease) = command.ended_lease() {
+            if let Some(lease) = command.revoked_lease() {
                 revoked_leases.push((position, lease));
             }
         }

@@ -176,7 +176,7 @@ impl Proposer {
         if usable >= needed || !holds(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
-        let refusal = if cluster.raft().room(now) == Space::Exhausted {
+        let refusal = if cluster.raft().usable_space(now) == Space::Exhausted {
             no_space_reply(cluster, now)
         } else if let Some(why) = why_below_level(cluster, needed).filter(|_| state.has_applied_own_entry(cluster)) {
             let features = features_above(usable, needed);

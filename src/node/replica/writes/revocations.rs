@@ -35,7 +35,7 @@ impl PendingRevocations {
 
     /// Holds the results of `write`. `view` is the state after its entry.
     pub fn hold(&mut self, mut write: PendingWrite, results: Vec<CommandResult>, view: View<'_>) {
-        write.revoked_leases.retain(|(_, lease)| view.is_lease_ending(*lease));
+        write.revoked_leases.retain(|(_, lease)| view.is_lease_expiring(*lease));
         self.held.push(HeldWrite { write, results });
     }
 

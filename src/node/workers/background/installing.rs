@@ -147,7 +147,7 @@ impl SnapshotInstaller {
         let step = incoming.step()?;
         if let Some(damage) = incoming.history_damage().filter(|_| !self.accepts_damaged_history) {
             self.accepts_damaged_history = true;
-            return Ok(IncomingStep::Unusable(damage.place_and_what()));
+            return Ok(IncomingStep::Unusable(damage.location_and_cause()));
         }
         Ok(step)
     }

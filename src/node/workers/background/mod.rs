@@ -339,7 +339,7 @@ impl Background {
 
     /// Does all work whose time has come: repeated attempts, and the next step of each job.
     pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
-        self.snapshotter.snapshots.obsolete.check_room_for_spares();
+        self.snapshotter.snapshots.obsolete.check_space_for_spares();
         self.prepare(now, exits);
         if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
             self.record_cluster(now, cluster)?;

@@ -16,7 +16,7 @@ const LOG_TARGET: &str = "raftkv_server::node::background::repairing";
 
 impl Background {
     pub(super) fn plan_repair(&mut self, now: Moment) {
-        if self.repairer.has_no_room() {
+        if self.repairer.is_waiting_for_space() {
             self.repairs_at.get_or_insert(now + FULL_RETRY);
         }
     }

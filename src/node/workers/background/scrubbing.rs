@@ -150,7 +150,7 @@ impl Scrubber {
             log::warn!(target: LOG_TARGET, "a slot of the term file is damaged; the node writes it again");
             exits.to_wal(WalEvent::RewriteSlots);
         }
-        if let Some(why) = step.no_room {
+        if let Some(why) = step.full_disk_error {
             self.postpone(now, &why);
             return Ok(());
         }

@@ -154,7 +154,7 @@ impl Tracer {
         timeline.spans.truncate(SPANS_MAX);
         match request {
             TracedRequest::Client(in_flight) => {
-                self.stages.recorder.put_timeline(in_flight.place().expect("a traced flight has one"), timeline);
+                self.stages.recorder.put_timeline(in_flight.slot().expect("a traced flight has one"), timeline);
             }
             TracedRequest::Peer(peer, id) => {
                 let note = PeerNote::Traced { id, timeline: Box::new(timeline) };

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftkv_backup::continuous::{GapCause, RestorableSpan, Verification};
+use raftkv_backup::continuous::{GapCause, RestoreWindow, Verification};
 use raftkv_backup::{BackupFile, FromEtcd, ReadError, continuous};
 use raftkv_base::{counted, mebibytes};
 use raftkv_disk::SnapshotAbout;
@@ -133,13 +133,13 @@ fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
 
 fn directory_text(name: &str, verification: &Verification) -> String {
     let verdict = if verification.damage.is_empty() { "intact" } else { "damaged" };
-    let spans = counted(verification.spans.len() as u64, "span", "spans");
-    let mut lines = vec![format!("{name}: {verdict}; continuous backup with {spans}")];
-    for (at, window) in verification.spans.iter().enumerate() {
-        if let Some(earlier) = verification.spans[..at].last() {
+    let restore_windows = counted(verification.restore_windows.len() as u64, "span", "spans");
+    let mut lines = vec![format!("{name}: {verdict}; continuous backup with {restore_windows}")];
+    for (at, window) in verification.restore_windows.iter().enumerate() {
+        if let Some(earlier) = verification.restore_windows[..at].last() {
             lines.push(format!("gap: {}", cause(earlier, window).1));
         }
-        let RestorableSpan { cluster_name, cluster, .. } = window;
+        let RestoreWindow { cluster_name, cluster, .. } = window;
         let [from, to] = [window.from, window.to].map(point_text);
         let bases = counted(window.bases, "base", "bases");
         lines.push(format!("span: {from} to {to}, {bases}, cluster {cluster_name} ({cluster})"));
@@ -150,7 +150,7 @@ fn directory_text(name: &str, verification: &Verification) -> String {
 }
 
 fn directory_json(name: &str, verification: &Verification) -> Value {
-    let window = |window: &RestorableSpan| {
+    let window = |window: &RestoreWindow| {
         json!({
             "cluster": window.cluster_name,
             "cluster_id": window.cluster.to_string(),
@@ -159,7 +159,7 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
             "bases": window.bases,
         })
     };
-    let gap = |pair: &[RestorableSpan]| {
+    let gap = |pair: &[RestoreWindow]| {
         json!({
             "after": point_json(pair[0].to),
             "before": point_json(pair[1].from),
@@ -170,15 +170,15 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
         "file": name,
         "ok": verification.damage.is_empty(),
         "format": "continuous",
-        "spans": verification.spans.iter().map(window).collect::<Vec<_>>(),
-        "gaps": verification.spans.windows(2).map(gap).collect::<Vec<_>>(),
+        "spans": verification.restore_windows.iter().map(window).collect::<Vec<_>>(),
+        "gaps": verification.restore_windows.windows(2).map(gap).collect::<Vec<_>>(),
         "damage": verification.damage.iter().map(ReadError::to_string).collect::<Vec<_>>(),
         "unfinished": verification.unfinished.iter().map(ReadError::to_string).collect::<Vec<_>>(),
     })
 }
 
 /// The cause of the gap between two restore windows, for programs and for people.
-fn cause(earlier: &RestorableSpan, later: &RestorableSpan) -> (&'static str, &'static str) {
+fn cause(earlier: &RestoreWindow, later: &RestoreWindow) -> (&'static str, &'static str) {
     match earlier.gap_before(later) {
         GapCause::AnotherCluster => ("another_cluster", "another cluster has answered"),
         GapCause::Missed => ("missed", "the service has missed changes"),

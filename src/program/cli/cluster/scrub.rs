@@ -54,7 +54,7 @@ pub fn run(args: ScrubArgs) -> Exit {
 
 /// Makes all nodes that `client` finds check their logs, and prints the results.
 pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
-    let cluster_status = client.census();
+    let cluster_status = client.cluster_status();
     // All nodes begin before this function waits for the first one: they have different disks.
     let ask = |Seen { address, status, .. }: Seen| {
         let answer = status.and_then(|_| client.scrub(&address));

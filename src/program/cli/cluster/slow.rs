@@ -44,7 +44,7 @@ struct NodeList {
 
 pub fn run(args: &SlowArgs) -> Exit {
     let mut client = args.server.client();
-    let nodes = client.census().nodes;
+    let nodes = client.cluster_status().nodes;
     let lists = ask_all(&client, nodes);
     let printed = if args.server.answers.json {
         emit_json(&json!({ "nodes": lists.iter().map(node_json).collect::<Value>() }))

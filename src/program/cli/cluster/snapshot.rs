@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raftkv_api::Outcome;
 use raftkv_base::LogIndex;
-use raftkv_client::{Census, Client, Error, Seen, TakenSnapshot};
+use raftkv_client::{Client, ClusterStatus, Error, Seen, TakenSnapshot};
 use raftkv_http::json::outcome_json;
 use serde_json::json;
 
@@ -39,7 +39,7 @@ pub fn run(args: SnapshotArgs) -> Exit {
 
 /// Makes all nodes that `client` finds take a snapshot at the same time, and prints the results.
 pub fn take(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
-    let cluster_status = client.census();
+    let cluster_status = client.cluster_status();
     let client = &*client;
     std::thread::scope(|scope| {
         let ask = |seen| {
@@ -67,7 +67,7 @@ fn ask_one(
 
 /// The last entry that any node of the same cluster has applied. So each snapshot includes all writes that were
 /// acknowledged before the command, also on a follower that is a moment late.
-fn acknowledged(cluster_status: &Census, seen: &Seen) -> LogIndex {
+fn acknowledged(cluster_status: &ClusterStatus, seen: &Seen) -> LogIndex {
     let cluster = seen.status.as_ref().ok().map(|status| &status.cluster);
     let statuses = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok());
     let same = statuses.filter(|status| Some(&status.cluster) == cluster);
@@ -130,7 +130,7 @@ mod tests {
             (status.cluster, status.applied) = (cluster.to_string(), LogIndex(applied));
             Seen { address: format!("h:{id}"), id: Some(status.id), status: Ok(status) }
         };
-        let cluster_status = Census { nodes: vec![seen(1, "a", 7), seen(2, "a", 9), seen(3, "b", 20)] };
+        let cluster_status = ClusterStatus { nodes: vec![seen(1, "a", 7), seen(2, "a", 9), seen(3, "b", 20)] };
         let at_least: Vec<u64> =
             cluster_status.nodes.iter().map(|seen| acknowledged(&cluster_status, seen).0).collect();
         assert_eq!(at_least, [9, 9, 20]);

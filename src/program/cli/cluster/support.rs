@@ -14,7 +14,7 @@ use flate2::write::GzEncoder;
 use raftkv_api::{Latency, Report, SlowList, StoredData};
 use raftkv_backup::new_file::IfExists;
 use raftkv_base::counted;
-use raftkv_client::{Census, ClientSettings, Error, Seen};
+use raftkv_client::{ClientSettings, ClusterStatus, Error, Seen};
 use raftkv_clock::unix_ms;
 use raftkv_http::json::{slow_json, stages_json, status_json, storage_json};
 use raftkv_workers::host::machine;
@@ -160,7 +160,7 @@ fn collect(servers: &ServerList, limit: Duration, interrupt: &Interrupt) -> Vec<
         let settings = ClientSettings { timeout, dial_timeout, interrupt, ..ClientSettings::default() };
         servers.client(settings)
     };
-    let cluster_status = client(limit, limit / SEARCH_PART).census();
+    let cluster_status = client(limit, limit / SEARCH_PART).cluster_status();
     let left = until.saturating_duration_since(Instant::now());
     let client = &client(left, left);
     std::thread::scope(|scope| {
@@ -232,7 +232,7 @@ nodeN/unreachable.txt    why all of them are missing
 
 /// All files in a fixed order: first those about the cluster, then the nodes by their ids.
 fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
-    let cluster_status = Census { nodes: nodes.iter().map(|node| node.seen.clone()).collect() };
+    let cluster_status = ClusterStatus { nodes: nodes.iter().map(|node| node.seen.clone()).collect() };
     let stored = Stored {
         nodes: nodes.iter().map(|node| (&node.seen, node.storage.clone().ok())).collect(),
         is_denied: nodes.iter().any(|node| is_denied(&node.storage)),

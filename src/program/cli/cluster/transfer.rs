@@ -69,7 +69,7 @@ fn ask_placement(client: &Client, until: Instant) -> Vec<PlacementStatus> {
     // The cluster status takes up to two rounds, and the request about the storage a third.
     let timeout = PRIORITIES_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 3);
     let mut client = client.sibling(ClientSettings { timeout, ..client.settings().clone() });
-    let cluster_status = client.census();
+    let cluster_status = client.cluster_status();
     storage::ask(&client, &cluster_status).nodes.into_iter().filter_map(|(_, stored)| stored?.leadership).collect()
 }
 
@@ -85,7 +85,7 @@ fn await_election(client: &mut Client, wanted: Option<NodeId>, until: Instant) -
         return None;
     }
     let campaigns = |status: &Status| matches!(status.role, Role::Candidate | Role::PreCandidate);
-    let statuses = client.census().nodes.into_iter().filter_map(|seen| seen.status.ok());
+    let statuses = client.cluster_status().nodes.into_iter().filter_map(|seen| seen.status.ok());
     let successors = Vec::from_iter(statuses.filter(campaigns).map(|status| status.id).chain(wanted));
     let (cluster_status, _) = await_leader(client, until, || true);
     let status = cluster_status.leader()?.status.as_ref().ok()?;

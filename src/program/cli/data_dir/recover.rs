@@ -114,7 +114,7 @@ pub(crate) fn explain(error: OpenError) -> String {
     match error {
         OpenError::Damaged(damage) => format!(
             "damaged data: {}; recover another node that has survived, or restore a backup; nothing has changed",
-            damage.place_and_what()
+            damage.location_and_cause()
         ),
         other => other.to_string(),
     }
@@ -171,7 +171,8 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
         }
         Err(_) => None,
     };
-    let alive: Vec<_> = Client::new(addresses, settings).census().nodes.into_iter().filter_map(is_there).collect();
+    let alive: Vec<_> =
+        Client::new(addresses, settings).cluster_status().nodes.into_iter().filter_map(is_there).collect();
     let named: Vec<String> = alive.iter().map(|(id, _)| id.to_string()).collect();
     if alive.len() > members.voters.len() / 2 {
         return Err(format!(

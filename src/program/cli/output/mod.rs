@@ -21,7 +21,7 @@ use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
-use raftkv_client::{Census, Error, Leading, Seen};
+use raftkv_client::{ClusterStatus, Error, Leading, Seen};
 use raftkv_http::json::{bytes_json, failure_json, outcome_json, status_json};
 use raftkv_wire::Purpose;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -278,7 +278,11 @@ pub fn is_from_older_node(error: &Error) -> bool {
 }
 
 /// `members` is missing if there is no leader, or if it runs an older version.
-pub fn cluster_status_json(cluster_status: &Census, leading: Option<&Leading>, members: Option<&MemberList>) -> Value {
+pub fn cluster_status_json(
+    cluster_status: &ClusterStatus,
+    leading: Option<&Leading>,
+    members: Option<&MemberList>,
+) -> Value {
     let leader = leading.map(|leading| json!({ "id": leading.id.get(), "address": leading.address }));
     let with_role = |seen: &Seen| {
         let mut node = seen_json(seen);

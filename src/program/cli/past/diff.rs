@@ -143,7 +143,7 @@ fn difference_json(Difference { key, old, new }: &Difference) -> Value {
     json!({ "key": bytes_json(key), "change": change, "old": old, "new": new })
 }
 
-pub(super) fn state_json(KeyState { value, end }: &KeyState) -> Value {
-    let lease = if let PastExpiry::Lease(id) = end { Some(id.to_string()) } else { None };
-    json!({ "value": bytes_json(value), "expires": *end != PastExpiry::Never, "lease": lease })
+pub(super) fn state_json(KeyState { value, expiry }: &KeyState) -> Value {
+    let lease = if let PastExpiry::Lease(id) = expiry { Some(id.to_string()) } else { None };
+    json!({ "value": bytes_json(value), "expires": *expiry != PastExpiry::Never, "lease": lease })
 }

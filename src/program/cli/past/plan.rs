@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     fn steps() -> [RevertStep; 2] {
-        let old = Some(KeyState { value: "v".into(), end: PastExpiry::Lease(LeaseId(5)) });
+        let old = Some(KeyState { value: "v".into(), expiry: PastExpiry::Lease(LeaseId(5)) });
         [
             RevertStep { key: "a".into(), is_present: false, old },
             RevertStep { key: "b".into(), is_present: true, old: None },

@@ -54,23 +54,23 @@ impl RevertStep {
     }
 
     fn has_lease(&self) -> bool {
-        matches!(self.old, Some(KeyState { end: PastExpiry::Lease(_), .. }))
+        matches!(self.old, Some(KeyState { expiry: PastExpiry::Lease(_), .. }))
     }
 
     fn deadline_ms(&self) -> Option<u64> {
-        let PastExpiry::DeadlineMs(deadline_ms) = self.old.as_ref()?.end else { return None };
+        let PastExpiry::DeadlineMs(deadline_ms) = self.old.as_ref()?.expiry else { return None };
         Some(deadline_ms)
     }
 
     fn write(&self) -> Instruction {
         let key = self.key.clone();
-        let Some(KeyState { value, end }) = &self.old else { return Instruction::Delete(key) };
-        let end = match *end {
+        let Some(KeyState { value, expiry }) = &self.old else { return Instruction::Delete(key) };
+        let expiry = match *expiry {
             PastExpiry::Never => Expiry::Never,
             PastExpiry::DeadlineMs(ms) => Expiry::AtMs(ms),
             PastExpiry::Lease(id) => Expiry::Lease(id),
         };
-        Instruction::Put { key, value: value.to_vec().into(), end }
+        Instruction::Put { key, value: value.to_vec().into(), expiry }
     }
 }
 

@@ -326,7 +326,7 @@ impl PromptInterpreter {
     }
 
     fn status(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        let cluster_status = self.client.census();
+        let cluster_status = self.client.cluster_status();
         let leading = self.client.leading(&cluster_status);
         let members = status::members(&self.client, leading.as_ref());
         self.printer.worst = self.printer.worst.max(status::verdict(&cluster_status, leading.as_ref()));

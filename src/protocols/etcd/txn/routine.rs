@@ -130,12 +130,9 @@ pub(crate) fn expiry_of_lease(lease: i64) -> Expiry {
 fn put_instruction(put: &PutRequest) -> Instruction {
     let key = || put.key.clone();
     let expiry = if put.ignore_lease { Expiry::Kept } else { expiry_of_lease(put.lease) };
-    let retime = || Instruction::Retime { key: key(), end: expiry };
-    let write = if put.ignore_value {
-        retime()
-    } else {
-        Instruction::Put { key: key(), value: put.value.clone(), end: expiry }
-    };
+    let retime = || Instruction::Retime { key: key(), expiry };
+    let write =
+        if put.ignore_value { retime() } else { Instruction::Put { key: key(), value: put.value.clone(), expiry } };
     if !put.ignore_value && !put.ignore_lease {
         return write;
     }

@@ -129,7 +129,7 @@ pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruc
 pub fn claim(if_taken: Instruction) -> Instruction {
     let put = Instruction::If {
         conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
-        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), end: Expiry::Never }],
+        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), expiry: Expiry::Never }],
         otherwise: vec![if_taken],
     };
     if_marked(Vec::new(), vec![put])

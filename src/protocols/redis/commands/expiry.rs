@@ -73,7 +73,11 @@ fn invalid_time(call: RespCall) -> RespValue {
 
 /// Gives the key a TTL of `ms`, or deletes it if that time has passed.
 pub fn expire_after(key: Bytes, ms: i64) -> Instruction {
-    if ms > 0 { Instruction::Retime { key, end: Expiry::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
+    if ms > 0 {
+        Instruction::Retime { key, expiry: Expiry::AfterMs(ms.unsigned_abs()) }
+    } else {
+        Instruction::Delete(key)
+    }
 }
 
 /// The options of `EXPIRE`. Each is a condition on the key's present TTL.
@@ -124,14 +128,14 @@ pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
         (options.lt, Comparison::Greater, Some(ms.saturating_add(form.tolerance_ms()))),
     ];
     let conditions = comparisons.into_iter().filter(|(is_given, ..)| *is_given);
-    let conditions = conditions.map(|(_, how, ms)| RoutineCondition::Life { key: call.key(), how, ms }).collect();
+    let conditions = conditions.map(|(_, how, ms)| RoutineCondition::Ttl { key: call.key(), how, ms }).collect();
     AnswerShape::Count.of(Instruction::when(conditions, vec![expire_after(call.key(), ms)]))
 }
 
 pub fn persist(call: RespCall) -> PlanResult {
-    let expires = RoutineCondition::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
+    let expires = RoutineCondition::Ttl { key: call.key(), how: Comparison::NotEqual, ms: None };
     AnswerShape::Count
-        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: Expiry::Never }]))
+        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), expiry: Expiry::Never }]))
 }
 
 pub fn time_left(call: RespCall, form: TimeForm) -> PlanResult {

@@ -63,8 +63,8 @@ impl<'a> StringOptions<'a> {
     }
 }
 
-fn put(pair: &[Bytes], end: Expiry) -> Instruction {
-    Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), end }
+fn put(pair: &[Bytes], expiry: Expiry) -> Instruction {
+    Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), expiry }
 }
 
 /// The plan of a command that answers with the value before its `change`.
@@ -91,8 +91,8 @@ pub fn set(call: RespCall) -> PlanResult {
 }
 
 pub fn setex(call: RespCall, form: TimeForm) -> PlanResult {
-    let end = Expiry::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
-    AnswerShape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), end })
+    let expiry = Expiry::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
+    AnswerShape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), expiry })
 }
 
 pub fn getset(call: RespCall) -> PlanResult {

@@ -185,7 +185,7 @@ impl Resp {
                 login::refuse_unauthenticated(self, RespValue::no_login())
             }
             (_, AnswerShape::Fixed(answer)) => Ok(self.answer_now(&answer)),
-            (Instruction::Put { key, value, end: Expiry::Never }, AnswerShape::Plain) => {
+            (Instruction::Put { key, value, expiry: Expiry::Never }, AnswerShape::Plain) => {
                 self.ask(Request::Write(Operation::Put { key, value }), PendingCommand::Shaped(AnswerShape::Plain))
             }
             (Instruction::Get(key), shape) => {

@@ -139,7 +139,7 @@ fn send(
         commands,
         is_transaction: pending.is_transaction,
         watched,
-        base: resp.scope.key_prefix.0.clone(),
+        key_prefix: resp.scope.key_prefix.0.clone(),
         has_home: resp.scope.has_home,
         database: resp.scope.database,
         is_resp3: resp.version == RespVersion::Three,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
-use raftkv_interthread::subscribers::{Interest, Notice};
+use raftkv_interthread::subscribers::{Interest, Notification};
 use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_of};
@@ -286,11 +286,11 @@ impl Channels {
     }
 
     /// The connections that must end after `notification`. The same one may come several times.
-    pub fn lost_by(&self, notification: &Notice) -> Vec<u64> {
+    pub fn lost_by(&self, notification: &Notification) -> Vec<u64> {
         let is_lost = match notification {
-            Notice::Gap => |name: &Bytes| !is_sentinel_event(name),
-            Notice::GapInKeys => |name: &Bytes| is_for_keys(name),
-            Notice::Message { .. } | Notice::Key { .. } | Notice::Leader(_) => return Vec::new(),
+            Notification::Gap => |name: &Bytes| !is_sentinel_event(name),
+            Notification::GapInKeys => |name: &Bytes| is_for_keys(name),
+            Notification::Message { .. } | Notification::Key { .. } | Notification::Leader(_) => return Vec::new(),
         };
         let all = self.by_prefix.values().flat_map(|PrefixSubscriptions { channels, patterns }| {
             channels.iter().chain(patterns.iter().map(|(name, (_, connections))| (name, connections)))
@@ -312,10 +312,10 @@ impl Channels {
     }
 
     /// Calls `to` with the connection of each subscription that gets `notification`.
-    pub fn deliver(&self, notification: &Notice, to: &mut impl FnMut(u64, &Delivery<'_>)) {
+    pub fn deliver(&self, notification: &Notification, to: &mut impl FnMut(u64, &Delivery<'_>)) {
         match notification {
-            Notice::Message { channel, message } => self.deliver_message(channel, message, to),
-            Notice::Key { key, event } => {
+            Notification::Message { channel, message } => self.deliver_message(channel, message, to),
+            Notification::Key { key, event } => {
                 for (subscriptions, key) in self.above(key) {
                     let Some((database, key)) = database_of(key) else { continue };
                     let [space, kind] =
@@ -324,12 +324,12 @@ impl Channels {
                     subscriptions.deliver(&[&kind, event.as_bytes()].concat(), key, is_for_keys, to);
                 }
             }
-            Notice::Leader(change) => {
+            Notification::Leader(change) => {
                 for text in switch_messages(change) {
                     self.by_prefix.values().for_each(|own| own.deliver(SWITCH_MASTER, &text, |_| true, to));
                 }
             }
-            Notice::Gap | Notice::GapInKeys => {}
+            Notification::Gap | Notification::GapInKeys => {}
         }
     }
 

@@ -36,7 +36,7 @@ pub fn answer_script_call(
 ) -> Result<Bytes, Error> {
     let version = if call.is_resp3 { RespVersion::Three } else { RespVersion::Two };
     let mut scope = Scope {
-        key_prefix: Home(call.base.clone()),
+        key_prefix: Home(call.key_prefix.clone()),
         has_home: call.has_home,
         database: call.database,
         ..Scope::default()

@@ -41,4 +41,4 @@ pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, foll
 pub use lost_access::LostAccess;
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};
-pub use verification::{GapCause, RestorableSpan, Verification, verify};
+pub use verification::{GapCause, RestoreWindow, Verification, verify};

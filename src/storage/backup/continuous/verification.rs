@@ -12,7 +12,7 @@ use crate::error::ReadError;
 use crate::host::ReadObserver;
 
 /// Every moment from `from` to `to` can be restored.
-pub struct RestorableSpan {
+pub struct RestoreWindow {
     pub cluster_name: String,
     pub cluster: ClusterId,
     pub from: RestorePoint,
@@ -30,8 +30,8 @@ pub enum GapCause {
     Lost,
 }
 
-impl RestorableSpan {
-    pub fn gap_before(&self, later: &RestorableSpan) -> GapCause {
+impl RestoreWindow {
+    pub fn gap_before(&self, later: &RestoreWindow) -> GapCause {
         if self.cluster != later.cluster {
             GapCause::AnotherCluster
         } else if self.chain != later.chain {
@@ -44,7 +44,7 @@ impl RestorableSpan {
 
 #[derive(Default)]
 pub struct Verification {
-    pub spans: Vec<RestorableSpan>,
+    pub restore_windows: Vec<RestoreWindow>,
     pub damage: Vec<ReadError>,
     /// The backup chains that end with a torn write or lack a base. A kill leaves such chains, so they don't count as damage.
     pub unfinished: Vec<ReadError>,
@@ -62,7 +62,11 @@ pub fn verify(directory: &Path, mut keyring: Keyring, observer: &dyn ReadObserve
             continue;
         }
         // No base can be read. All files then have the same fault, such as a wrong key.
-        return if verification.spans.is_empty() { Err(verification.damage.swap_remove(0)) } else { Ok(verification) };
+        return if verification.restore_windows.is_empty() {
+            Err(verification.damage.swap_remove(0))
+        } else {
+            Ok(verification)
+        };
     }
 }
 
@@ -100,7 +104,7 @@ impl Verification {
         observer: &'a dyn ReadObserver,
     ) -> Result<(), ReadError> {
         let point = RestorePoint::of_base(&base);
-        if let (Some(replay), Some(window)) = (&running, self.spans.last_mut()) {
+        if let (Some(replay), Some(window)) = (&running, self.restore_windows.last_mut()) {
             if replay.store.view().digest() == base.image.about().digest {
                 base.check()?;
                 window.bases += 1;
@@ -113,7 +117,14 @@ impl Verification {
         let number = base.part.chain;
         let position = &running.insert(ChainReplay::begin(base, chain, observer)?).position;
         let (cluster_name, cluster) = (position.cluster_name.clone(), position.cluster());
-        self.spans.push(RestorableSpan { cluster_name, cluster, chain: number, from: point, to: point, bases: 1 });
+        self.restore_windows.push(RestoreWindow {
+            cluster_name,
+            cluster,
+            chain: number,
+            from: point,
+            to: point,
+            bases: 1,
+        });
         Ok(())
     }
 
@@ -128,7 +139,7 @@ impl Verification {
         self.damage.extend(replay.damage.drain(..).map(ReadError::Changes));
         self.unfinished.extend(replay.unfinished.take().map(ReadError::Changes));
         let end = if let ReplayOutcome::Diverged(checked) = stop { checked } else { replay.position.point };
-        let window = self.spans.last_mut().expect("each replay has begun a span");
+        let window = self.restore_windows.last_mut().expect("each replay has begun a span");
         window.to = RestorePoint { revision: end.revision, date_ms: end.date_ms.max(window.to.date_ms) };
         Ok((stop == ReplayOutcome::Reached).then_some(replay))
     }

@@ -78,7 +78,7 @@ impl ImageHead {
     /// `block` is shorter if the file is.
     pub(super) fn decode(block: &[u8], kind: ImageKind) -> Result<ImageHead, ImageError> {
         if !block.starts_with(kind.magic()) {
-            return Err(ImageError::Unsuitable(what_begins_with(block)));
+            return Err(ImageError::Unsuitable(describe_start(block)));
         }
         let damaged = |what: &str| ImageError::Damaged { at: 0, what: what.to_string() };
         if block.len() < BLOCK_BYTES as usize {
@@ -114,7 +114,7 @@ pub fn packed_with(beginning: &[u8]) -> Option<&'static str> {
 }
 
 /// Names the format of a file that is no image, and the way out.
-fn what_begins_with(block: &[u8]) -> String {
+fn describe_start(block: &[u8]) -> String {
     let begins = |beginnings: &[&[u8]]| beginnings.iter().any(|beginning| block.starts_with(beginning));
     let is_text = || block.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace());
     if let Some(program) = packed_with(block) {

@@ -204,7 +204,7 @@ impl Segments {
             self.rows.entry(first).or_default().state = SegmentState::Unused;
             return Ok(());
         }
-        let (batch, previous) = head.map_or((0, None), |head| (head.stamp.batch, head.header.previous));
+        let (batch, previous) = head.map_or((0, None), |head| (head.tag.batch, head.header.previous));
         let origin = LogOrigin { segment: first, batch, previous, counted_from: batch, ..LogOrigin::default() };
         let unread = (first..).zip(self.unread_from(first)).take_while(|(expected, found)| expected == found);
         let last = unread.last().map_or(first, |(last, _)| last);

@@ -58,7 +58,7 @@ impl StoppedDir {
 
 fn check_path(path: &Path) -> Result<(), OpenError> {
     let found = path.metadata().map_err(|error| file_error("open", path.display().to_string(), error))?;
-    let why = if found.is_dir() { why_no_data_dir(path)? } else { Some(what_file(path, found.is_file())?) };
+    let why = if found.is_dir() { why_no_data_dir(path)? } else { Some(describe_file(path, found.is_file())?) };
     match why {
         Some(why) => Err(OpenError::Configuration(format!("{}: {why}", path.display()))),
         None => Ok(()),
@@ -84,7 +84,7 @@ fn why_no_data_dir(path: &Path) -> Result<Option<String>, OpenError> {
 }
 
 /// Says what to do with a file.
-fn what_file(path: &Path, is_regular: bool) -> io::Result<String> {
+fn describe_file(path: &Path, is_regular: bool) -> io::Result<String> {
     if let Some(part) = part_of(path) {
         return Ok(part);
     }

@@ -14,7 +14,7 @@ use crate::error::{Damage, NoSpaceForLog, OpenError};
 use crate::map::{LogMap, LogOrigin};
 use crate::mark::Mark;
 use crate::prepare::prepare_at_once;
-use crate::sector::Stamp;
+use crate::sector::SectorTag;
 use crate::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, WAL_DIR};
 use crate::slots::{SlotsFound, TermSlots};
 use crate::snapshot::FoundSnapshots;
@@ -58,7 +58,7 @@ pub(super) fn create(disk: &dyn Disk, names: &Names, settings: &WalSettings) -> 
         active,
         offset: SEGMENT_HEADER_BYTES,
         ready: VecDeque::new(),
-        stamp: Stamp { incarnation: 1, batch: 1 },
+        tag: SectorTag { incarnation: 1, batch: 1 },
         previous: None,
         map: LogMap::new(LogOrigin::default()),
         mark: None,

@@ -34,7 +34,7 @@ use super::prepare::remove_prepared;
 use super::record::BatchSummary;
 use super::replay::Replay;
 use super::scan::{Corruption, rest_is_zero};
-use super::sector::Stamp;
+use super::sector::SectorTag;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, segment_name};
 use super::slots::{SlotsFound, TERM_FILE, TermSlots};
 use super::snapshot::{FoundSnapshots, LoadedState, Loading, LoadingStep};
@@ -97,7 +97,7 @@ pub(super) struct Recovery {
     pub offset: u64,
     pub ready: VecDeque<Segment>,
     /// The tag of the next batch.
-    pub stamp: Stamp,
+    pub tag: SectorTag,
     /// The last batch of the log.
     pub previous: Option<BatchSummary>,
     pub map: LogMap,

@@ -38,7 +38,7 @@ use crate::record::extent_max;
 use crate::repair;
 use crate::replay::Replay;
 use crate::scan::Corruption;
-use crate::sector::Stamp;
+use crate::sector::SectorTag;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name};
 use crate::slots::SlotsFound;
 use crate::snapshot::{FoundSnapshots, LoadedState};
@@ -115,10 +115,10 @@ impl ScannedLog {
             None => (LogIndex::ZERO, with_earlier(snapshots.members.clone(), members)),
         };
         let recovered = Recovered { hard_state: slots.state(), log, applied, members, damage };
-        let stamp = Stamp { incarnation, batch: self.walk.batch };
+        let tag = SectorTag { incarnation, batch: self.walk.batch };
         let previous = self.walk.previous;
         let active = self.active;
-        Ok(Recovery { slots, active, offset, ready, stamp, previous, map, mark, recovered, snapshots, state, report })
+        Ok(Recovery { slots, active, offset, ready, tag, previous, map, mark, recovered, snapshots, state, report })
     }
 
     /// If the log is empty, its segment gets the size in the settings. It is replaced, not removed: without a segment, the
@@ -186,13 +186,13 @@ impl ScannedLog {
             .map(|(segment, corruption)| MarkedRange::of_rest(segment, corruption.location.offset));
         let batches = self.replay.map.damaged().values().map(|batch| MarkedRange::of_batch(&batch.location));
         let end = self.uncertain.iter().map(|_| MarkedRange::of_rest(&self.active, self.walk.at().offset));
-        let places: Vec<MarkedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
-        if places.is_empty() && self.mark.is_none() {
+        let ranges: Vec<MarkedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
+        if ranges.is_empty() && self.mark.is_none() {
             return Ok(None);
         }
         let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(incarnation));
         mark.end_uncertain = self.end_uncertain();
-        places.into_iter().for_each(|range| mark.add(range));
+        ranges.into_iter().for_each(|range| mark.add(range));
         // `since` is 0 if the mark could not be read. Then the mark is written anew.
         let is_new = self.mark.as_ref() != Some(&mark) || mark.since == 0;
         if is_new && holds(Guard::MarkFirst) {
@@ -224,7 +224,7 @@ impl ScannedLog {
             let end = if sequence == last { end.offset } else { segment.bytes };
             let name = segment.name();
             let all = mark.more.then_some((0, end));
-            let marked = mark.places.iter().filter(|range| range.file == name);
+            let marked = mark.ranges.iter().filter(|range| range.file == name);
             let marked = marked.map(|range| (range.offset, range.offset.saturating_add(range.bytes)));
             for (from, to) in all.into_iter().chain(marked) {
                 rewrite(&*segment.file, from, to.min(end))?;

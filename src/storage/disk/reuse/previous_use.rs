@@ -78,7 +78,7 @@ impl PreviousUse {
     pub fn has_written(&self, sector: &[u8], offset: u64) -> bool {
         let location = SectorLocation { segment: self.sequence, offset };
         self.has_marked(sector)
-            && (matches!(inspect(sector, location), Sector::Valid(..)) || !holds(Guard::EarlierLifeChecked))
+            && (matches!(inspect(sector, location), Sector::Valid(..)) || !holds(Guard::PreviousUseChecked))
     }
 
     /// Whether the sector still ends like one of this previous use, whatever its beginning is.

@@ -203,13 +203,13 @@ impl FoundSnapshots {
             other => return other,
         };
         let headless = self.counted.iter().filter_map(|found| found.damage.as_ref()).chain(&self.headless);
-        let headless: Vec<String> = headless.map(Damage::place_and_what).collect();
+        let headless: Vec<String> = headless.map(Damage::location_and_cause).collect();
         let cause = match &headless[..] {
             [] if !self.has_folder || !self.counted.is_empty() => return in_log.into(),
             [] => "there is no snapshot, but the log needs one".to_string(),
             headless => format!("{}; the log needs a sound snapshot", headless.join("; ")),
         };
-        let what = format!("{cause}: {}", in_log.place_and_what());
+        let what = format!("{cause}: {}", in_log.location_and_cause());
         Damage { way_out: WITHOUT_SNAPSHOT, ..Damage::new(SNAPSHOT_DIR, what) }.into()
     }
 
@@ -225,7 +225,7 @@ impl FoundSnapshots {
                 Err(OpenError::Damaged(damage)) => damage,
                 other => return other,
             };
-            let lost = damage.place_and_what();
+            let lost = damage.location_and_cause();
             errors.push(self.explain(damage.into()));
             if !self.begin_later(&lost) {
                 return Err(errors.swap_remove(0));
@@ -257,7 +257,10 @@ impl FoundSnapshots {
                     self.unneeded.extend(self.counted.drain(position + 1..).map(|damaged| damaged.name));
                     let headless = self.counted.iter().filter_map(|found| found.damage.as_ref());
                     let remade = headless.map(|damage| {
-                        format!("the head of a snapshot is damaged, and is written again: {}", damage.place_and_what())
+                        format!(
+                            "the head of a snapshot is damaged, and is written again: {}",
+                            damage.location_and_cause()
+                        )
                     });
                     self.warnings.extend(remade);
                     return Ok(Some(state));
@@ -271,8 +274,8 @@ impl FoundSnapshots {
 
     /// Takes note of a snapshot whose state can't be loaded.
     fn note(&mut self, damage: &Damage) {
-        self.damaged.push(damage.place_and_what());
-        self.warnings.push(format!("a snapshot is damaged: {}", damage.place_and_what()));
+        self.damaged.push(damage.location_and_cause());
+        self.warnings.push(format!("a snapshot is damaged: {}", damage.location_and_cause()));
     }
 
     /// Gives up the snapshots that end after `last`.

@@ -119,7 +119,7 @@ impl Incoming {
             return Ok(IncomingStep::Unusable("the sender's files have changed during the transfer".to_string()));
         }
         match self.try_step() {
-            Err(OpenError::Damaged(damage)) => Ok(IncomingStep::Unusable(damage.place_and_what())),
+            Err(OpenError::Damaged(damage)) => Ok(IncomingStep::Unusable(damage.location_and_cause())),
             step => Ok(step?),
         }
     }

@@ -51,7 +51,7 @@ fn origin_on_disk(disk: &dyn Disk, last: EntryId, counted_from: Option<u64>) -> 
         Some(first) if first.header.run.first == LogIndex(1) && counted_from.is_none() => {
             return Ok(Some(LogOrigin::default()));
         }
-        Some(first) => (first.stamp.batch, first.header.previous),
+        Some(first) => (first.tag.batch, first.header.previous),
         None if segment == FIRST_SEQUENCE => (1, None),
         None => return Ok(None),
     };

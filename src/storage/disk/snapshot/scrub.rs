@@ -153,7 +153,7 @@ impl Snapshots {
     pub fn on_damaged(&mut self, last: EntryId, error: OpenError) -> io::Result<Option<String>> {
         let name = self.kept.iter().find(|kept| kept.last() == last).map(Snapshot::name);
         let what = match error {
-            OpenError::Damaged(damage) => Some(damage.place_and_what()),
+            OpenError::Damaged(damage) => Some(damage.location_and_cause()),
             OpenError::Io(error) if error.kind() == io::ErrorKind::NotFound => {
                 name.as_ref().map(|name| format!("{name}: the file is gone"))
             }

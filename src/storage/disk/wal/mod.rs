@@ -12,7 +12,7 @@
 //! happens when the disk is nearly full.
 //!
 //! ZFS never overwrites in place. btrfs and XFS do not if a snapshot or a copy shares the file's blocks. There, a full
-//! disk can refuse any write, even after it has written a part. [`Wal::persist`] then returns [`WalError::NoRoom`], and
+//! disk can refuse any write, even after it has written a part. [`Wal::persist`] then returns [`WalError::DiskFull`], and
 //! [`Wal::resume`] writes the same bytes at the same location before anything else. If the process ends first, recovery
 //! finds a torn write like any other. The first refusal frees all spare segments. If the disk refuses the write again, the
 //! wal removes a prepared segment to free its space.
@@ -44,7 +44,7 @@ use super::record::{BatchEncoder, BatchHeader, BatchSummary, RecordRef, Run, pay
 use super::recovery::{self, ReadSoFar, RecoveryReport};
 use super::repair::Repairer;
 use super::reuse::SpareSegments;
-use super::sector::Stamp;
+use super::sector::SectorTag;
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
 use super::snapshot::{self, Head, LoadedState, Snapshot, Snapshots};
@@ -67,7 +67,7 @@ pub struct Wal {
     disk: Arc<dyn Disk>,
     slots: TermSlots,
     allocator: SegmentAllocator,
-    stamp: Stamp,
+    tag: SectorTag,
     /// The last batch in the log.
     previous: Option<BatchSummary>,
     /// The map for readers. It contains only durable batches.
@@ -123,7 +123,7 @@ impl Wal {
         let taken = found.map.clone();
         let map = Arc::new(Mutex::new(found.map));
         let reader = LogReader::new(disk.clone(), map.clone());
-        let repairer = Repairer::new(disk.clone(), map.clone(), found.mark, found.stamp.incarnation);
+        let repairer = Repairer::new(disk.clone(), map.clone(), found.mark, found.tag.incarnation);
         let mut snapshots = Snapshots::new(disk.clone(), map.clone(), &found.snapshots, found.recovered.lacks_state());
         let spares = Arc::new(SpareSegments::new(disk.clone(), map.clone(), settings.segment_bytes));
         snapshots.obsolete.offer_segments_to(spares.clone());
@@ -141,7 +141,7 @@ impl Wal {
             disk,
             slots: found.slots,
             allocator,
-            stamp: found.stamp,
+            tag: found.tag,
             previous: found.previous,
             map,
             taken,
@@ -169,7 +169,7 @@ impl Wal {
     /// Makes everything in `batch` durable, in order, with as few writes and fsyncs as the limits allow. Without
     /// anything to write, it makes no system call. The caller may send the messages in `batch` only after `Ok`.
     ///
-    /// After [`WalError::NoRoom`], [`Wal::resume`] makes the rest of the batch durable. After any other error, it is
+    /// After [`WalError::DiskFull`], [`Wal::resume`] makes the rest of the batch durable. After any other error, it is
     /// unknown what is on disk. Every later call fails. The process must end, and the next start recovers.
     ///
     /// # Panics
@@ -210,7 +210,7 @@ impl Wal {
             return Ok(());
         };
         let written = self.write(install, &entries.iter().collect::<Vec<_>>());
-        if let Err(WalError::NoRoom(_)) = written {
+        if let Err(WalError::DiskFull(_)) = written {
             self.allocator.give_up_segment();
         }
         written
@@ -229,7 +229,7 @@ impl Wal {
                 self.allocator.spares().remove_all();
                 let entries = rest.iter().map(|entry| (*entry).clone()).collect();
                 self.interrupted = Some(Unwritten { install, entries });
-                return WalError::NoRoom(error);
+                return WalError::DiskFull(error);
             }
             self.failed = Some(error.to_string()).filter(|_| holds(Guard::FailureRemembered));
             WalError::Failed(error)
@@ -361,7 +361,7 @@ impl Wal {
         let (segment, location) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };
         let records = entries.iter().map(|entry| RecordRef::from(*entry));
-        let blocks = self.encoder.encode(&header, records, location, self.stamp, segment.mark());
+        let blocks = self.encoder.encode(&header, records, location, self.tag, segment.mark());
         let begun = self.timer.as_ref().map(|timer| (timer.clock)());
         let whole = segment.file.write_blocks(location.offset, blocks);
         if holds(Guard::ShortWriteNoticed) {
@@ -379,13 +379,13 @@ impl Wal {
             let now = clock();
             report(now, now.since(begun));
         }
-        let written = BatchSummary { run, incarnation: self.stamp.incarnation };
+        let written = BatchSummary { run, incarnation: self.tag.incarnation };
         let location =
-            BatchLocation { segment: location.segment, offset: location.offset, batch: self.stamp.batch, extent };
+            BatchLocation { segment: location.segment, offset: location.offset, batch: self.tag.batch, extent };
         self.publish(location, written);
         self.previous = Some(written);
         self.allocator.advance(extent);
-        self.stamp.batch += 1;
+        self.tag.batch += 1;
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use super::*;
 
-pub const PATIENT_ROOT: &str = "raftkv() { \"$RAFTKV\" \"$@\" --timeout-ms 60000; }
+pub const ROOT_WITH_LONG_TIMEOUT: &str = "raftkv() { \"$RAFTKV\" \"$@\" --timeout-ms 60000; }
     export RAFTKV_USER=root RAFTKV_PASSWORD='a password' RAFTKV_NEW_PASSWORD='a password'";
 
 /// The option `--to` with the date that a message advises.
@@ -16,10 +16,10 @@ fn advised(said: &str) -> String {
 #[test]
 fn the_advice_keeps_the_last_changes_of_users_and_an_earlier_moment_names_them() {
     let site = site(1);
-    site.succeed(&format!("{PATIENT_ROOT}; raftkv user add root --role root; raftkv user add ada"));
-    let service = Service::start_after(&site, PATIENT_ROOT, "");
+    site.succeed(&format!("{ROOT_WITH_LONG_TIMEOUT}; raftkv user add root --role root; raftkv user add ada"));
+    let service = Service::start_after(&site, ROOT_WITH_LONG_TIMEOUT, "");
     service.await_bases(1);
-    site.succeed(&format!("{PATIENT_ROOT}; raftkv put k v; raftkv user remove ada; raftkv auth enable"));
+    site.succeed(&format!("{ROOT_WITH_LONG_TIMEOUT}; raftkv put k v; raftkv user remove ada; raftkv auth enable"));
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     eventually("the changes are stored", || report(&site, "")["spans"][0]["to"]["date_ms"].as_u64() > Some(now_ms));
     service.stop();

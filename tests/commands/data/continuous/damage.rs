@@ -110,7 +110,7 @@ fn damage_costs_no_more_with_encryption() {
 }
 
 #[test]
-fn the_service_fetches_again_what_a_kill_has_cut_off() {
+fn the_service_fetches_the_changes_again_that_a_kill_has_cut_off() {
     let site = site(1);
     let service = Service::start(&site, "");
     service.await_bases(1);

@@ -90,7 +90,7 @@ fn a_service_reads_its_secret_again_and_ends_if_that_fails_too() {
         ("--directory backup --every 1s --user saver --password-file secret", password, "echo wrong"),
     ] {
         let site = site(1);
-        let as_root = |script: &str| site.succeed(&format!("{}; {script}", advice::PATIENT_ROOT));
+        let as_root = |script: &str| site.succeed(&format!("{}; {script}", advice::ROOT_WITH_LONG_TIMEOUT));
         as_root("raftkv user add root --role root; raftkv user add saver --role backup; raftkv auth enable");
         as_root(&format!("n=1; {renew}"));
         let mut service = Service::spawn(&site, "", options);

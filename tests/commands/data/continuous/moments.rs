@@ -12,7 +12,7 @@ use raftkv::disk::ReplacedDirectory;
 use raftkv::workers::recovered_state::{LostEntries, RecoveredState};
 
 use super::*;
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::golden::expand;
 use crate::common::talk::netcat;
 
@@ -77,7 +77,7 @@ impl Bank {
 
 /// Kills each node and the service several times. Returns the last service.
 fn kill_in_turn(site: &mut Site, options: &str, mut service: Service, rounds: Receiver<()>) -> Service {
-    let await_writes = || (0..30).for_each(|_| rounds.recv_timeout(PATIENCE).unwrap());
+    let await_writes = || (0..30).for_each(|_| rounds.recv_timeout(WAIT_MAX).unwrap());
     for turn in 0..4 {
         await_writes();
         let node = if turn % 2 == 0 { site.cluster.leader() } else { site.cluster.leader() % 3 + 1 };
@@ -207,8 +207,8 @@ const AS_ROOT: &str = "export RAFTKV_USER=root RAFTKV_PASSWORD='password of root
 #[test]
 fn the_role_backup_suffices_and_leases_lifetimes_and_users_come_back() {
     let mut site = site(1);
-    let patient = "raftkv() { \"$RAFTKV\" \"$@\" --timeout-ms 60000; }";
-    let as_root = format!("{patient}; {AS_ROOT}");
+    let long_timeouts = "raftkv() { \"$RAFTKV\" \"$@\" --timeout-ms 60000; }";
+    let as_root = format!("{long_timeouts}; {AS_ROOT}");
     site.succeed(&format!(
         "{as_root}
          RAFTKV_NEW_PASSWORD='password of root' raftkv user add root --role root

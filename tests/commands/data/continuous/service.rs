@@ -6,7 +6,7 @@ use raftkv::api::{Action, Condition, Transaction};
 use raftkv::base::LogIndex;
 
 use super::*;
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 
 #[test]
 fn an_encrypted_backup_goes_on_only_with_its_passphrase() {
@@ -67,7 +67,7 @@ fn drop_log(site: &mut Site, nodes: &[usize]) {
             for _ in 0..3 {
                 assert!(!client.transact(ballast.clone()).unwrap().is_committed());
             }
-            client.snapshot(&site.cluster.address(*node), LogIndex::ZERO, PATIENCE).unwrap();
+            client.snapshot(&site.cluster.address(*node), LogIndex::ZERO, WAIT_MAX).unwrap();
             site.cluster.first_segment(*node) > segment
         });
         // The latest entries are also in the node's memory.

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::frames::{self, *};
 use super::inflater::Inflater;
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::{connect, eventually};
 
 /// The code and the sentence at the end of a call.
@@ -60,7 +60,7 @@ impl GrpcClient {
     pub fn with_window(address: &str, window_bytes: u32) -> GrpcClient {
         await_port(address);
         let socket = connect(address);
-        socket.set_write_timeout(Some(PATIENCE)).unwrap();
+        socket.set_write_timeout(Some(WAIT_MAX)).unwrap();
         GrpcClient::over(socket, window_bytes)
     }
 

@@ -47,7 +47,7 @@ fn quiet_watchers_leave_the_buffers_free_at_the_default_limit() {
 
 #[test]
 fn a_removed_node_sends_its_clients_away_and_completes_no_handshake_without_a_request() {
-    let site = Site::prepare(2).start(PATIENT);
+    let site = Site::prepare(2).start(LONG_TIMEOUT);
     let mut client = watcher(&site.http(1));
     let [holder, waiter] = [1, 2].map(|lease| {
         client.grant(lease);

@@ -38,7 +38,7 @@ fn handled(text: &str, path: &str, code: &str) -> u64 {
 
 #[test]
 fn each_call_counts_once_with_its_code_in_any_loop_and_in_the_gateway() {
-    let site = Site::prepare(1).start(&[PATIENT, &["--net-threads", "2"]].concat());
+    let site = Site::prepare(1).start(&[LONG_TIMEOUT, &["--net-threads", "2"]].concat());
     let mut clients = [1, 1].map(|node| GrpcClient::to(&site.http(node)));
     let put = put_of("a", "1");
     let answer: PutResponse = clients[0].call(PUT, &put);

@@ -27,10 +27,10 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const UNAVAILABLE: u32 = 14;
 
 /// A node alone never loses its leadership. The long timeout lets it answer on a loaded machine.
-pub const PATIENT: &[&str] = &["--request-timeout-ms", "60000"];
+pub const LONG_TIMEOUT: &[&str] = &["--request-timeout-ms", "60000"];
 
 fn single_node() -> (Site, GrpcClient) {
-    let site = Site::prepare(1).start(PATIENT);
+    let site = Site::prepare(1).start(LONG_TIMEOUT);
     let client = GrpcClient::to(&site.http(1));
     (site, client)
 }

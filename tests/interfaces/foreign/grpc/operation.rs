@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 use super::client::{CallEnd, await_port, ended};
 use super::*;
-use crate::common::PATIENCE;
+use crate::common::WAIT_MAX;
 use crate::common::site::eventually;
 use crate::foreign::original::Original;
 
@@ -109,7 +109,7 @@ fn a_clean_stop_sends_goaway_and_ends_the_watches() {
 fn connect_without_certificate(site: &Site) -> (Original, GrpcClient) {
     await_port(&site.http(1));
     let (near, far) = UnixStream::pair().unwrap();
-    near.set_read_timeout(Some(PATIENCE)).unwrap();
+    near.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let mut openssl = Command::new("openssl");
     openssl.args(["s_client", "-quiet", "-verify_return_error", "-alpn", "h2", "-connect", &site.http(1)]);
     openssl.arg("-CAfile").arg(site.path("certs/client/ca.pem")).stderr(Stdio::null());
@@ -119,7 +119,7 @@ fn connect_without_certificate(site: &Site) -> (Original, GrpcClient) {
 
 #[test]
 fn a_client_without_a_certificate_gets_only_the_health() {
-    let site = Site::prepare(1).secured().start(PATIENT);
+    let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     let (_openssl, mut anonymous) = connect_without_certificate(&site);
     assert_eq!(health(&mut anonymous), ServingStatus::Serving);
     for path in Method::all().map(Method::path).filter(|path| *path != HEALTH) {

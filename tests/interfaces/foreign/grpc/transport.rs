@@ -42,7 +42,7 @@ fn a_waiter_leaves_its_queue_at_its_deadline_with_a_status_that_no_client_repeat
 
 #[test]
 fn a_client_that_offers_both_versions_gets_each_path_in_http2() {
-    let site = Site::prepare(1).secured().start(PATIENT);
+    let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     site.succeed("head -c 1048576 /dev/urandom > large");
     let cases = [
         ("/", 200, "content-security-policy"),
@@ -73,7 +73,7 @@ fn a_client_that_offers_both_versions_gets_each_path_in_http2() {
 
 #[test]
 fn a_login_holds_only_for_the_streams_that_have_its_header() {
-    let site = Site::prepare(1).secured().start(PATIENT);
+    let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     site.succeed(
         "export RAFTKV_CERTS=certs/client RAFTKV_NEW_PASSWORD=long-password
          raftkv put k v; raftkv user add root --role root; raftkv auth enable",

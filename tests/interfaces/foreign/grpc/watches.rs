@@ -78,7 +78,7 @@ fn progress_comes_on_an_idle_store_and_after_all_earlier_events() {
 /// A node that knows no leader can't confirm its revision. So a round counts only if no election has disturbed it.
 #[test]
 fn progress_reaches_the_header_of_another_member() {
-    let site = Site::prepare(3).start(PATIENT);
+    let site = Site::prepare(3).start(LONG_TIMEOUT);
     let mut clients = [1, 2, 3].map(|node| GrpcClient::to(&site.http(node)));
     for (writer, watcher) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)].repeat(3) {
         eventually("a round has no election", || {

@@ -5,7 +5,7 @@
 
 use raftkv_api::{Handling, LeaseCommand, Request, Subject};
 use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
-use raftkv_interthread::events::Lane;
+use raftkv_interthread::events::RequestClass;
 
 use super::delay_control::WINDOW_MIN;
 use crate::limits::TURN_CLIENT_BYTES_MAX;
@@ -26,7 +26,7 @@ const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) a
 /// The share of the node that one request needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
-    pub class: Lane,
+    pub class: RequestClass,
     /// The size of the request.
     pub memory_bytes: usize,
     /// The estimated work for executing it.
@@ -41,11 +41,11 @@ impl Demand {
         let description = request.describe();
         let class = match description.handling {
             Handling::Write | Handling::UnnumberedWrite => match description.subject {
-                Subject::Script(_) => Lane::Scripts,
-                Subject::NoKey if is_keep_alive(request) => Lane::KeepAlives,
-                _ => Lane::Writes,
+                Subject::Script(_) => RequestClass::Scripts,
+                Subject::NoKey if is_keep_alive(request) => RequestClass::KeepAlives,
+                _ => RequestClass::Writes,
             },
-            Handling::Read | Handling::TimedRead => Lane::Reads,
+            Handling::Read | Handling::TimedRead => RequestClass::Reads,
             Handling::ChangeMembers | Handling::ListMembers | Handling::LocalRead | Handling::AboutNode => return None,
         };
         let work_bytes = match description.subject {
@@ -68,7 +68,7 @@ impl Demand {
     /// the link. The caller passes the size of the connection's last answer.
     #[inline]
     pub fn expecting(mut self, answer_bytes: usize) -> Demand {
-        if self.class == Lane::Reads {
+        if self.class == RequestClass::Reads {
             self.work_bytes = self.work_bytes.max(answer_bytes);
         }
         self

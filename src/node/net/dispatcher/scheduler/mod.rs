@@ -5,7 +5,7 @@
 //! requests wait here in a [`FairQueue`], and the loop stops reading from their connections. A follower forwards only
 //! admitted requests, so the leader never has to stop reading from a link.
 //!
-//! Each request class ([`Lane`]) has its own window and queue. While the window has capacity, a request touches neither
+//! Each request class ([`RequestClass`]) has its own window and queue. While the window has capacity, a request touches neither
 //! the queue nor the clock. The code is pure.
 //!
 //! | file | content |
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use raftkv_api::{Answer, ErrorCode};
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, Lane};
+use raftkv_interthread::events::{Charge, RequestClass};
 use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
 
 pub use self::delay_control::Objective;
@@ -44,11 +44,11 @@ const STALL_TIME: Duration = Duration::from_millis(500);
 const HANG_TIME: Duration = Duration::from_secs(8);
 
 /// Names an entry in one of the fair queues.
-pub type SchedulerPosition = (Lane, QueuePosition);
+pub type SchedulerPosition = (RequestClass, QueuePosition);
 
 /// The windows and fair queues of one loop. `W` is the type of a queue's entries, the *waiters*.
 pub struct Scheduler<W> {
-    classes: [ClassState<W>; Lane::ALL.len()],
+    classes: [ClassState<W>; RequestClass::ALL.len()],
     needs_tick: bool,
     /// The latest second of the cluster time, and the time of the first tick that has seen it.
     cluster_second: Option<(u64, Moment)>,
@@ -79,7 +79,7 @@ enum RecentAnswers {
 
 impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
-        let classes = Lane::ALL.map(|class| ClassState {
+        let classes = RequestClass::ALL.map(|class| ClassState {
             window: AdmissionWindow::new(class),
             queue: FairQueue::with_quantum(CALLS_QUANTUM),
             recent_answers: RecentAnswers::Nothing,
@@ -108,7 +108,7 @@ impl<W> Scheduler<W> {
         charge
     }
 
-    pub fn enqueue(&mut self, class: Lane, flow: Flow, cost: u64, waiter: W) -> SchedulerPosition {
+    pub fn enqueue(&mut self, class: RequestClass, flow: Flow, cost: u64, waiter: W) -> SchedulerPosition {
         self.needs_tick = true;
         (class, self.classes[class as usize].queue.push(flow, cost, waiter))
     }
@@ -123,7 +123,7 @@ impl<W> Scheduler<W> {
         if charge == Charge::NONE {
             return;
         }
-        let class = &mut self.classes[charge.lane as usize];
+        let class = &mut self.classes[charge.class as usize];
         class.window.give_back(charge, answer.is_ok());
         match answer {
             Ok(_) => class.recent_answers = RecentAnswers::Served,
@@ -186,7 +186,7 @@ impl<W> Scheduler<W> {
         self.classes.iter().all(|class| class.window.is_empty() && class.queue.is_empty())
     }
 
-    pub fn window_of(&self, class: Lane) -> u64 {
+    pub fn window_of(&self, class: RequestClass) -> u64 {
         self.classes[class as usize].window.limit()
     }
 }

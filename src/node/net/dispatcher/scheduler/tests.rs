@@ -11,7 +11,7 @@ use super::*;
 
 const STEP_US: u64 = 100;
 const BYTES_PER_US: u64 = 20;
-const WRITE: Demand = Demand { class: Lane::Writes, memory_bytes: 32_000, work_bytes: 0 };
+const WRITE: Demand = Demand { class: RequestClass::Writes, memory_bytes: 32_000, work_bytes: 0 };
 
 fn enqueue(scheduler: &mut Scheduler<()>) {
     enqueue_from(scheduler, 0);
@@ -19,7 +19,7 @@ fn enqueue(scheduler: &mut Scheduler<()>) {
 
 fn enqueue_from(scheduler: &mut Scheduler<()>, connection: u64) {
     scheduler.enqueue(
-        Lane::Writes,
+        RequestClass::Writes,
         Flow::new(UserId::NOBODY, Ipv4Addr::LOCALHOST.into(), connection),
         WRITE.cost(),
         (),
@@ -118,7 +118,7 @@ fn small_requests_and_keep_alives_have_bounded_capacity_beside_a_full_window() {
     let mut admitted = |demand| (0..100_000).take_while(|_| scheduler.try_admit(demand).is_some()).count();
     assert_eq!(admitted(Demand { memory_bytes: 1 << 20, ..WRITE }), 3);
     assert_eq!(admitted(Demand { memory_bytes: 1024, ..WRITE }), 48);
-    assert_eq!(admitted(Demand { class: Lane::KeepAlives, memory_bytes: 1024, work_bytes: 0 }), 1024 + 48);
+    assert_eq!(admitted(Demand { class: RequestClass::KeepAlives, memory_bytes: 1024, work_bytes: 0 }), 1024 + 48);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! The scheduler of each event loop has one window for each class. The code is pure.
 
 use raftkv_base::Moment;
-use raftkv_interthread::events::{Charge, Lane};
+use raftkv_interthread::events::{Charge, RequestClass};
 
 use super::delay_control::{DelayControl, Objective, WINDOW_MIN};
 
@@ -33,7 +33,7 @@ pub enum WindowPart {
 
 #[derive(Debug)]
 pub struct AdmissionWindow {
-    class: Lane,
+    class: RequestClass,
     limit: u64,
     /// The largest charge for one request, so that [`LARGE_REQUESTS_MIN`] requests always fit.
     charge_max: u64,
@@ -44,11 +44,11 @@ pub struct AdmissionWindow {
 }
 
 impl AdmissionWindow {
-    pub fn new(class: Lane) -> AdmissionWindow {
+    pub fn new(class: RequestClass) -> AdmissionWindow {
         let (limit, control) = match class {
-            Lane::Writes | Lane::Reads => (WINDOW_MIN, Some(DelayControl::default())),
-            Lane::Scripts => (SCRIPTS_WINDOW, None),
-            Lane::KeepAlives => (KEEP_ALIVES_WINDOW, None),
+            RequestClass::Writes | RequestClass::Reads => (WINDOW_MIN, Some(DelayControl::default())),
+            RequestClass::Scripts => (SCRIPTS_WINDOW, None),
+            RequestClass::KeepAlives => (KEEP_ALIVES_WINDOW, None),
         };
         AdmissionWindow {
             class,
@@ -86,12 +86,12 @@ impl AdmissionWindow {
     pub fn take(&mut self, part: WindowPart, cost: u64) -> Charge {
         if part == WindowPart::Express {
             self.express_in_flight += cost;
-            return Charge { lane: self.class, express: cost as u16, ..Charge::NONE };
+            return Charge { class: self.class, express: cost as u16, ..Charge::NONE };
         }
         let regular = cost.min(self.charge_max);
         self.in_flight += regular;
         let is_timed = self.control.as_mut().is_some_and(|control| control.try_time(self.in_flight));
-        Charge { lane: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
+        Charge { class: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
     /// Frees a charge. `is_served` says whether the request has succeeded. The delay of an early failure or a timeout
@@ -113,7 +113,7 @@ impl AdmissionWindow {
         let Some(control) = &mut self.control else { return false };
         // The window for reads always favours latency. The node does not track light readers, and reads gain little
         // from large batches.
-        control.set_objective(if self.class == Lane::Reads { Objective::Latency } else { objective });
+        control.set_objective(if self.class == RequestClass::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();
         self.charge_max = if control.is_calibrating() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_INDEX_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, Member};
 use raftkv_interthread::events::ConnectionId;
@@ -197,9 +197,7 @@ impl Link {
     /// Whether the peer's version knows this kind of message.
     fn knows(&self, message: &Message) -> bool {
         match (&message.body, &self.state) {
-            (Body::ReadIndex { .. } | Body::ReadIndexReply { .. }, LinkState::Up(up)) => {
-                up.level >= READ_QUESTIONS_LEVEL
-            }
+            (Body::ReadIndex { .. } | Body::ReadIndexReply { .. }, LinkState::Up(up)) => up.level >= READ_INDEX_LEVEL,
             (Body::LogDropped { .. } | Body::SnapshotWanted { .. } | Body::SnapshotPart(_), LinkState::Up(up)) => {
                 up.level >= SNAPSHOTS_LEVEL
             }

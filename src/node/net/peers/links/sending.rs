@@ -9,7 +9,7 @@ use raftkv_api::incident::PeerNote;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, Outcome, Reply, Request};
 use raftkv_base::NodeId;
 use raftkv_base::limits::{
-    COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
+    CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet, no_link_to_leader, reply_cost_bytes};
 use raftkv_raft::Message;
@@ -144,8 +144,10 @@ impl Peers {
             return;
         }
         let frame = PeerFrame::Note(note);
-        let receivers =
-            self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));
+        let receivers = self
+            .links
+            .iter()
+            .filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(CHANGE_METADATA_LEVEL));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.queue_for(table, consensus, to, urgency, &frame);
         }

@@ -118,7 +118,7 @@ pub struct RequestQueue {
     /// Whether any node may answer the reads in flight, and not only the leader. All reads in flight agree in this.
     reads_allow_any_node: bool,
     writes_in_flight: usize,
-    /// Whether the last dispatched write [revokes a lease](Request::ends_lease).
+    /// Whether the last dispatched write [revokes a lease](Request::revokes_lease).
     is_revoking_lease: bool,
     /// The memory of the writes in flight.
     writing_bytes: usize,

@@ -69,7 +69,7 @@ impl RequestQueue {
                 if is_write {
                     self.writes_in_flight += 1;
                     self.writing_bytes += cost_bytes;
-                    self.is_revoking_lease = request.ends_lease();
+                    self.is_revoking_lease = request.revokes_lease();
                 } else {
                     self.reads_in_flight += 1;
                     self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
@@ -162,7 +162,7 @@ impl RequestQueue {
             // A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
             Request::Script(_) => false,
             Request::Run(_) => !self.is_revoking_lease,
-            _ => !self.is_revoking_lease || write.ends_lease(),
+            _ => !self.is_revoking_lease || write.revokes_lease(),
         }
     }
 

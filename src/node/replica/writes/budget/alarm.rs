@@ -101,7 +101,7 @@ impl DataBudget {
         self.reserved.release(state.applied());
         let smallest_bytes = record_bytes(1, 0);
         if self.has_quota() {
-            let refuses_all = !self.has_memory() || cluster.raft().room(now) > Space::Plenty;
+            let refuses_all = !self.has_memory() || cluster.raft().usable_space(now) > Space::Plenty;
             return self.alarm.refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes));
         }
         let available_bytes = match self.check {
@@ -110,8 +110,9 @@ impl DataBudget {
         };
         let free_bytes = available_bytes.saturating_sub(self.reserved.bytes);
         let is_far_from_limit = self.has_memory() && !self.is_nearly_full();
-        let refuses_all =
-            available_bytes < smallest_bytes || self.refuses_all_puts() || cluster.raft().room(now) > Space::Plenty;
+        let refuses_all = available_bytes < smallest_bytes
+            || self.refuses_all_puts()
+            || cluster.raft().usable_space(now) > Space::Plenty;
         let refused = &mut self.alarm.refused;
         refused
             .take_if(|(bytes, at)| *bytes <= free_bytes || (is_far_from_limit && now.since(*at) >= EVIDENCE_LIFETIME));
@@ -135,7 +136,7 @@ impl DataBudget {
         }
         self.alarm.noted_at.is_some()
             || (self.is_nearly_full() && !self.has_quota() && state.data_bytes() >= self.data_bytes_max())
-            || (!cluster.has_leader() && cluster.raft().room(now) > Space::Plenty)
+            || (!cluster.has_leader() && cluster.raft().usable_space(now) > Space::Plenty)
     }
 }
 

@@ -150,13 +150,13 @@ fn of_instruction(instruction: &Instruction, stored: View) -> u64 {
         record_bytes(key.len(), length) + u64::from(expires) * (key.len() + EXPIRY_OVERHEAD_BYTES) as u64
     };
     let stored_size = |key: &[u8]| stored.get(key).map_or(0, |_| size(key, length(key), expires(key)));
-    let written = |key: &[u8], length, end| {
-        size(key, length, if end == Expiry::Kept { expires(key) } else { end != Expiry::Never })
+    let written = |key: &[u8], length, expiry| {
+        size(key, length, if expiry == Expiry::Kept { expires(key) } else { expiry != Expiry::Never })
             .saturating_sub(stored_size(key))
     };
     match instruction {
-        Instruction::Put { key, value, end } => written(key, value.len(), *end),
-        Instruction::Retime { key, end } => written(key, length(key), *end),
+        Instruction::Put { key, value, expiry } => written(key, value.len(), *expiry),
+        Instruction::Retime { key, expiry } => written(key, length(key), *expiry),
         Instruction::Add { key, .. } => written(key, NUMBER_BYTES_MAX, Expiry::Kept),
         Instruction::AddDecimal { key, .. } => written(key, Decimal::TEXT_BYTES_MAX, Expiry::Kept),
         Instruction::Splice { key, offset: Some(offset), bytes } => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftkv_api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::NodeId;
-use raftkv_client::{Channel, Dialer, Patience};
+use raftkv_client::{Channel, Deadline, Dialer};
 use raftkv_threads::Spin;
 
 use super::connection::{AfterKill, EmbeddedConnection};
@@ -36,7 +36,7 @@ impl fmt::Debug for EmbeddedDialer {
 }
 
 impl Dialer for EmbeddedDialer {
-    fn dial(&self, address: &str, _: Patience<'_>) -> io::Result<Box<dyn Channel>> {
+    fn dial(&self, address: &str, _: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         let refused = |why| io::Error::new(ErrorKind::ConnectionRefused, why);
         let Some(node) = node_at(address) else {
             return Err(refused("this cluster has no such node"));
@@ -103,11 +103,11 @@ impl Channel for EmbeddedChannel {
     }
 
     /// If the request can't be sent, the caller gets an error and drops the channel.
-    fn flush(&mut self, _: Patience<'_>) -> io::Result<()> {
+    fn flush(&mut self, _: Deadline<'_>) -> io::Result<()> {
         self.send_next()
     }
 
-    fn receive(&mut self, deadline: Patience<'_>) -> io::Result<(u64, Reply)> {
+    fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)> {
         self.send_next()?;
         if let Some(answered) = self.answered.take() {
             return Ok(answered);

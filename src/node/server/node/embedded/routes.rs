@@ -136,12 +136,12 @@ impl Outbox for Router {
                 ToNet::ForwardReply { to, id, reply } => {
                     self.routes.deliver(self.id, to, FromNet::ForwardReply { from: self.id, id, reply });
                 }
-                ToNet::Dismiss(_) => {}
+                ToNet::DrainClients(_) => {}
                 // The clients of an embedded node have no slow requests that a note could explain.
                 ToNet::Tell { .. } => {}
                 ToNet::SetMembers { .. }
                 | ToNet::SetClusterId { .. }
-                | ToNet::Notices(_)
+                | ToNet::Notifications(_)
                 | ToNet::ExchangeCounts
                 | ToNet::Stop => {}
             }

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use raftkv_api::{ErrorCode, MemberChange, Request};
-use raftkv_client::{Client, ClientSettings, Error, Patience};
+use raftkv_client::{Client, ClientSettings, Deadline, Error};
 use raftkv_tls::Certificates;
 
 /// Time limit for one attempt. After it, the log says why the node still waits.
@@ -88,7 +88,7 @@ fn ask(mut client: Client, change: MemberChange, cluster_name: &str, ends: &Atom
             Err(_) => {}
         }
         // A change with an unknown outcome may be asked for again: it names this directory.
-        Patience { until: Instant::now() + PAUSE, interrupt: Some(ends) }.pause(PAUSE);
+        Deadline { until: Instant::now() + PAUSE, interrupt: Some(ends) }.pause(PAUSE);
     }
 }
 

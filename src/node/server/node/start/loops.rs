@@ -87,14 +87,14 @@ impl Mailboxes {
             match &event {
                 ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
                 ToNet::WatchSignal(engine) => put(LoopId(engine.0 as u8), event),
-                ToNet::Notices(notices) if self.own.len() > 1 => {
+                ToNet::Notifications(notices) if self.own.len() > 1 => {
                     for position in self.first_with_clients..self.own.len() {
-                        put(LoopId(position as u8), ToNet::Notices(notices.clone()));
+                        put(LoopId(position as u8), ToNet::Notifications(notices.clone()));
                     }
                 }
-                ToNet::Dismiss(dismissal) => {
+                ToNet::DrainClients(dismissal) => {
                     for mailbox in ports.into_iter().flatten() {
-                        mailbox.send(LoopMessage::Event(ToNet::Dismiss(*dismissal)));
+                        mailbox.send(LoopMessage::Event(ToNet::DrainClients(*dismissal)));
                     }
                 }
                 _ => put(LoopId::FIRST, event),

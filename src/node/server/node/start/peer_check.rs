@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use raftkv_api::{ErrorCode, Status};
 use raftkv_base::LogIndex;
 use raftkv_base::url::Url;
-use raftkv_client::{Client, ClientSettings, Patience};
+use raftkv_client::{Client, ClientSettings, Deadline};
 use raftkv_interthread::events::{ClusterSign, FromNet, OtherCluster};
 use raftkv_net::{MemberQuery, QueryAnswer, SharedRoster};
 use raftkv_threads::InboxSender;
@@ -94,7 +94,7 @@ impl CheckedNode {
             }
             round = CheckRound::Later;
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
-            Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
+            Deadline { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{MemberList, MemberRole, MemberStatus};
 use raftkv_base::{LogIndex, NodeId, counted};
-use raftkv_client::{Client, Error, Patience};
+use raftkv_client::{Client, Deadline, Error};
 
 use super::sentence;
 use crate::Exit;
@@ -53,7 +53,7 @@ pub fn await_vote(client: &mut Client, new: NodeId, old: Option<NodeId>, until: 
             Err(error) => progress.say(|| sentence(&error)),
         }
         let end = Instant::now() + LOOK_AGAIN;
-        Patience { until: end, interrupt: client.settings().interrupt.as_deref() }.pause(LOOK_AGAIN);
+        Deadline { until: end, interrupt: client.settings().interrupt.as_deref() }.pause(LOOK_AGAIN);
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use raftkv_api::{Latency, Percentiles, StageLatency};
 use raftkv_base::{Role, brief};
-use raftkv_client::{Census, Client, Error, Seen};
+use raftkv_client::{Client, ClusterStatus, Error, Seen};
 use raftkv_http::json::stages_json;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ struct NodeLatency {
 
 /// Asks all nodes that answered the cluster status, and prints their latencies, the leader's first. Returns the highest exit
 /// status of all nodes.
-pub fn run(client: &Client, cluster_status: Census, as_json: bool) -> Exit {
+pub fn run(client: &Client, cluster_status: ClusterStatus, as_json: bool) -> Exit {
     let (leads, follow): (Vec<Seen>, Vec<Seen>) = cluster_status.nodes.into_iter().partition(is_leader);
     let ask = |seen: Seen| {
         let answer = seen.status.clone().and_then(|_| client.latency(&seen.address));

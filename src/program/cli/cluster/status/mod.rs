@@ -13,7 +13,7 @@ use clap::Args;
 use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_args::addresses::parse_id;
 use raftkv_base::{NodeId, Role, counted};
-use raftkv_client::{Census, Client, ClientSettings, Error, Leading, Patience, Seen};
+use raftkv_client::{Client, ClientSettings, ClusterStatus, Deadline, Error, Leading, Seen};
 
 use super::member::listing::special_role;
 use crate::arguments::client::ServerArgs;
@@ -100,7 +100,7 @@ pub fn run(args: StatusArgs) -> Exit {
         return safe_to_stop::run(&mut client, id, args.wait, args.server.answers.json);
     }
     if args.latency {
-        let cluster_status = if args.only { only_named(&client) } else { client.census() };
+        let cluster_status = if args.only { only_named(&client) } else { client.cluster_status() };
         return latency::run(&client, cluster_status, args.server.answers.json);
     }
     let until = Instant::now() + client.settings().timeout;
@@ -124,12 +124,12 @@ pub fn run(args: StatusArgs) -> Exit {
 }
 
 /// Asks only the nodes that the user named.
-fn only_named(client: &Client) -> Census {
+fn only_named(client: &Client) -> ClusterStatus {
     let look = |address: &String| {
         let status = client.status(address);
         Seen { address: address.clone(), id: status.as_ref().ok().map(|status| status.id), status }
     };
-    Census { nodes: client.addresses().iter().map(look).collect() }
+    ClusterStatus { nodes: client.addresses().iter().map(look).collect() }
 }
 
 /// The members as the leader sees them. `None`: there is no leader, it does not answer soon, or its version is older.
@@ -151,25 +151,29 @@ pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList>
 
 /// Asks all nodes again and again until one leads, `until` has passed, or `go_on` returns false. Returns the last
 /// result.
-pub fn await_leader(client: &mut Client, until: Instant, mut go_on: impl FnMut() -> bool) -> (Census, Option<Leading>) {
+pub fn await_leader(
+    client: &mut Client,
+    until: Instant,
+    mut go_on: impl FnMut() -> bool,
+) -> (ClusterStatus, Option<Leading>) {
     loop {
-        let cluster_status = client.census();
+        let cluster_status = client.cluster_status();
         let leading = client.leading(&cluster_status);
         if leading.is_some() || login_refusal(&cluster_status).is_some() || Instant::now() >= until || !go_on() {
             return (cluster_status, leading);
         }
-        Patience::until(until).pause(LOOK_AGAIN);
+        Deadline::until(until).pause(LOOK_AGAIN);
     }
 }
 
 /// The refusal of the client's login, if no node has answered otherwise.
-pub fn login_refusal(cluster_status: &Census) -> Option<&Error> {
+pub fn login_refusal(cluster_status: &ClusterStatus) -> Option<&Error> {
     let errors: Option<Vec<&Error>> = cluster_status.nodes.iter().map(|seen| seen.status.as_ref().err()).collect();
     errors?.into_iter().find(|error| error.is_login_refusal())
 }
 
 /// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
-fn one_cluster(cluster_status: &Census) -> Exit {
+fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
     let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for status in cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         // A node that belongs to no cluster yet may join this one.
@@ -191,7 +195,7 @@ fn one_cluster(cluster_status: &Census) -> Exit {
 
 /// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
 /// standard error says so.
-pub fn verdict(cluster_status: &Census, leading: Option<&Leading>) -> Exit {
+pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exit {
     if let Some(Leading { id, address, unreachable_because, .. }) = leading {
         if let Some(why) = unreachable_because {
             complain(&format!(
@@ -244,13 +248,13 @@ const HEADINGS: [&str; 10] =
     ["ID", "ADDRESS", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "REVISION", "UPTIME", "NOTE"];
 
 /// A row for each node. `members` adds the roles of those that are no voters.
-pub fn table(cluster_status: &Census, members: Option<&MemberList>) -> String {
+pub fn table(cluster_status: &ClusterStatus, members: Option<&MemberList>) -> String {
     let mut rows = vec![HEADINGS.map(String::from)];
     rows.extend(cluster_status.nodes.iter().map(|seen| row(seen, cluster_status, members)));
     aligned(&rows)
 }
 
-fn row(seen: &Seen, cluster_status: &Census, members: Option<&MemberList>) -> [String; 10] {
+fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>) -> [String; 10] {
     let id = seen.id.map_or("?".to_string(), |id| id.to_string());
     let address = seen.address.clone();
     match &seen.status {
@@ -286,7 +290,7 @@ fn role(status: &Status, members: Option<&MemberList>) -> String {
 }
 
 /// The NOTE column: the node's problems, the entries that it has not applied yet, and its broken links.
-fn note(status: &Status, cluster_status: &Census) -> String {
+fn note(status: &Status, cluster_status: &ClusterStatus) -> String {
     let mut notes = status.problems.clone();
     let behind = status.commit.0.saturating_sub(status.applied.0);
     if behind > 0 {
@@ -354,7 +358,8 @@ pub mod tests {
 
     #[test]
     fn the_table_names_every_node_and_why_a_node_is_not_reached() {
-        let cluster_status = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
+        let cluster_status =
+            ClusterStatus { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
         assert_eq!(
             table(&cluster_status, None),
             "\
@@ -368,7 +373,7 @@ ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME
 
     #[test]
     fn a_node_that_is_no_voter_shows_its_membership() {
-        let cluster_status = Census { nodes: (1..=4).map(|number| node(number, Role::Follower, 4)).collect() };
+        let cluster_status = ClusterStatus { nodes: (1..=4).map(|number| node(number, Role::Follower, 4)).collect() };
         let member = |number, role| MemberStatus::new(id(number), "h:1".into(), role);
         let listed = vec![member(1, MemberRole::Voter), member(2, MemberRole::Learner), member(3, MemberRole::Joining)];
         let members = {
@@ -389,11 +394,11 @@ ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME
 
     #[test]
     fn a_deposed_or_merely_named_leader_does_not_count() {
-        let deposed = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Candidate, 5)] };
+        let deposed = ClusterStatus { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Candidate, 5)] };
         assert!(deposed.leader().is_none());
-        let named = Census { nodes: vec![node(2, Role::Follower, 4)] };
+        let named = ClusterStatus { nodes: vec![node(2, Role::Follower, 4)] };
         assert!(named.leader().is_none());
         assert_eq!(verdict(&named, None), Exit::Refused);
-        assert_eq!(verdict(&Census { nodes: vec![silent(3)] }, None), Exit::Unreachable);
+        assert_eq!(verdict(&ClusterStatus { nodes: vec![silent(3)] }, None), Exit::Unreachable);
     }
 }

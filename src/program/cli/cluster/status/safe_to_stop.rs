@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{MemberList, MemberRole, MemberStatus};
 use raftkv_base::{LogIndex, NodeId, counted};
-use raftkv_client::{Client, Patience};
+use raftkv_client::{Client, Deadline};
 use serde_json::json;
 
 use crate::output::{complain, emit, emit_json};
@@ -40,8 +40,8 @@ pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
         };
         match assess(&list, id, *goal.get_or_insert(list.commit)) {
             StopSafety::Safe(why) => break (true, why),
-            StopSafety::NotYet(_) if Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
-            StopSafety::Unsafe(_) if waits && Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
+            StopSafety::NotYet(_) if Instant::now() < until => Deadline::until(until).pause(LOOK_AGAIN),
+            StopSafety::Unsafe(_) if waits && Instant::now() < until => Deadline::until(until).pause(LOOK_AGAIN),
             StopSafety::NotYet(why) | StopSafety::Unsafe(why) => break (false, why),
         }
     };

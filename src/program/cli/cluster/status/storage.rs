@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftkv_api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
 use raftkv_base::{NodeId, mebibytes};
-use raftkv_client::{Census, Client, Seen};
+use raftkv_client::{Client, ClusterStatus, Seen};
 use raftkv_http::json::{backup_json, continuous_backup_json, storage_json};
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ pub struct Stored<'a> {
 
 /// Asks all nodes that answered the cluster status, at the same time. Nodes of older versions don't know these figures, so they are
 /// shown without them. The same holds for nodes that don't answer in time.
-pub fn ask<'a>(client: &Client, cluster_status: &'a Census) -> Stored<'a> {
+pub fn ask<'a>(client: &Client, cluster_status: &'a ClusterStatus) -> Stored<'a> {
     std::thread::scope(|scope| {
         let ask = |seen: &'a Seen| {
             let is_reached = seen.status.is_ok();

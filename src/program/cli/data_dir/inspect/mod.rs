@@ -93,7 +93,7 @@ fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
             let all = LogIndex::ZERO..=LogIndex(u64::MAX);
             let listed = entries::list(&found, &directory, indexes.as_ref().map_or(&all, |indexes| &indexes.0), args)?;
             directory.check()?;
-            found.damage.iter().for_each(|damage| complain(&damage.place_and_what()));
+            found.damage.iter().for_each(|damage| complain(&damage.location_and_cause()));
             listed
         }
         None if args.json => emit_json(&json(&found)),
@@ -136,7 +136,7 @@ fn remarks(found: &Inspection) -> Vec<String> {
         remarks.push(format!("{name} ({}) {state}; the next start removes it", mebibytes(*bytes)));
     }
     remarks.extend(found.notes.iter().cloned());
-    remarks.extend(found.damage.iter().map(|damage| format!("damaged: {}", damage.place_and_what())));
+    remarks.extend(found.damage.iter().map(|damage| format!("damaged: {}", damage.location_and_cause())));
     remarks.push(match &found.refusal {
         Some(OpenError::Damaged(damage)) => {
             format!("a node does not start on this directory, because of {}: {}", damage.file, damage.way_out)
@@ -190,7 +190,7 @@ fn log_text(found: &Inspection) -> String {
 }
 
 fn mark_text(mark: &Mark) -> String {
-    let locations = mark.places.iter().map(|location| format!("{} from byte {}", location.file, location.offset));
+    let locations = mark.ranges.iter().map(|location| format!("{} from byte {}", location.file, location.offset));
     let mut locations: Vec<String> = locations.collect();
     locations.extend(mark.more.then(|| "more places".to_string()));
     let end = if mark.end_uncertain { ", and may have lost its end" } else { "" };
@@ -320,7 +320,7 @@ fn damage_json(damage: &Damage) -> Value {
 }
 
 fn mark_json(mark: &Mark) -> Value {
-    let locations = mark.places.iter();
+    let locations = mark.ranges.iter();
     json!({
         "end_uncertain": mark.end_uncertain,
         "places": locations.map(|location| json!({ "file": location.file, "byte": location.offset, "bytes": location.bytes }))

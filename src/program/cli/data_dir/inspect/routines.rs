@@ -39,8 +39,8 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         Get(key) | Length(key) | TimeLeft(key) => format!("READ {}", word(key)),
         Scan { scan, .. } | Page { scan, .. } | ScanOn { scan, .. } => format!("RANGE READ {}", bounds(&scan.range)),
         CountKeys => "COUNT".into(),
-        Put { key, value, end } => format!("PUT {} {} {}", word(key), word(value), lifetime(*end)),
-        Retime { key, end } => format!("RETIME {} {}", word(key), lifetime(*end)),
+        Put { key, value, expiry } => format!("PUT {} {} {}", word(key), word(value), lifetime(*expiry)),
+        Retime { key, expiry } => format!("RETIME {} {}", word(key), lifetime(*expiry)),
         Copy { from, to } => format!("COPY {} {}", word(from), word(to)),
         Move { from, to } => format!("MOVE {} {}", word(from), word(to)),
         Splice { key, offset: Some(offset), bytes } => format!("OVERWRITE {} {offset} {}", word(key), word(bytes)),
@@ -76,7 +76,7 @@ fn condition(condition: &RoutineCondition) -> String {
     match condition {
         RoutineCondition::Exists(key) => format!("IF EXISTS {}", word(key)),
         RoutineCondition::Absent(key) => format!("IF ABSENT {}", word(key)),
-        RoutineCondition::Life { key, how, ms } => format!(
+        RoutineCondition::Ttl { key, how, ms } => format!(
             "IF LIFETIME {} {} {}",
             how.sign(),
             ms.map_or("permanent".into(), |ms| format!("{ms}ms")),

@@ -148,8 +148,8 @@ fn obstacle_of(
     client: &mut Client,
     leases: &mut BTreeMap<LeaseId, Option<Obstacle>>,
 ) -> Result<Option<Obstacle>, Failure> {
-    let Some(KeyState { end, .. }) = difference.old else { return Ok(None) };
-    Ok(match end {
+    let Some(KeyState { expiry, .. }) = difference.old else { return Ok(None) };
+    Ok(match expiry {
         PastExpiry::Never => None,
         _ if !comparison.shares_ends => Some(Obstacle::OtherCluster),
         PastExpiry::DeadlineMs(ms) => (ms <= comparison.cluster_time_ms).then_some(Obstacle::LifetimeOver),

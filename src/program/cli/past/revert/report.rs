@@ -69,15 +69,15 @@ impl RevertReport {
 
     fn write_step(&mut self, key: &[u8], old: Option<&KeyState>) {
         let key = key_text(key, Quotes::IfNeeded);
-        let Some(KeyState { value, end }) = old else { return self.line(&format!("delete {key}")) };
+        let Some(KeyState { value, expiry }) = old else { return self.line(&format!("delete {key}")) };
         let cut = if self.listed == Listed::All { value.len() } else { value.len().min(SHOWN_VALUE_BYTES_MAX) };
         let rest = if cut < value.len() { format!("... ({} bytes)", value.len()) } else { String::new() };
-        let end = match end {
+        let expiry = match expiry {
             PastExpiry::Never => String::new(),
             PastExpiry::DeadlineMs(_) => ", for the rest of its lifetime".to_string(),
             PastExpiry::Lease(id) => format!(", with lease {id}"),
         };
-        self.line(&format!("put    {key} {}{rest}{end}", key_text(&value[..cut], Quotes::Always)));
+        self.line(&format!("put    {key} {}{rest}{expiry}", key_text(&value[..cut], Quotes::Always)));
     }
 
     pub fn leave_alone(&mut self, key: &[u8], old: Option<&KeyState>, obstacle: Obstacle) {

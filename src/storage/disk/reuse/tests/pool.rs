@@ -76,7 +76,7 @@ fn a_second_snapshot_a_filling_disk_and_a_refused_write_each_free_the_spares() {
         |_, log| log.append(1).and_then(|()| log.snapshot()).unwrap(),
         |disk, log| {
             disk.set_capacity(SLOW_FREEING_SPACE_BYTES_MIN);
-            log.opened.snapshots.obsolete.check_room_for_spares();
+            log.opened.snapshots.obsolete.check_space_for_spares();
         },
         |disk, log| {
             disk.refuse_writes(1, 1, 100);
@@ -87,7 +87,7 @@ fn a_second_snapshot_a_filling_disk_and_a_refused_write_each_free_the_spares() {
     for (i, cause) in causes.into_iter().enumerate() {
         let disk = MemoryDisk::new();
         let mut log = TestLog::after_rounds(disk.attach(), 4);
-        log.opened.snapshots.obsolete.check_room_for_spares();
+        log.opened.snapshots.obsolete.check_space_for_spares();
         assert_eq!(log.spares().len(), 1);
         cause(&disk, &mut log);
         assert!(log.spares().is_empty(), "cause {i}");

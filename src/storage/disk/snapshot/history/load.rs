@@ -21,7 +21,8 @@ impl LoadedHistory {
     /// Sentences for the operator about damage, and about the versions that the loaded `store` lacks. Without damage, those
     /// versions were usually trimmed during the snapshot.
     pub fn warnings(&self, store: &Store) -> Vec<String> {
-        let damaged = self.damage.iter().map(|damage| format!("the history is damaged: {}", damage.place_and_what()));
+        let damaged =
+            self.damage.iter().map(|damage| format!("the history is damaged: {}", damage.location_and_cause()));
         let (trimmed, oldest) = (store.view().trimmed_revision(), store.view().oldest_revision());
         let lost = (oldest > trimmed && !self.damage.is_empty()).then(|| {
             format!(

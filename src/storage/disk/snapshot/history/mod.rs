@@ -168,7 +168,7 @@ impl HistoryFiles {
         }
         self.set_state(FileState::Damaged, |file, _| file == damaged);
         self.is_incomplete = true;
-        Some(format!("{}; the node writes its history again from memory", damage.place_and_what()))
+        Some(format!("{}; the node writes its history again from memory", damage.location_and_cause()))
     }
 
     pub fn on_wrong_state(&mut self) {

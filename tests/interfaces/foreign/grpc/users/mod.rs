@@ -37,7 +37,7 @@ struct Guarded {
 
 impl Guarded {
     fn start(nodes: usize, mode: AccessMode) -> Guarded {
-        Guarded::on(Site::prepare(nodes).start(PATIENT), mode)
+        Guarded::on(Site::prepare(nodes).start(LONG_TIMEOUT), mode)
     }
 
     fn on(site: Site, mode: AccessMode) -> Guarded {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use raftkv_api as api;
 use raftkv_api::{IfNotLeading, Operation, ReadBy, Reply};
 use raftkv_base::Revision;
-use raftkv_client::{Dialer, Patience};
+use raftkv_client::{Deadline, Dialer};
 
 use super::*;
 
@@ -181,7 +181,7 @@ fn a_connection_closes_when_its_node_is_killed_and_a_client_of_one_node_waits() 
 fn requests_of_one_channel_take_effect_in_their_order() {
     let cluster = started(3, Storage::Volatile, Tuning::default());
     let leader = cluster.wait_for_leader(Duration::from_secs(60)).unwrap();
-    let deadline = Patience::until(Instant::now() + Duration::from_secs(60));
+    let deadline = Deadline::until(Instant::now() + Duration::from_secs(60));
     let dialer = EmbeddedDialer { routes: cluster.routes.clone(), spin: cluster.spin };
     for id in cluster.ids() {
         let mut channel = dialer.dial(&address_of(id), deadline).unwrap();

@@ -29,9 +29,9 @@ use crate::limits::HAND_OVER_PAUSE;
 impl Raft {
     /// The space for requests of clients while this node leads. With `Low`, it accepts nothing that makes the data
     /// grow. With `Exhausted`, it accepts no writes at all.
-    pub fn room(&self, now: Moment) -> Space {
+    pub fn usable_space(&self, now: Moment) -> Space {
         let RoleState::Leader(leading) = &self.state else { return self.space };
-        if self.short_of_room().next().is_none() {
+        if self.short_of_space().next().is_none() {
             return Space::Plenty;
         }
         self.space.max(self.space_of_majority(now, leading))
@@ -84,7 +84,7 @@ impl Raft {
     }
 
     /// The nodes that are short of space: this node, and on a leader also the others.
-    pub fn short_of_room(&self) -> impl Iterator<Item = (NodeId, Space)> {
+    pub fn short_of_space(&self) -> impl Iterator<Item = (NodeId, Space)> {
         let peers = self.followers().map(|(id, progress)| (*id, progress.space));
         std::iter::once((self.config.id, self.space)).chain(peers).filter(|(_, space)| *space > Space::Plenty)
     }
