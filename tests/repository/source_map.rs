@@ -40,7 +40,8 @@ fn the_map_lists_every_crate() {
         let name = folder.file_name().unwrap().to_str().unwrap();
         let package = format!("name = \"raftkv-{name}\"");
         assert!(fs::read_to_string(folder.join("Cargo.toml")).unwrap().contains(&package), "{name} lacks {package}");
-        assert!(MAP.contains(&format!("\n| `{name}` |")), "src/README.md lacks the crate {name}");
+        let group = folder.iter().nth(1).unwrap().display();
+        assert!(MAP.contains(&format!("\n| `{name}` | {group} |")), "src/README.md lacks the crate {name} in {group}");
     }
 }
 
