@@ -87,7 +87,7 @@ fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_i
 /// The data directory is a file system of its own, as in many containers.
 #[test]
 fn a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space() {
-    const NAME: &str = "a_restore_without_room_leaves_nothing_behind_and_works_once_there_is_room";
+    const NAME: &str = "a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space";
     let cluster = Processes::start(1);
     let mut client = cluster.client();
     (0..32).for_each(|key| client.put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()).expect("there is room"));
@@ -199,7 +199,7 @@ fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
 /// The files are from a time before copy-on-write was turned off, or from a backup.
 #[test]
 fn a_log_that_is_copied_on_write_gets_the_space_of_its_unused_segments_on_a_full_disk() {
-    const NAME: &str = "a_log_that_is_copied_on_write_gets_the_room_of_its_unused_segments_on_a_full_disk";
+    const NAME: &str = "a_log_that_is_copied_on_write_gets_the_space_of_its_unused_segments_on_a_full_disk";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     assert_eq!(cluster.stop(1), Some(0));
     let directory = cluster.data_dir(1);
@@ -227,7 +227,7 @@ fn snapshot_and_fill(file_system: &SmallFileSystem) -> PathBuf {
 
 #[test]
 fn a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is_space() {
-    const NAME: &str = "a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_room";
+    const NAME: &str = "a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is_space";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     let filler = snapshot_and_fill(&file_system);
     let short = Duration::from_secs(3);
@@ -244,7 +244,7 @@ fn a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is
 
 #[test]
 fn a_start_whose_overwrites_have_no_space_waits_for_it() {
-    const NAME: &str = "a_start_whose_overwrites_have_no_room_waits_for_it";
+    const NAME: &str = "a_start_whose_overwrites_have_no_space_waits_for_it";
     let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
     assert_eq!(cluster.stop(1), Some(0));
     let filler = snapshot_and_fill(&file_system);

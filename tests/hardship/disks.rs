@@ -63,7 +63,7 @@ fn fill() -> Figures {
 
 #[test]
 fn a_full_disk_of_one_node_holds_up_nobody_and_with_space_it_comes_back() {
-    const NAME: &str = "disks::a_full_disk_of_one_node_holds_up_nobody_and_with_room_it_comes_back";
+    const NAME: &str = "disks::a_full_disk_of_one_node_holds_up_nobody_and_with_space_it_comes_back";
     let _alone = crate::alone();
     secluded::run(NAME, secluded::MOUNTS, || report_rounds("full disk", "times full", fill));
 }
@@ -83,7 +83,7 @@ fn refuse_writes_of(cluster: &mut Processes, node: usize) {
 
 #[test]
 fn a_node_whose_writes_have_no_space_for_a_while_loses_nothing_and_goes_on() {
-    const NAME: &str = "disks::a_node_whose_writes_have_no_room_for_a_while_loses_nothing_and_goes_on";
+    const NAME: &str = "disks::a_node_whose_writes_have_no_space_for_a_while_loses_nothing_and_goes_on";
     let _alone = crate::alone();
     if !may_trace(NAME) {
         return;
