@@ -10,15 +10,28 @@ prepare_jobs() {
   trap 'rm -rf "$logs"' EXIT
   # Without job control, background jobs would ignore SIGINT, and so would the programs to which tests send this signal.
   set -m
-  trap stop_jobs INT TERM HUP
+  trap 'stop_jobs 130' INT TERM HUP
 }
 
+# stop_jobs EXIT_STATUS
 stop_jobs() {
   local job
   for job in $(jobs -p); do
     kill -- "-$job" 2>/dev/null || true
   done
-  exit 130
+  exit "$1"
+}
+
+# await_jobs PID...
+# A job itself fails only if it was killed or could not write its log. It may then have left out programs.
+await_jobs() {
+  local job
+  for job in "$@"; do
+    wait "$job" || {
+      echo "a job of tools/check ended early, with the exit status $?" >&2
+      stop_jobs 101
+    }
+  done
 }
 
 # Sets the arrays `folders` and `programs` to the working directory and the path of each test program that cargo would run.
@@ -53,7 +66,12 @@ run_logged() {
   if ((status != 0)); then
     echo "$name (exit status $status)" >>"$logs/failed"
   fi
-  flock "$logs" cat "$log"
+  # Without the lock, the outputs of two commands that end at the same moment may mix.
+  if has flock; then
+    flock "$logs" cat "$log"
+  else
+    cat "$log"
+  fi
 }
 
 in_folder() { (cd "$1" && exec "${@:2}"); }
