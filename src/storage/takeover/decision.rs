@@ -6,21 +6,18 @@
 
 use raftkv_base::guard::{Guard, holds};
 
-use crate::error::{BY_SNAPSHOT, JOIN_AGAIN};
+use crate::refusal::PlanRefusal;
 use crate::report::{EtcdMember, LogPosition, LogSummary, MemberReport};
 
-/// etcd 3.4 records its applied index only with a write.
-const BY_CLEAN_STOP: &str =
-    "start etcd again on all members, stop its clients, put any key, and stop the members with SIGTERM";
-
 /// Checks the `answer` from the URLs of `peer`.
-pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &MemberReport) -> Result<(), String> {
+pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &MemberReport) -> Result<(), PlanRefusal> {
     if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) && holds(Guard::TakeoverPeerIdentified) {
-        return Err(format!(
-            "{peer} has the directory of member {:x} of etcd's cluster {:x}, and this cluster is {:x}; give each member its own \
-             directory, and restore all of them with the same --initial-cluster and token",
-            answer.member, answer.etcd_cluster, own.etcd_cluster
-        ));
+        return Err(PlanRefusal::ForeignDirectory {
+            peer: peer.to_string(),
+            member: answer.member,
+            cluster: answer.etcd_cluster,
+            own_cluster: own.etcd_cluster,
+        });
     }
     let essentials =
         |member: &EtcdMember| (member.id, member.peer_urls.clone(), member.is_learner, member.has_started());
@@ -31,31 +28,20 @@ pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &Me
     }
     let is_behind = own.log.committed < answer.log.committed;
     if is_behind && answer.members.iter().all(|member| member.id != own.member) {
-        return Err(format!(
-            "this member's data are outdated: the newer log of {} shows that it was removed from etcd's cluster; leave it \
-             stopped until the others have finished; then {JOIN_AGAIN}",
-            peer.name
-        ));
+        return Err(PlanRefusal::RemovedInNewerLog { peer: peer.name.clone() });
     }
     let outdated = if is_behind { "this member" } else { &peer.name };
-    Err(format!(
-        "{} and {} disagree about etcd's members, and the list of {outdated} is outdated; {BY_CLEAN_STOP}; or {BY_SNAPSHOT}",
-        own.name(),
-        peer.name
-    ))
+    Err(PlanRefusal::MembersDiffer { own: own.name().into(), peer: peer.name.clone(), outdated: outdated.into() })
 }
 
 /// `reports` come from all started members, and agree about the members.
-pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a MemberReport, String> {
+pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a MemberReport, PlanRefusal> {
     let required = possibly_committed(reports);
     let is_complete = |report: &&MemberReport| required.iter().all(|entry| has_applied(&report.log, *entry));
     let complete: Vec<&MemberReport> = reports.iter().copied().filter(is_complete).collect();
     let Some(source) = complete.iter().copied().max_by_key(|report| (report.log.committed, report.member)) else {
-        let last = required.iter().map(|entry| entry.index).max().unwrap_or(0);
-        return Err(format!(
-            "etcd's log may be committed up to entry {last}, and no member's database is known to hold all these entries; \
-             {BY_CLEAN_STOP}; or {BY_SNAPSHOT}"
-        ));
+        let last_index = required.iter().map(|entry| entry.index).max().unwrap_or(0);
+        return Err(PlanRefusal::NoCompleteDatabase { last_index });
     };
     for other in reports {
         let must_be_equal = is_complete(other) || other.database.revision >= source.database.revision;
@@ -63,14 +49,12 @@ pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a Memb
             && other.database.keys_digest != source.database.keys_digest
             && holds(Guard::TakeoverDatabasesCompared)
         {
-            return Err(format!(
-                "the databases of {} (revision {}) and {} (revision {}) differ, and their logs don't explain it; choose the \
-                 member that you trust, and {BY_SNAPSHOT}",
-                source.name(),
-                source.database.revision,
-                other.name(),
-                other.database.revision
-            ));
+            return Err(PlanRefusal::DatabasesDiffer {
+                chosen: source.name().into(),
+                chosen_revision: source.database.revision,
+                other: other.name().into(),
+                other_revision: other.database.revision,
+            });
         }
     }
     Ok(source)
@@ -201,7 +185,7 @@ mod tests {
         assert_eq!(check(&all[1]), Ok(()));
         assert!(check(&all[2]).is_err());
         assert!(check(&MemberReport { etcd_cluster: 9, ..all[1].clone() }).is_err());
-        assert!(check(&reports(&[clean(), clean()])[1]).unwrap_err().contains("disagree"));
+        assert!(check(&reports(&[clean(), clean()])[1]).unwrap_err().to_string().contains("disagree"));
     }
 
     #[test]
@@ -210,7 +194,7 @@ mod tests {
         let newer = reports(&[log(12, &[(12, 2)], None), clean()]);
         let said = |own: &MemberReport, answer: &MemberReport| {
             let peer = own.members.iter().find(|member| member.id == answer.member).unwrap();
-            check_agreement(own, peer, answer).unwrap_err()
+            check_agreement(own, peer, answer).unwrap_err().to_string()
         };
         assert!(said(&old[2], &newer[0]).starts_with("this member's data are outdated"));
         assert!(said(&old[1], &newer[0]).contains("the list of this member is outdated"));

@@ -8,6 +8,8 @@ use raftkv_backup::RestoreError;
 use raftkv_base::{OptionNames, Worded};
 use raftkv_disk::{ImageError, OpenError, TakeoverDirectory};
 
+use crate::refusal::PlanRefusal;
+
 pub(crate) const BY_SNAPSHOT: &str =
     "move by a snapshot: etcdctl snapshot save, then etcdutl snapshot restore into a new directory for each member";
 
@@ -19,6 +21,8 @@ pub enum TakeoverError {
     /// A sentence with the way out.
     #[error("{0}")]
     Refused(String),
+    #[error(transparent)]
+    Plan(#[from] PlanRefusal),
     #[error("{path}: {source}")]
     File { path: String, source: io::Error },
     #[error("etcd's database: {0}")]

@@ -20,6 +20,7 @@
 //! | `image` | the converted database in a temporary file |
 //! | `report` | the messages between the members |
 //! | `decision`, `plan` | choose the database; name the new cluster and its members |
+//! | `refusal` | the reasons why the reports give no plan |
 //! | `protocol`, `port` | ask the other members; answer them |
 //! | `steps` | the steps above |
 //! | `outdated` | tells an outdated member from a node without its volume |
@@ -40,6 +41,7 @@ mod outdated;
 mod plan;
 mod port;
 mod protocol;
+mod refusal;
 mod rehearsal;
 mod report;
 mod steps;
@@ -52,6 +54,7 @@ use etcd::{EtcdFiles, fence_outdated_log};
 use raftkv_base::url::Url;
 use raftkv_disk::TakeoverDirectory;
 use raftkv_tls::Certificates;
+pub use refusal::PlanRefusal;
 pub use rehearsal::{DirectoryContent, Rehearsal, RehearsalSettings, rehearse, rehearse_directory};
 pub use report::EtcdMember;
 

@@ -10,6 +10,7 @@ use raftkv_base::profile::parse_urls;
 use raftkv_base::{ClusterId, InstanceId, Joining, Member, MemberProfile, Members, NodeId};
 
 use crate::decision::choose_source;
+use crate::refusal::PlanRefusal;
 use crate::report::{EtcdMember, MemberReport};
 
 pub(crate) struct ClusterPlan<'a> {
@@ -22,7 +23,7 @@ pub(crate) struct ClusterPlan<'a> {
 
 impl<'a> ClusterPlan<'a> {
     /// `reports` come from all started members, and agree about the members.
-    pub fn of(mut reports: Vec<&'a MemberReport>) -> Result<ClusterPlan<'a>, String> {
+    pub fn of(mut reports: Vec<&'a MemberReport>) -> Result<ClusterPlan<'a>, PlanRefusal> {
         reports.sort_by_key(|report| report.member);
         let source = choose_source(&reports)?;
         let node_ids = node_ids(&source.members);
@@ -50,26 +51,19 @@ impl<'a> ClusterPlan<'a> {
 }
 
 /// Checks that the sender of `report` and its members can be part of a plan.
-pub(crate) fn check_members(report: &MemberReport) -> Result<(), String> {
+pub(crate) fn check_members(report: &MemberReport) -> Result<(), PlanRefusal> {
     if !report.sender().is_some_and(EtcdMember::has_started) && holds(Guard::TakeoverByMembersOnly) {
-        return Err(format!(
-            "member {:x} was removed from etcd's cluster, or has never finished joining it; let it join with an empty directory \
-             after the takeover of the others",
-            report.member
-        ));
+        return Err(PlanRefusal::NoMember { member: report.member });
     }
     check_limits(&report.members)
 }
 
 /// Checks that a cluster of raftkv can have these members.
-pub(crate) fn check_limits(members: &[EtcdMember]) -> Result<(), String> {
+pub(crate) fn check_limits(members: &[EtcdMember]) -> Result<(), PlanRefusal> {
     let voters = members.iter().filter(|member| votes_at_once(member)).count();
     let others = members.len() - voters;
     if !(1..=CLUSTER_MEMBERS_MAX).contains(&voters) || others > CLUSTER_MEMBERS_MAX {
-        return Err(format!(
-            "etcd has {voters} started voters and {others} further members; raftkv needs a voter, and allows \
-             {CLUSTER_MEMBERS_MAX} of each kind; change the members in etcd"
-        ));
+        return Err(PlanRefusal::MemberCount { voters, others });
     }
     members.iter().try_for_each(|member| profile_of(member).map(|_| ()))
 }
@@ -78,8 +72,8 @@ fn votes_at_once(member: &EtcdMember) -> bool {
     member.has_started() && !member.is_learner
 }
 
-fn profile_of(member: &EtcdMember) -> Result<MemberProfile, String> {
-    let unsuitable = |why| format!("{member} does not fit into raftkv: {why}; change the member in etcd");
+fn profile_of(member: &EtcdMember) -> Result<MemberProfile, PlanRefusal> {
+    let unsuitable = |why| PlanRefusal::UnsuitableMember { member: member.to_string(), why };
     let profile = MemberProfile {
         name: member.name.clone(),
         peer_urls: parse_urls(&member.peer_urls).map_err(unsuitable)?,

@@ -69,7 +69,7 @@ pub fn rehearse(settings: &RehearsalSettings<'_>) -> Result<Rehearsal, TakeoverE
     let mut database = EtcdDatabase::open(&file, bytes)?;
     let members = members_of_snapshot(&mut database)?;
     if !members.is_empty() {
-        check_limits(&members).map_err(TakeoverError::Refused)?;
+        check_limits(&members)?;
     }
     let user_names = database.read_bucket(bucket::USERS)?.into_keys().collect();
     let converted = ConvertedDatabase::of(&file, bytes, settings.temporary_folder)?;

@@ -46,7 +46,7 @@ pub(crate) fn run(
         .as_ref()
         .map_or_else(|| random_u128().map(InstanceId::for_takeover), |identity| Ok(identity.instance))?;
     let (report, database) = files.report(WideId::new(instance.0), directory.member(), |report| {
-        check_members(report).map_err(TakeoverError::Refused)?;
+        check_members(report)?;
         check_requirements(settings, report, &report.database)
     })?;
     for member in report.members.iter().filter(|member| !member.has_started()) {
@@ -109,11 +109,11 @@ pub(crate) fn check_disk_space(
     Ok(())
 }
 
-fn refuse_after_delay(own: &MemberReport, why: String) -> TakeoverError {
+fn refuse_after_delay(own: &MemberReport, why: impl Into<TakeoverError>) -> TakeoverError {
     if own.peers().next().is_some() {
         thread::sleep(REFUSAL_DELAY);
     }
-    TakeoverError::Refused(why)
+    why.into()
 }
 
 struct Takeover<'a> {
