@@ -48,7 +48,9 @@ fn complete_frame(buffer: &[u8], bytes_max: usize) -> Result<Option<usize>, BadF
     }
     if announced > bytes_max && holds(Guard::FrameLengthChecked) {
         if header == b"HTTP" {
-            return Err(BadFrame::new("this is an HTTP port; name the address of --listen"));
+            return Err(BadFrame::new(
+                "this is an HTTP port; name the address of --listen, or of etcd's --listen-peer-urls",
+            ));
         }
         let why = format!("a frame announces {announced} bytes, the limit is {bytes_max}; ask for less at once");
         return Err(BadFrame(why));

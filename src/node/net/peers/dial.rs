@@ -4,6 +4,7 @@
 //! [`Backoff`] is pure. [`resolve`] starts a short-lived thread for each look-up. So a name server that does not answer
 //! delays the connection to one peer, but neither the loop nor the other peers.
 
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread;
@@ -58,7 +59,7 @@ pub struct Resolved {
     /// The number of the attempt that asked. A result for an earlier attempt is ignored.
     pub dial: u64,
     /// At least one address, or the reason why there is none.
-    pub addresses: Result<Vec<SocketAddr>, String>,
+    pub addresses: Result<Vec<SocketAddr>, LookUpError>,
 }
 
 /// Looks up `address`, which has the form `HOST:PORT`. Each call sends exactly one result to the mailbox.
@@ -74,19 +75,28 @@ pub fn resolve(peer: NodeId, dial: u64, address: &Arc<str>, mailbox: &Mailbox) {
         to_net.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
     };
     if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(look_up) {
-        let addresses = Err(format!("no thread to look up {address}: {error}"));
+        let addresses = Err(LookUpError::NoThread { address: Arc::clone(address), source: error });
         mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
     }
 }
 
-fn addresses_of(name: &str) -> Result<Vec<SocketAddr>, String> {
-    match name.to_socket_addrs() {
-        Ok(found) => {
-            let addresses: Vec<_> = found.collect();
-            if addresses.is_empty() { Err(format!("the name in {name} has no address")) } else { Ok(addresses) }
-        }
-        Err(error) => Err(format!("the name in {name} can't be resolved: {error}")),
+fn addresses_of(name: &Arc<str>) -> Result<Vec<SocketAddr>, LookUpError> {
+    let found = name.to_socket_addrs().map_err(|source| LookUpError::Failed { address: Arc::clone(name), source })?;
+    let addresses: Vec<_> = found.collect();
+    if addresses.is_empty() {
+        return Err(LookUpError::NoAddress { address: Arc::clone(name) });
     }
+    Ok(addresses)
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LookUpError {
+    #[error("no thread to look up {address}: {source}")]
+    NoThread { address: Arc<str>, source: io::Error },
+    #[error("the name in {address} can't be resolved: {source}")]
+    Failed { address: Arc<str>, source: io::Error },
+    #[error("the name in {address} has no address")]
+    NoAddress { address: Arc<str> },
 }
 
 #[cfg(test)]
@@ -110,8 +120,8 @@ mod tests {
 
     #[test]
     fn a_name_without_a_port_or_an_address_says_so() {
-        let why = addresses_of("localhost").unwrap_err();
+        let why = addresses_of(&"localhost".into()).unwrap_err().to_string();
         assert!(why.contains("localhost can't be resolved"), "{why}");
-        assert!(!addresses_of("127.0.0.1:80").unwrap().is_empty());
+        assert!(!addresses_of(&"127.0.0.1:80".into()).unwrap().is_empty());
     }
 }

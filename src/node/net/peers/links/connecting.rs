@@ -102,7 +102,7 @@ impl Peers {
             Ok(addresses) => {
                 self.connect_next(table, consensus, resolved.peer, addresses.into(), "its name has no address")
             }
-            Err(why) => self.lose_link(table, consensus, resolved.peer, CloseReason::Broken, &why),
+            Err(error) => self.lose_link(table, consensus, resolved.peer, CloseReason::Broken, &error.to_string()),
         }
     }
 
