@@ -120,6 +120,9 @@ pub use reports::{
     ContinuousBackup, HandOver, HistorySize, OperationProgress, PlacementStatus, Report, StoredData, StoredSnapshot,
     TakenBackup,
 };
+/// The released name of `MemberRequest`.
+#[doc(hidden)]
+pub use request::MemberRequest as MemberQuestion;
 #[doc(hidden)]
 pub use request::{Answer, MemberRequest};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};

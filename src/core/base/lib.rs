@@ -3,6 +3,16 @@
 //!
 //! Nothing here uses a clock, a thread, a socket or a file. A change here rebuilds every crate, so add only items that
 //! `raft` or `tls` needs. Requests and answers are in the crate `api`.
+//!
+//! | module | content |
+//! |---|---|
+//! | `ids`, `entry`, `role`, `space` | ids and counters; log entries; a node's role; the free space of its disk |
+//! | `members`, `profile`, `url`, `address` | the members of a cluster, with their names, URLs and addresses |
+//! | `moment`, `random`, `chunked` | time and random numbers for pure code; a queue that grows without pauses |
+//! | `stage`, `steps` | the stages of a request, and the hooks that log its steps |
+//! | `quantity`, `text`, `words` | durations, sizes and files as people write them; numbers in sentences |
+//! | `options` | the options that messages name, and each front end's names for them |
+//! | `limits`, `guard` | the constants of formats; the safety rules that tests can remove |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -99,7 +99,7 @@ pub enum Body {
         token: u64,
     },
     /// Answers a ReadIndex request: apply the log up to `index`, which is committed. The sender has proven that it
-    /// still led after the ReadIndex request arrived. One token marks a commit notice (see `read_index`).
+    /// still led after the ReadIndex request arrived. One token marks a commit index update (see `read_index`).
     ReadIndexReply {
         token: u64,
         index: LogIndex,

@@ -63,7 +63,7 @@ pub(super) struct Progress {
     /// this term.
     pub promised_until: Option<Moment>,
     pub appended_at: Moment,
-    /// The index in the last commit notice for the peer.
+    /// The index in the last commit index update for the peer.
     pub noticed_commit: LogIndex,
     /// The peer has lost entries that it had acknowledged in this term, although it knows no damage.
     pub went_back: bool,

@@ -31,7 +31,7 @@
 //! The answer also raises this node's commit index, as far as its log is known to equal the leader's. So a read just
 //! after a write need not wait for the next heartbeat. Entries that arrive later are committed on arrival.
 //!
-//! A *commit notice* is an answer without a request, and has only this last effect. The leader sends it before the results
+//! A *commit index update* is an answer without a request, and has only this last effect. The leader sends it before the results
 //! of forwarded writes, so that the follower can apply them before it acknowledges them. Older versions ignore it.
 
 use raftkv_base::guard::{Guard, holds};
@@ -41,7 +41,7 @@ use super::reads::Reader;
 use super::{Body, Message, Outputs, Raft, ReadId, ReadReady, RoleState};
 use crate::limits::READ_INDEX_ATTEMPTS_MAX;
 
-/// The token of a commit notice. The tokens of requests begin in the lower half of the range.
+/// The token of a commit index update. The tokens of requests begin in the lower half of the range.
 const NOTICE_TOKEN: u64 = u64::MAX;
 
 /// The reads of a node that does not lead, oldest first.
@@ -178,8 +178,8 @@ impl Raft {
         self.send_read_index_request(leader, out);
     }
 
-    /// The commit notice for `peer`. `None`: this node does not lead, or has sent the same notice before.
-    pub fn commit_notice(&mut self, peer: NodeId) -> Option<Message> {
+    /// The commit index update for `peer`. `None`: this node does not lead, or has sent the same notice before.
+    pub fn commit_update(&mut self, peer: NodeId) -> Option<Message> {
         let RoleState::Leader(leading) = &mut self.state else { return None };
         let progress = leading.peers.get_mut(&peer).filter(|progress| progress.noticed_commit < self.commit)?;
         progress.noticed_commit = self.commit;

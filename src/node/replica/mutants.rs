@@ -8,7 +8,7 @@ use raftkv_base::{LogIndex, Revision, Term, whole_ms};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
-use crate::limits::STAMP_INTERVAL_MAX;
+use crate::limits::TIMESTAMP_INTERVAL_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::writes::pending::PendingWrites;
@@ -38,7 +38,7 @@ pub fn late_timestamp_ms(state: &StateMachine, deadline_ms: u64) -> Option<u64> 
     if !holds(Guard::TimeInLog) {
         return Some(deadline_ms);
     }
-    (!holds(Guard::ExpiryWhenDue)).then(|| state.applied_time_ms() + whole_ms(STAMP_INTERVAL_MAX))
+    (!holds(Guard::ExpiryWhenDue)).then(|| state.applied_time_ms() + whole_ms(TIMESTAMP_INTERVAL_MAX))
 }
 
 pub fn refuse_truncated_writes(cluster: &ClusterState, pending: &mut PendingWrites, effects: &mut Effects) {

@@ -51,7 +51,7 @@ pub(crate) fn confirm_revision(then: impl Continuation<Revision>) -> StepResult 
 /// Calls `then` when this node has applied the call's write, which has made `revision`.
 ///
 /// A call acknowledges its write only then. So a later serializable read on this node shows the write, even if the node
-/// has lost its majority meanwhile. A follower rarely has to wait, because the leader sends its commit notice before
+/// has lost its majority meanwhile. A follower rarely has to wait, because the leader sends its commit index update before
 /// the write's result.
 pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let is_applied = move |node: &dyn CallHost| {

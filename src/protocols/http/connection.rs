@@ -49,7 +49,7 @@ pub struct HttpConnection {
     has_input_ended: bool,
     state: HttpState,
     exchange: HttpExchange,
-    /// The running time at which the connection takes its next step, unless an event comes first.
+    /// The unpaused time at which the connection takes its next step, unless an event comes first.
     until: Moment,
     /// The time of the last answer, on the node's clock.
     answered_at: Moment,
@@ -113,7 +113,7 @@ impl HttpConnection {
             HttpState::Idle | HttpState::Reading => self.read_request(out, context),
             HttpState::Throttled(time_left) => {
                 self.state = HttpState::Reading;
-                self.until = context.port.running_time() + time_left;
+                self.until = context.port.unpaused_time() + time_left;
                 self.read_request(out, context);
             }
             HttpState::Answering if self.has_input_ended && self.exchange.waits_for_others() => self.on_close(context),
@@ -133,7 +133,7 @@ impl HttpConnection {
             self.input = BytesMut::new();
         }
         let Some(parsed) = parsed.transpose() else {
-            self.await_request(out, context.port.running_time());
+            self.await_request(out, context.port.unpaused_time());
             return self.admit_body(context);
         };
         let request = parsed.as_ref().ok();
@@ -174,8 +174,8 @@ impl HttpConnection {
         if has_memory(&context.port) {
             self.input.reserve(bytes - self.input.len());
         } else {
-            self.state = HttpState::Throttled(self.until.since(context.port.running_time()));
-            self.until = context.port.running_time() + PAUSE;
+            self.state = HttpState::Throttled(self.until.since(context.port.unpaused_time()));
+            self.until = context.port.unpaused_time() + PAUSE;
         }
     }
 
@@ -196,7 +196,7 @@ impl HttpConnection {
         let response = if self.is_last_request { response.with("Connection", "close") } else { response };
         response.write_head(out);
         out.extend(response.body.filter(|_| self.wants_body));
-        self.until = port.running_time() + HTTP_IDLE_DEADLINE;
+        self.until = port.unpaused_time() + HTTP_IDLE_DEADLINE;
         self.answered_at = port.now;
         self.may_step = !self.input.is_empty() || self.has_input_ended;
         self.state = if self.is_last_request { HttpState::Finished } else { HttpState::Idle };

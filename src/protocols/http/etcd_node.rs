@@ -77,7 +77,7 @@ fn is_same_token(one: &Secret, other: &Secret) -> bool {
 
 impl CallHost for EtcdNode<'_, '_> {
     fn now(&self) -> Moment {
-        self.context.port.running_time()
+        self.context.port.unpaused_time()
     }
 
     fn clock_at_turn(&self) -> Moment {

@@ -157,10 +157,10 @@ impl HttpExchange {
             ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
             ExchangeState::AwaitingMemory(request, then) => self.ask(*request, then, node),
             asking @ ExchangeState::Asking { .. } if self.was_queued => {
-                self.until = node.context.port.running_time() + node.site.node_timeout;
+                self.until = node.context.port.unpaused_time() + node.site.node_timeout;
                 self.await_answer(asking, node)
             }
-            ExchangeState::Asking { then, if_lost } if node.context.port.running_time() >= self.until => {
+            ExchangeState::Asking { then, if_lost } if node.context.port.unpaused_time() >= self.until => {
                 self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
@@ -204,7 +204,7 @@ impl HttpExchange {
         self.was_queued = node.context.is_queued(node.call);
         self.wait_in(
             asking,
-            if self.was_queued { node.context.port.running_time() + SWEEP_INTERVAL } else { self.until },
+            if self.was_queued { node.context.port.unpaused_time() + SWEEP_INTERVAL } else { self.until },
         )
     }
 
@@ -244,7 +244,7 @@ impl HttpExchange {
                 HttpProgress::Works
             }
             HttpStep::Ask(request, then) => {
-                self.until = node.context.port.running_time() + node.site.node_timeout;
+                self.until = node.context.port.unpaused_time() + node.site.node_timeout;
                 match self.user.enter(request) {
                     Ok(request) => self.ask(request, then, node),
                     Err(refusal) => self.take_answer(Err(refusal), then),
@@ -263,7 +263,7 @@ impl HttpExchange {
     /// values and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         let EtcdNode { site, context, call, .. } = node;
-        let now = context.port.running_time();
+        let now = context.port.unpaused_time();
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
         // The waiting requests hold memory too, and could wait for each other for ever. So if no other write is in
         // progress, this one may use all memory of the port.
@@ -305,9 +305,9 @@ impl HttpExchange {
     ) -> HttpProgress {
         let port = &node.context.port;
         if self.reserved_answer_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
-            self.until = self.until.min(port.running_time() + MEMORY_AWAITED_MAX);
-            if port.running_time() < self.until {
-                return self.wait_in(ExchangeState::Answered(answer, then), port.running_time() + PAUSE);
+            self.until = self.until.min(port.unpaused_time() + MEMORY_AWAITED_MAX);
+            if port.unpaused_time() < self.until {
+                return self.wait_in(ExchangeState::Answered(answer, then), port.unpaused_time() + PAUSE);
             }
         }
         self.release_reservation(node.site);

@@ -102,7 +102,7 @@ pub fn has_memory(port: &PortState) -> bool {
     port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
-/// Creates the protocol for a new connection. `now` is the loop's running time.
+/// Creates the protocol for a new connection. `now` is the loop's unpaused time.
 pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProtocol> {
     Box::new(HttpConnection::new(Arc::clone(site), now))
 }

@@ -1,7 +1,7 @@
 //! Bytes to values and back. The functions here are pure. The net thread calls most of them. The consensus
 //! thread encodes and decodes log entries.
 //!
-//! | file or folder | format | starts with |
+//! | code | format | starts with |
 //! |---|---|---|
 //! | `src/core/api/protobuf/`, re-exported here | frames of clients, and the data of log entries | the byte 00 or 01 |
 //! | `hello.rs`, `peer.rs` | frames of peers: the handshake, and the later messages | the byte 00 or 01 |
@@ -9,7 +9,8 @@
 //! | the crate `redis` | Redis's protocol | `*`, or the `SET` of `redis-cli --pipe` |
 //!
 //! The first byte of a connection tells which protocol it speaks. `protocol/` is the interface between a client's
-//! connection and these protocols. `input` keeps the received bytes until a frame is complete.
+//! connection and these protocols. `input` keeps the received bytes until a frame is complete. `subscribers`
+//! encodes the numbers of subscribers that peers exchange.
 //!
 //! All input is untrusted. A decoder never panics, and never takes more memory than a small multiple of the bytes that
 //! have arrived. Bytes that are no message give a [`BadFrame`], which closes the connection. A request that is refused

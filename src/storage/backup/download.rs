@@ -51,7 +51,7 @@ impl fmt::Display for Backup {
 }
 
 /// Calls `attempt` again after each failure of a node. Before that, `warn` gets a message. `attempt` gets the addresses of
-/// the nodes that have failed. Otherwise a node with damaged memory could fail each time, although the others are intact.
+/// the nodes that have failed. Otherwise a node with damaged memory could fail each time, although the other nodes are healthy.
 pub fn retry_on_node_failure<T>(
     warn: impl Fn(&str),
     mut attempt: impl FnMut(&[String]) -> Result<T, BackupError>,

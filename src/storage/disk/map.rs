@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use raftkv_base::{EntryId, LogIndex, Term};
 use raftkv_raft::MissingEntry;
 
-use super::record::{BatchSummary, Run};
+use super::record::{BatchSummary, EntryRange};
 use super::salvage::Lost;
 use super::segment::FIRST_SEQUENCE;
 
@@ -235,7 +235,7 @@ impl LogMap {
     }
 
     /// Adds entries of one term, which [`LogMap::check`] has accepted.
-    pub fn push(&mut self, run: &Run) {
+    pub fn push(&mut self, run: &EntryRange) {
         let kept = self.term_runs.partition_point(|(first, _)| *first < run.first);
         self.term_runs.truncate(kept);
         if kept == 0 {
@@ -265,7 +265,7 @@ impl LogMap {
     }
 
     /// Whether `run`, which is not in the map yet, replaces a missing entry in the same term.
-    pub fn is_cut_by(&self, run: &Run) -> bool {
+    pub fn is_cut_by(&self, run: &EntryRange) -> bool {
         let lost = |batch: &DamagedBatch| batch.live().any(|lost| lost.index >= run.first);
         self.damaged.values().any(|batch| batch.written.run.term == run.term && lost(batch))
     }
@@ -380,7 +380,7 @@ impl LogMap {
 
     /// Returns the index from which on the log has replaced the entries of an older batch. Where the log still has the
     /// batch's term, it also has the batch's content, by Raft's log matching property.
-    pub fn live_until(&self, run: &Run) -> LogIndex {
+    pub fn live_until(&self, run: &EntryRange) -> LogIndex {
         let replaced = |index: &LogIndex| *index > self.last || self.term(*index) != run.term;
         (run.first.0..=run.last().0).map(LogIndex).find(replaced).unwrap_or(run.last().next())
     }

@@ -11,7 +11,7 @@
 //!
 //! The mark is durable before anything is repaired or cut. It is removed only on request, once consensus knows that
 //! nothing is missing. Every start in between finds it. Without the mark, a node that restarts in the middle of a
-//! repair would call itself intact. A mark that can't be read still counts, and means the worst.
+//! repair would report its log as intact. A mark that can't be read still counts, and means the worst.
 //!
 //! The ranges are for the operator, and for the next start, because their repair may exist only in the page cache.
 

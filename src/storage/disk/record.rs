@@ -76,7 +76,7 @@ pub(super) fn payload_fitting(bytes: u64) -> usize {
 
 /// The content of a batch: entries with consecutive indexes and one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct EntryRange {
     pub first: LogIndex,
     pub term: Term,
     /// At least one.
@@ -85,11 +85,11 @@ pub(super) struct Run {
     pub length: usize,
 }
 
-impl Run {
+impl EntryRange {
     /// Returns the run of `entries`. There must be at least one, and they must be consecutive and of one term.
-    pub fn of(entries: &[&Entry]) -> Run {
+    pub fn of(entries: &[&Entry]) -> EntryRange {
         let length = BATCH_HEADER_BYTES + entries.iter().map(|entry| record_bytes(entry)).sum::<usize>();
-        Run { first: entries[0].index, term: entries[0].term, records: entries.len(), length }
+        EntryRange { first: entries[0].index, term: entries[0].term, records: entries.len(), length }
     }
 
     pub fn last(&self) -> LogIndex {
@@ -114,7 +114,7 @@ impl Run {
     }
 
     /// Checks all values against the limits, because they decide how much memory is allocated.
-    fn decode(bytes: &[u8]) -> Result<Run, String> {
+    fn decode(bytes: &[u8]) -> Result<EntryRange, String> {
         let (length, records) = (be_u32(bytes, 0) as usize, be_u32(bytes, 4) as usize);
         let (first, term) = (LogIndex(be_u64(bytes, 8)), Term(be_u64(bytes, 16)));
         if length > WAL_BATCH_BYTES_MAX {
@@ -126,14 +126,14 @@ impl Run {
         if first == LogIndex::ZERO || term == Term::ZERO || first.0.checked_add(records as u64).is_none() {
             return Err(format!("the batch says it begins with entry {first} of term {term}"));
         }
-        Ok(Run { first, term, records, length })
+        Ok(EntryRange { first, term, records, length })
     }
 }
 
 /// A batch as the next batch describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchSummary {
-    pub run: Run,
+    pub run: EntryRange,
     pub incarnation: u32,
 }
 
@@ -152,14 +152,14 @@ impl BatchSummary {
         if incarnation == 0 {
             return Err("the batch says that incarnation 0, which never exists, wrote the batch before it".into());
         }
-        Ok(Some(BatchSummary { run: Run::decode(bytes)?, incarnation }))
+        Ok(Some(BatchSummary { run: EntryRange::decode(bytes)?, incarnation }))
     }
 }
 
 /// The content of a batch's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchHeader {
-    pub run: Run,
+    pub run: EntryRange,
     /// `None` in the very first batch.
     pub previous: Option<BatchSummary>,
 }
@@ -181,7 +181,7 @@ impl BatchHeader {
         if be_u32(payload, HEADER_CHECKSUM) != crc32fast::hash(&payload[..HEADER_CHECKSUM]) {
             return Err("the batch's header fails its checksum".into());
         }
-        let run = Run::decode(payload)?;
+        let run = EntryRange::decode(payload)?;
         Ok(BatchHeader { run, previous: BatchSummary::decode(&payload[RUN_BYTES..HEADER_CHECKSUM])? })
     }
 }
@@ -229,7 +229,7 @@ pub(super) struct RecordHeader {
 
 impl RecordHeader {
     /// `None` if the header is not intact, or can't belong to a batch that holds `run`.
-    pub fn decode(bytes: &[u8], run: &Run) -> Option<RecordHeader> {
+    pub fn decode(bytes: &[u8], run: &EntryRange) -> Option<RecordHeader> {
         if be_u32(bytes, 28) != crc32fast::hash(&bytes[..28]) || bytes[1..4] != [0; 3] {
             return None;
         }
@@ -343,7 +343,7 @@ fn record_header(record: &RecordRef<'_>, term: Term) -> [u8; RECORD_HEADER_BYTES
 mod tests {
     use super::*;
 
-    const RUN: Run = Run { first: LogIndex(7), term: Term(2), records: 3, length: 500 };
+    const RUN: EntryRange = EntryRange { first: LogIndex(7), term: Term(2), records: 3, length: 500 };
 
     fn encoded(header: &BatchHeader) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -353,8 +353,10 @@ mod tests {
 
     #[test]
     fn a_header_describes_its_batch_and_the_previous_batch() {
-        let before =
-            BatchSummary { run: Run { first: LogIndex(4), term: Term(1), records: 5, length: 216 }, incarnation: 3 };
+        let before = BatchSummary {
+            run: EntryRange { first: LogIndex(4), term: Term(1), records: 5, length: 216 },
+            incarnation: 3,
+        };
         for previous in [None, Some(before)] {
             let header = BatchHeader { run: RUN, previous };
             let bytes = encoded(&header);
@@ -371,14 +373,14 @@ mod tests {
     #[test]
     fn lengths_past_a_limit_are_refused_before_they_are_believed() {
         let cases = [
-            Run { length: u32::MAX as usize, ..RUN },
-            Run { length: WAL_BATCH_BYTES_MAX + 1, ..RUN },
-            Run { records: 0, ..RUN },
-            Run { records: 2, length: 56 + 63, ..RUN },
-            Run { records: 1, length: 0, ..RUN },
-            Run { first: LogIndex(u64::MAX), ..RUN },
-            Run { first: LogIndex::ZERO, ..RUN },
-            Run { term: Term::ZERO, ..RUN },
+            EntryRange { length: u32::MAX as usize, ..RUN },
+            EntryRange { length: WAL_BATCH_BYTES_MAX + 1, ..RUN },
+            EntryRange { records: 0, ..RUN },
+            EntryRange { records: 2, length: 56 + 63, ..RUN },
+            EntryRange { records: 1, length: 0, ..RUN },
+            EntryRange { first: LogIndex(u64::MAX), ..RUN },
+            EntryRange { first: LogIndex::ZERO, ..RUN },
+            EntryRange { term: Term::ZERO, ..RUN },
         ];
         for run in cases {
             let own = BatchHeader { run, previous: None };
@@ -393,7 +395,7 @@ mod tests {
     fn a_batch_has_no_remains_of_the_batches_before_it() {
         let encode = |encoder: &mut BatchEncoder, bytes: usize| {
             let data = vec![0xff; bytes];
-            let run = Run { records: 1, length: BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + bytes, ..RUN };
+            let run = EntryRange { records: 1, length: BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + bytes, ..RUN };
             let record = RecordRef { index: RUN.first, kind: RecordKind::Entry(EntryKind::Commands), data: &data };
             let (location, tag) = (SectorLocation { segment: 1, offset: 0 }, SectorTag { incarnation: 1, batch: 1 });
             encoder

@@ -249,7 +249,7 @@ impl Repairer {
     fn try_repair_found(&mut self) -> io::Result<()> {
         while let Some(number) = self.unlabelled.first().copied() {
             let batch = self.map.lock().damaged().get(&number).cloned();
-            batch.iter().try_for_each(|batch| label(&*self.disk, batch))?;
+            batch.iter().try_for_each(|batch| rewrite_description(&*self.disk, batch))?;
             self.unlabelled.remove(&number);
         }
         // The log may have dropped a segment while its repair waited for space. Its file may be another segment by now.
@@ -350,7 +350,7 @@ fn read_blocks(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<(Window, Vec
 /// Makes sure that the batch describes itself, and never passes for an unfinished write. It is durable when this
 /// returns. If the batch has lost more than `batch` says, this writes nothing, because the other records would be lost
 /// for good.
-pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
+pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     let (mut window, mut blocks) = read_blocks(disk, batch)?;
     let head = read_head(&mut window, batch.location.offset)?;
     let payload = read_payload(&mut window, batch.location.offset, &batch.written.run, tag_of(batch))?;

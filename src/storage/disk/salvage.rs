@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use raftkv_base::{Entry, LogIndex};
 
-use super::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, RecordHeader, RecordKind, RecordRef, Run};
+use super::record::{BATCH_HEADER_BYTES, EntryRange, RECORD_HEADER_BYTES, RecordHeader, RecordKind, RecordRef};
 use super::sector::{SECTOR_BYTES, SECTOR_PAYLOAD_BYTES};
 
 /// A batch's payload, and which of its sectors are intact.
@@ -70,7 +70,7 @@ impl Lost {
 
 impl LogRecord {
     /// `None` for a placeholder.
-    pub fn entry(self, run: &Run) -> Option<Entry> {
+    pub fn entry(self, run: &EntryRange) -> Option<Entry> {
         match self.kind {
             RecordKind::Entry(kind) => Some(Entry { index: self.index, term: run.term, kind, data: self.data }),
             RecordKind::Placeholder => None,
@@ -103,7 +103,7 @@ impl Payload {
 
     /// Returns one result for each record of the batch, in order. A placeholder counts as lost, because it is unknown
     /// here whether the batch that replaced the entry still exists.
-    pub fn salvage(&self, run: &Run) -> Vec<Salvaged> {
+    pub fn salvage(&self, run: &EntryRange) -> Vec<Salvaged> {
         let mut salvaged = Vec::with_capacity(run.records);
         let mut at = BATCH_HEADER_BYTES;
         while salvaged.len() < run.records {
@@ -133,7 +133,7 @@ impl Payload {
     }
 
     /// Returns the first record after `at` whose index is `next` or higher. Only intact sectors say where records begin.
-    fn find_after(&self, at: usize, next: LogIndex, run: &Run) -> Option<(usize, RecordHeader)> {
+    fn find_after(&self, at: usize, next: LogIndex, run: &EntryRange) -> Option<(usize, RecordHeader)> {
         let starts = self.sectors.iter().enumerate().filter_map(|(i, state)| match state {
             SectorState::Intact { first_record: Some(first) } => Some(i * SECTOR_PAYLOAD_BYTES + usize::from(*first)),
             _ => None,
@@ -142,7 +142,7 @@ impl Payload {
         behind.find_map(|start| Some((start, self.header_at(start, run).filter(|header| header.index >= next)?)))
     }
 
-    fn header_at(&self, at: usize, run: &Run) -> Option<RecordHeader> {
+    fn header_at(&self, at: usize, run: &EntryRange) -> Option<RecordHeader> {
         if !self.is_intact(at, RECORD_HEADER_BYTES) {
             return None;
         }
@@ -157,7 +157,7 @@ impl Payload {
 
 /// Returns all records of a payload whose sectors are all intact. `None`: a record is damaged, or the records do not
 /// fill the payload exactly. Their data share the payload's memory.
-pub(super) fn whole(payload: &Bytes, run: &Run) -> Option<Vec<LogRecord>> {
+pub(super) fn whole(payload: &Bytes, run: &EntryRange) -> Option<Vec<LogRecord>> {
     let mut at = BATCH_HEADER_BYTES;
     let mut records = Vec::with_capacity(run.records);
     for index in (run.first.0..).take(run.records).map(LogIndex) {
@@ -193,8 +193,8 @@ mod tests {
         Entry { index: LogIndex(index), term: Term(2), kind: EntryKind::Commands, data }
     }
 
-    fn encode(entries: &[Entry]) -> (Run, Vec<u8>) {
-        let run = Run::of(&entries.iter().collect::<Vec<_>>());
+    fn encode(entries: &[Entry]) -> (EntryRange, Vec<u8>) {
+        let run = EntryRange::of(&entries.iter().collect::<Vec<_>>());
         let header = BatchHeader { run, previous: None };
         let blocks = BatchEncoder::default()
             .encode(&header, entries.iter().map(RecordRef::from), LOCATION, TAG, SectorMark::First)
@@ -202,7 +202,7 @@ mod tests {
         (run, blocks[..sectors_of(run.length) * SECTOR_BYTES].to_vec())
     }
 
-    fn payload(run: &Run, sectors: &[u8]) -> Payload {
+    fn payload(run: &EntryRange, sectors: &[u8]) -> Payload {
         let states = sectors.chunks_exact(SECTOR_BYTES).enumerate().map(|(i, sector)| {
             let location = SectorLocation { offset: LOCATION.offset + (i * SECTOR_BYTES) as u64, ..LOCATION };
             match inspect(sector, location) {

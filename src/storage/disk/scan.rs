@@ -25,7 +25,7 @@ use std::io;
 
 use raftkv_base::guard::{Guard, holds};
 
-use super::record::{BatchHeader, Run, extent_max, sectors_of};
+use super::record::{BatchHeader, EntryRange, extent_max, sectors_of};
 use super::salvage::{LogRecord, Payload, SectorState, whole};
 use super::sector::{
     BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorLocation, SectorTag, inspect, is_zero,
@@ -106,7 +106,7 @@ pub(super) fn read_head(window: &mut Window, offset: u64) -> io::Result<Option<H
 pub(super) fn read_payload(
     window: &mut Window,
     offset: u64,
-    run: &Run,
+    run: &EntryRange,
     tag: SectorTag,
 ) -> io::Result<Option<(Payload, bool)>> {
     if run.extent() > window.end().saturating_sub(offset) {

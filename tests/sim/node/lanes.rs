@@ -18,14 +18,14 @@ use super::super::world::Time;
 use super::Actor;
 
 /// The events that one actor has sent to another.
-pub struct Lane<T> {
+pub struct Channel<T> {
     queue: VecDeque<(Time, T)>,
     last_due: Time,
 }
 
-impl<T> Lane<T> {
-    fn new() -> Lane<T> {
-        Lane { queue: VecDeque::new(), last_due: 0 }
+impl<T> Channel<T> {
+    fn new() -> Channel<T> {
+        Channel { queue: VecDeque::new(), last_due: 0 }
     }
 
     fn push(&mut self, due: Time, item: T) {
@@ -47,28 +47,28 @@ impl<T> Lane<T> {
     }
 }
 
-pub struct Lanes {
-    pub consensus: [Lane<ConsensusEvent>; 5],
-    pub wal: [Lane<WalEvent>; 2],
-    pub background: [Lane<BackgroundEvent>; 2],
-    pub net: [Lane<ToNet>; 2],
-    pub scripts: [Lane<ScriptJob>; 1],
+pub struct Channels {
+    pub consensus: [Channel<ConsensusEvent>; 5],
+    pub wal: [Channel<WalEvent>; 2],
+    pub background: [Channel<BackgroundEvent>; 2],
+    pub net: [Channel<ToNet>; 2],
+    pub scripts: [Channel<ScriptJob>; 1],
 }
 
-impl Lanes {
-    pub fn new() -> Lanes {
-        Lanes {
-            consensus: std::array::from_fn(|_| Lane::new()),
-            wal: std::array::from_fn(|_| Lane::new()),
-            background: std::array::from_fn(|_| Lane::new()),
-            net: std::array::from_fn(|_| Lane::new()),
-            scripts: [Lane::new()],
+impl Channels {
+    pub fn new() -> Channels {
+        Channels {
+            consensus: std::array::from_fn(|_| Channel::new()),
+            wal: std::array::from_fn(|_| Channel::new()),
+            background: std::array::from_fn(|_| Channel::new()),
+            net: std::array::from_fn(|_| Channel::new()),
+            scripts: [Channel::new()],
         }
     }
 
     pub fn due(&self, actor: Actor) -> Option<Time> {
-        fn first<T>(lanes: &[Lane<T>]) -> Option<Time> {
-            lanes.iter().filter_map(Lane::due).min()
+        fn first<T>(lanes: &[Channel<T>]) -> Option<Time> {
+            lanes.iter().filter_map(Channel::due).min()
         }
         match actor {
             Actor::Net => first(&self.net),
@@ -81,7 +81,7 @@ impl Lanes {
 }
 
 /// Takes the items that are due from all `lanes`. The items of one lane keep their order, and chance mixes the lanes.
-pub fn take_due<T>(lanes: &mut [Lane<T>], now: Time, random: &mut Random, into: &mut Vec<T>, most: usize) {
+pub fn take_due<T>(lanes: &mut [Channel<T>], now: Time, random: &mut Random, into: &mut Vec<T>, most: usize) {
     while into.len() < most {
         let ready = lanes.iter().filter(|lane| lane.is_due(now)).count();
         let chosen = match ready {
@@ -102,7 +102,7 @@ pub fn take_due<T>(lanes: &mut [Lane<T>], now: Time, random: &mut Random, into: 
 
 /// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are lanes.
 pub struct SimEventSink<'a> {
-    pub lanes: &'a mut Lanes,
+    pub lanes: &'a mut Channels,
     pub from: Actor,
     pub now: Time,
     /// From the arrival of an event in an inbox until the actor has woken up.

@@ -32,7 +32,7 @@ use raftkv_workers::background::{Background, BackgroundEvent};
 use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;
 
-pub use self::lanes::{Lanes, SimEventSink};
+pub use self::lanes::{Channels, SimEventSink};
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
@@ -106,7 +106,7 @@ pub enum ProcessState {
 /// A running process.
 pub struct Running {
     pub actors: Actors,
-    pub lanes: Lanes,
+    pub lanes: Channels,
     wakes: [Wakes; 5],
     seen: Seen,
 }

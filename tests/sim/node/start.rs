@@ -26,7 +26,7 @@ use super::super::plan::SECOND;
 use super::super::trace::Kind;
 use super::super::world::{Event, World};
 use super::scripts::NoLua;
-use super::{Actors, CLUSTER_NAME, Lanes, ProcessState, Running, Seen, log_terms};
+use super::{Actors, CLUSTER_NAME, Channels, ProcessState, Running, Seen, log_terms};
 
 impl World {
     pub fn start(&mut self, at: usize) {
@@ -156,7 +156,7 @@ impl World {
             net,
             stood_since: None,
         };
-        let running = Running { actors, lanes: Lanes::new(), wakes: Default::default(), seen };
+        let running = Running { actors, lanes: Channels::new(), wakes: Default::default(), seen };
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         // Before its first sleep, the wal asks for another segment.
         self.run_wal(at)?;

@@ -45,9 +45,9 @@ pub struct PortState {
 
 impl PortState {
     /// The start of this turn, on a clock that stands still while the process is paused. Protocols use it for their
-    /// timers, so that a pause causes no timeout. Don't compare the running times of two loops.
+    /// timers, so that a pause causes no timeout. Don't compare the unpaused times of two loops.
     #[inline]
-    pub fn running_time(&self) -> Moment {
+    pub fn unpaused_time(&self) -> Moment {
         self.now - self.paused
     }
 }

@@ -10,7 +10,7 @@ use raftkv_base::{LogIndex, Moment, Term, whole_ms};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
-use crate::limits::{STAMP_INTERVAL_MAX, STAMP_INTERVAL_MIN};
+use crate::limits::{TIMESTAMP_INTERVAL_MAX, TIMESTAMP_INTERVAL_MIN};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 
@@ -99,6 +99,6 @@ fn next_timestamp_ms(state: &StateMachine, deadline_ms: u64) -> u64 {
         return timestamp_ms;
     }
     let left_ms = deadline_ms.saturating_sub(state.applied_time_ms());
-    let interval_ms = (left_ms / 8).clamp(whole_ms(STAMP_INTERVAL_MIN), whole_ms(STAMP_INTERVAL_MAX));
+    let interval_ms = (left_ms / 8).clamp(whole_ms(TIMESTAMP_INTERVAL_MIN), whole_ms(TIMESTAMP_INTERVAL_MAX));
     deadline_ms.min(state.applied_time_ms().saturating_add(interval_ms))
 }

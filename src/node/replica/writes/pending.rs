@@ -137,11 +137,11 @@ impl PendingWrites {
                 continue;
             }
             let reply = Reply { result: write.answer(&mut results), leader: leader.clone() };
-            reply_after_commit_notice(cluster, recipient, reply, effects);
+            reply_after_commit_update(cluster, recipient, reply, effects);
         }
         if !self.revocations.is_idle() {
             for (recipient, result) in self.revocations.take_complete(view) {
-                reply_after_commit_notice(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
+                reply_after_commit_update(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
             }
         }
         if self.replaced.is_empty() {
@@ -209,12 +209,12 @@ impl PendingWrites {
     }
 }
 
-/// Sends the reply. A node that has forwarded the write gets a commit notice first. It can then apply the write before
+/// Sends the reply. A node that has forwarded the write gets a commit index update first. It can then apply the write before
 /// its client reads there, so that read need not wait.
 #[inline(always)]
-fn reply_after_commit_notice(cluster: &mut ClusterState, recipient: Recipient, reply: Reply, effects: &mut Effects) {
+fn reply_after_commit_update(cluster: &mut ClusterState, recipient: Recipient, reply: Reply, effects: &mut Effects) {
     if let Recipient::Peer { from, .. } = recipient {
-        effects.net.extend(cluster.raft_mut().commit_notice(from).map(|message| ToNet::Send { message }));
+        effects.net.extend(cluster.raft_mut().commit_update(from).map(|message| ToNet::Send { message }));
     }
     effects.reply(recipient, reply);
 }
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_write_waits_until_a_later_term_is_committed_at_or_before_its_place() {
+    fn a_replaced_write_waits_until_a_later_term_is_committed_at_or_before_its_index() {
         let mut waiting = PendingWrites::default();
         for index in 3..7 {
             waiting.add_write(write(index, 2, 0, index));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_an_earlier_term_supersedes_only_its_own_place() {
+    fn an_entry_of_an_earlier_term_supersedes_only_its_own_index() {
         let mut waiting = PendingWrites::default();
         waiting.add_write(write(5, 3, 0, 50));
         waiting.add_write(write(6, 3, 0, 60));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_write_keeps_its_place_but_is_answered_once() {
+    fn an_expired_write_keeps_its_index_but_is_answered_once() {
         let mut waiting = PendingWrites::default();
         waiting.add_write(write(5, 1, 0, 50));
         waiting.add_write(write(6, 1, 0, 60));

@@ -183,7 +183,7 @@ impl StepSender<'_> {
         Ok(())
     }
 
-    /// Whether the key has its old value and its old end. An earlier attempt may have written them.
+    /// Whether the key has its old value and its old expiry. An earlier attempt may have written them.
     fn is_done(&mut self, step: &RevertStep) -> Result<bool, Error> {
         let found = present_keys(self.client, KeyRange::key(&step.key))?.differences.pop();
         Ok(found.and_then(|found| found.new) == step.old)

@@ -271,7 +271,7 @@ impl MultiplexedProtocol for Http2Connection {
         if self.end.is_some() || self.withholds_settings {
             return;
         }
-        let now = context.port.running_time();
+        let now = context.port.unpaused_time();
         self.active_at = context.port.now;
         self.cancel_closed(context);
         let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);

@@ -264,13 +264,13 @@ impl PlainStream {
             HttpProgress::Works => {}
             HttpProgress::Waits(until) => {
                 self.wakes_at = Some(until);
-                run.must_pause = until <= run.node.context.port.running_time() + PAUSE;
+                run.must_pause = until <= run.node.context.port.unpaused_time() + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
                 self.phase = if self.has_input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
-                self.wakes_at = Some(run.node.context.port.running_time() + LINGER_MAX);
+                self.wakes_at = Some(run.node.context.port.unpaused_time() + LINGER_MAX);
             }
             HttpProgress::Streamed => self.phase = PlainPhase::Answered,
             HttpProgress::Aborted => {

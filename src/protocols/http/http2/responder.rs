@@ -121,7 +121,7 @@ impl Responder {
     pub fn on_sweep(&mut self, node: &mut EtcdNode<'_, '_>) {
         match self {
             Responder::Grpc(stream) => stream.call.on_sweep(node),
-            Responder::Plain(stream) => stream.on_sweep(node.context.port.running_time()),
+            Responder::Plain(stream) => stream.on_sweep(node.context.port.unpaused_time()),
         }
     }
 

@@ -208,7 +208,7 @@ impl ScannedLog {
     fn repair(&self, disk: &dyn Disk) -> Result<(), OpenError> {
         self.walk.headers.iter().try_for_each(Segment::remake_header)?;
         for batch in self.replay.map.damaged().values() {
-            repair::label(disk, batch)?;
+            repair::rewrite_description(disk, batch)?;
         }
         self.walk
             .stray_bytes

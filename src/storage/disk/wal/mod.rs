@@ -40,7 +40,7 @@ use super::identity::IdentityFile;
 use super::map::{BatchLocation, LogMap};
 use super::prepare::{PreparedSegment, SegmentJob};
 use super::reader::LogReader;
-use super::record::{BatchEncoder, BatchHeader, BatchSummary, RecordRef, Run, payload_fitting};
+use super::record::{BatchEncoder, BatchHeader, BatchSummary, EntryRange, RecordRef, payload_fitting};
 use super::recovery::{self, ReadSoFar, RecoveryReport};
 use super::repair::Repairer;
 use super::reuse::SpareSegments;
@@ -335,7 +335,7 @@ impl Wal {
         self.allocator.fits(std::iter::from_fn(|| {
             let group;
             (group, rest) = (!rest.is_empty()).then(|| rest.split_at(count_fitting(rest, self.payload_max())))?;
-            Some(Run::of(group).extent())
+            Some(EntryRange::of(group).extent())
         }))
     }
 
@@ -351,12 +351,12 @@ impl Wal {
             entry.term
         );
         self.taken.check(entry.index, entry.term).expect("consensus appends in order");
-        self.taken.push(&Run::of(&[entry]));
+        self.taken.push(&EntryRange::of(&[entry]));
     }
 
     /// Writes one batch: one write, one fdatasync.
     fn append(&mut self, entries: &[&Entry]) -> io::Result<()> {
-        let run = Run::of(entries);
+        let run = EntryRange::of(entries);
         let extent = run.extent();
         let (segment, location) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };

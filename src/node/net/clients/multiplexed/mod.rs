@@ -42,7 +42,7 @@ const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
 /// Creates the protocol of a new connection. The arguments are the index of its listener, and the [running
-/// time](PortState::running_time).
+/// time](PortState::unpaused_time).
 pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
 
 /// The settings of the HTTP port.
@@ -92,7 +92,7 @@ pub struct MultiplexedClient {
     /// The size of the output's front part that is written already. Its memory is freed only when the rest is written
     /// too.
     written_bytes: usize,
-    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), as a running time and as a deadline of the loop.
+    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), as an unpaused time and as a deadline of the loop.
     wake: Option<(Moment, Instant)>,
     /// The caller of the last request. The loop's work for the connection counts against that user's share.
     pub caller: Caller,
@@ -321,7 +321,7 @@ impl MultiplexedPort {
         self.update_long_lived_count(client);
         let wakes_at = client.protocol.wakes_at();
         if wakes_at != client.wake.map(|(at, _)| at) {
-            client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(state.running_time())));
+            client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(state.unpaused_time())));
         }
     }
 

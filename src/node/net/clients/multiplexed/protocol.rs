@@ -42,7 +42,7 @@ pub trait MultiplexedProtocol: Send {
 
     /// Whether [`MultiplexedProtocol::advance`] would do something now.
     fn has_work(&self) -> bool;
-    /// The [running time](crate::PortState::running_time) at which [`MultiplexedProtocol::advance`] has work without a further event.
+    /// The [unpaused time](crate::PortState::unpaused_time) at which [`MultiplexedProtocol::advance`] has work without a further event.
     fn wakes_at(&self) -> Option<Moment>;
     /// Whether the loop may read more from the socket.
     fn wants_input(&self) -> bool;

@@ -92,9 +92,9 @@ impl Mailboxes {
                         put(LoopId(position as u8), ToNet::Notifications(notices.clone()));
                     }
                 }
-                ToNet::DrainClients(dismissal) => {
+                ToNet::DrainClients(drain) => {
                     for mailbox in ports.into_iter().flatten() {
-                        mailbox.send(LoopMessage::Event(ToNet::DrainClients(*dismissal)));
+                        mailbox.send(LoopMessage::Event(ToNet::DrainClients(*drain)));
                     }
                 }
                 _ => put(LoopId::FIRST, event),

@@ -14,7 +14,7 @@ use crate::output::complain;
 use crate::output::table::{aligned, brief_duration};
 use crate::output::utc::Utc;
 
-/// An intact service lags less, even after the loss of its node.
+/// A healthy backup service lags less than this, even after the loss of its node.
 const BACKUP_LAG_WARNING: Duration = Duration::from_secs(10);
 
 const GIB: u64 = 1024 * 1024 * 1024;
