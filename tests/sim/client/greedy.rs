@@ -25,7 +25,7 @@ pub const GREEDY_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
 const KEY: Bytes = Bytes::from_static(b"greedy");
 const BURST_CONNECTIONS: usize = 24;
-/// Nobody has this lease. Its keep-alives still use their own lane, in which they could overtake a put.
+/// Nobody has this lease. Its keep-alives still use their own channel, in which they could overtake a put.
 const UNKNOWN_LEASE: LeaseId = LeaseId(1 << 40);
 
 #[derive(Default)]

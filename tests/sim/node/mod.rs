@@ -1,20 +1,20 @@
 //! A node: the production code of its threads and of its network. Each is an actor with its own inbox.
 //!
 //! ```text
-//! actor       inbox (lanes)                  runs                              then
+//! actor       inbox (channels)                  runs                              then
 //! net         from consensus, from wal       Conversation, Admission, LinkQueue     bytes to clients and peers
-//! consensus   from net, wal, background      node::consensus::Consensus::turn  lanes to all others
-//! wal         from consensus, background     node::wal::WalWork                takes a random time; then lanes
-//! background  from consensus, from wal       node::background::Background      takes a random time; then lanes
-//! scripts     from consensus                 redis::ScriptWork                 a lane to consensus, after a random time
+//! consensus   from net, wal, background      node::consensus::Consensus::turn  channels to all others
+//! wal         from consensus, background     node::wal::WalWork                takes a random time; then channels
+//! background  from consensus, from wal       node::background::Background      takes a random time; then channels
+//! scripts     from consensus                 redis::ScriptWork                 a channel to consensus, after a random time
 //! ```
 //!
-//! Events in one lane arrive in order. Chance decides the order between lanes, and between actors. The wal writes a
+//! Events in one channel arrive in order. Chance decides the order between channels, and between actors. The wal writes a
 //! batch at the end of the time that the batch takes. If the node is killed before that, the wal does a part of the
 //! work, up to one of its disk operations. Nothing that depends on the batch is sent then.
 
 mod end;
-mod lanes;
+mod channels;
 mod observe;
 mod scripts;
 mod start;
@@ -32,7 +32,7 @@ use raftkv_workers::background::{Background, BackgroundEvent};
 use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;
 
-pub use self::lanes::{Channels, SimEventSink};
+pub use self::channels::{Channels, SimEventSink};
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
@@ -106,7 +106,7 @@ pub enum ProcessState {
 /// A running process.
 pub struct Running {
     pub actors: Actors,
-    pub lanes: Channels,
+    pub channels: Channels,
     wakes: [Wakes; 5],
     seen: Seen,
 }
@@ -224,8 +224,8 @@ impl World {
     /// The process of node `at`, if it runs, and the exits for a turn of its actor `from`.
     pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimEventSink<'_>)> {
         let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return None };
-        let Running { actors, lanes, .. } = &mut **running;
+        let Running { actors, channels, .. } = &mut **running;
         let (now, wake) = (self.now, self.plan.delays.wake);
-        Some((actors, SimEventSink { lanes, from, now, wake, random: &mut self.random }))
+        Some((actors, SimEventSink { channels, from, now, wake, random: &mut self.random }))
     }
 }

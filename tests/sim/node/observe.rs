@@ -15,7 +15,7 @@ impl World {
     /// Checks the entries that consensus has just handed to the wal.
     pub(super) fn observe_queued(&mut self, at: usize) -> Verdict {
         let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
-        let Some(WalEvent::Persist { persists }) = running.lanes.wal[0].newest() else { return Ok(()) };
+        let Some(WalEvent::Persist { persists }) = running.channels.wal[0].newest() else { return Ok(()) };
         let last = persists.last().map(|persist| persist.seq);
         if last <= self.checks.queued_seq[at] {
             return Ok(());

@@ -8,7 +8,7 @@ use raftkv_workers::event_sink::EventSink;
 use super::super::faults::Fault;
 use super::super::world::World;
 use super::Actor;
-use super::lanes::take_due;
+use super::channels::take_due;
 
 pub struct NoLua;
 
@@ -26,7 +26,7 @@ impl World {
     pub(super) fn run_scripts(&mut self, at: usize) {
         let Some((actors, mut exits)) = self.turn(at, Actor::Scripts) else { return };
         let mut jobs = Vec::new();
-        take_due(&mut exits.lanes.scripts, exits.now, exits.random, &mut jobs, 1);
+        take_due(&mut exits.channels.scripts, exits.now, exits.random, &mut jobs, 1);
         let Some(job) = jobs.pop() else { return };
         let has_time = exits.random.below(4) > 0;
         exits.to_consensus(ConsensusEvent::ScriptResults(actors.scripts.run(&job, 0, || has_time)));

@@ -156,7 +156,7 @@ impl World {
             net,
             stood_since: None,
         };
-        let running = Running { actors, lanes: Channels::new(), wakes: Default::default(), seen };
+        let running = Running { actors, channels: Channels::new(), wakes: Default::default(), seen };
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         // Before its first sleep, the wal asks for another segment.
         self.run_wal(at)?;

@@ -1,4 +1,4 @@
-//! When an actor wakes up, and what it does then: it takes the events from its lanes and runs one production turn.
+//! When an actor wakes up, and what it does then: it takes the events from its channels and runs one production turn.
 
 use std::cell::Cell;
 
@@ -14,7 +14,7 @@ use super::super::faults::Fault;
 use super::super::plan::SnapshotPlan;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
-use super::lanes::take_due;
+use super::channels::take_due;
 use super::{Actor, ProcessState};
 
 impl World {
@@ -36,21 +36,21 @@ impl World {
         let actors = &running.actors;
         let tick = actors.consensus.sleeps_until().map_or(self.now, |moment| node.clock.when(moment));
         for actor in Actor::ALL {
-            let lanes = running.lanes.due(actor);
+            let channels = running.channels.due(actor);
             let due = match actor {
-                Actor::Consensus => Some(lanes.map_or(tick, |due| due.min(tick))),
-                Actor::Wal => actors.wal_busy_until.or(lanes),
+                Actor::Consensus => Some(channels.map_or(tick, |due| due.min(tick))),
+                Actor::Wal => actors.wal_busy_until.or(channels),
                 Actor::Background => {
                     let by_clock = actors.background.sleeps_until().map(|moment| node.clock.when(moment));
                     let busy = actors.background_busy.as_ref().map(|(until, _)| *until);
-                    busy.or_else(|| lanes.into_iter().chain(by_clock).min())
+                    busy.or_else(|| channels.into_iter().chain(by_clock).min())
                 }
                 Actor::Net if actors.net.watches.has_work() => Some(self.now),
                 Actor::Net => {
                     let by_clock = actors.net.watches.deadline().map(|moment| node.clock.when(moment));
-                    lanes.into_iter().chain(by_clock).min()
+                    channels.into_iter().chain(by_clock).min()
                 }
-                Actor::Scripts => lanes,
+                Actor::Scripts => channels,
             };
             let Some(due) = due else { continue };
             let due = due.max(self.now).max(stands_until[actor as usize]);
@@ -97,7 +97,7 @@ impl World {
         let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
         // Sometimes the actor reads its inbox while more events arrive.
         let most = if exits.random.below(16) == 0 { 1 + exits.random.index(4) } else { 4096 };
-        take_due(&mut exits.lanes.consensus, exits.now, exits.random, &mut events, most);
+        take_due(&mut exits.channels.consensus, exits.now, exits.random, &mut events, most);
         let count = events.len();
         // If the thread stalled before it took its events, a clock that was read too early shows the time before the
         // stall.
@@ -142,7 +142,7 @@ impl World {
         let slow_fsync = self.slow_election.as_ref().map_or(0, |election| election.fsync_of(at));
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
         let mut events = Vec::new();
-        take_due(&mut exits.lanes.wal, now, exits.random, &mut events, usize::MAX);
+        take_due(&mut exits.channels.wal, now, exits.random, &mut events, usize::MAX);
         for event in events {
             assert!(actors.wal.take(event), "a simulated wal is never abandoned");
         }
@@ -257,7 +257,7 @@ impl World {
         let (work, spoils, is_wrong) = (self.plan.delays.background, node.spoils_snapshot, node.is_wrong);
         let Some((actors, exits)) = self.turn(at, Actor::Background) else { return };
         let mut events = Vec::new();
-        take_due(&mut exits.lanes.background, now, exits.random, &mut events, 1);
+        take_due(&mut exits.channels.background, now, exits.random, &mut events, 1);
         let is_time = actors.background.sleeps_until().is_some_and(|at| at <= moment);
         if events.is_empty() && !is_time {
             return;
@@ -294,7 +294,7 @@ impl World {
     fn run_net(&mut self, at: usize) -> Verdict {
         let mut events = std::mem::take(&mut self.scratch_net);
         let Some((_, exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
-        take_due(&mut exits.lanes.net, exits.now, exits.random, &mut events, 4096);
+        take_due(&mut exits.channels.net, exits.now, exits.random, &mut events, 4096);
         for event in events.drain(..) {
             self.on_net_event(at, event);
         }

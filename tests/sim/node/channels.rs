@@ -1,5 +1,5 @@
-//! The events between the actors of a process. Events in one lane arrive in order; chance decides the order between
-//! lanes.
+//! The events between the actors of a process. Events in one channel arrive in order; chance decides the order between
+//! channels.
 
 use std::collections::VecDeque;
 
@@ -67,8 +67,8 @@ impl Channels {
     }
 
     pub fn due(&self, actor: Actor) -> Option<Time> {
-        fn first<T>(lanes: &[Channel<T>]) -> Option<Time> {
-            lanes.iter().filter_map(Channel::due).min()
+        fn first<T>(channels: &[Channel<T>]) -> Option<Time> {
+            channels.iter().filter_map(Channel::due).min()
         }
         match actor {
             Actor::Net => first(&self.net),
@@ -80,29 +80,29 @@ impl Channels {
     }
 }
 
-/// Takes the items that are due from all `lanes`. The items of one lane keep their order, and chance mixes the lanes.
-pub fn take_due<T>(lanes: &mut [Channel<T>], now: Time, random: &mut Random, into: &mut Vec<T>, most: usize) {
+/// Takes the items that are due from all `channels`. The items of one channel keep their order, and chance mixes the channels.
+pub fn take_due<T>(channels: &mut [Channel<T>], now: Time, random: &mut Random, into: &mut Vec<T>, most: usize) {
     while into.len() < most {
-        let ready = lanes.iter().filter(|lane| lane.is_due(now)).count();
+        let ready = channels.iter().filter(|channel| channel.is_due(now)).count();
         let chosen = match ready {
             0 => return,
             1 => 0,
             _ => random.index(ready),
         };
-        let lane = lanes.iter_mut().filter(|lane| lane.is_due(now)).nth(chosen).expect("so many are ready");
+        let channel = channels.iter_mut().filter(|channel| channel.is_due(now)).nth(chosen).expect("so many are ready");
         if ready == 1 {
-            while into.len() < most && lane.is_due(now) {
-                into.extend(lane.queue.pop_front().map(|(_, item)| item));
+            while into.len() < most && channel.is_due(now) {
+                into.extend(channel.queue.pop_front().map(|(_, item)| item));
             }
         } else {
-            into.extend(lane.queue.pop_front().map(|(_, item)| item));
+            into.extend(channel.queue.pop_front().map(|(_, item)| item));
         }
     }
 }
 
-/// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are lanes.
+/// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are channels.
 pub struct SimEventSink<'a> {
-    pub lanes: &'a mut Channels,
+    pub channels: &'a mut Channels,
     pub from: Actor,
     pub now: Time,
     /// From the arrival of an event in an inbox until the actor has woken up.
@@ -125,13 +125,13 @@ impl SimEventSink<'_> {
 impl EventSink for SimEventSink<'_> {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         let due = if self.from == Actor::Scripts { self.due_with_script() } else { self.due() };
-        let lane = match self.from {
+        let channel = match self.from {
             Actor::Scripts => 4,
             Actor::Net => 0,
             Actor::Wal => 1,
             _ => 2,
         };
-        self.lanes.consensus[lane].push(due, event);
+        self.channels.consensus[channel].push(due, event);
     }
 
     /// Only the decoy for an unknown user has a higher cost than 4. No password fits it, and its check would slow the run.
@@ -141,27 +141,27 @@ impl EventSink for SimEventSink<'_> {
             job => job.run([0; 16]),
         };
         let due = self.due() + self.random.within(MILLI, 100 * MILLI);
-        self.lanes.consensus[3].push(due, ConsensusEvent::PasswordResult(result));
+        self.channels.consensus[3].push(due, ConsensusEvent::PasswordResult(result));
     }
 
     fn to_scripts(&mut self, job: ScriptJob) {
         let due = self.due_with_script();
-        self.lanes.scripts[0].push(due, job);
+        self.channels.scripts[0].push(due, job);
     }
 
     fn to_wal(&mut self, event: WalEvent) {
         let due = self.due();
-        self.lanes.wal[usize::from(self.from == Actor::Background)].push(due, event);
+        self.channels.wal[usize::from(self.from == Actor::Background)].push(due, event);
     }
 
     fn to_background(&mut self, event: BackgroundEvent) {
         let due = self.due();
-        self.lanes.background[usize::from(self.from == Actor::Wal)].push(due, event);
+        self.channels.background[usize::from(self.from == Actor::Wal)].push(due, event);
     }
 
     fn to_net(&mut self, events: &mut Vec<ToNet>) {
         let due = self.due();
-        let lane = &mut self.lanes.net[usize::from(self.from == Actor::Wal)];
-        events.drain(..).for_each(|event| lane.push(due, event));
+        let channel = &mut self.channels.net[usize::from(self.from == Actor::Wal)];
+        events.drain(..).for_each(|event| channel.push(due, event));
     }
 }
