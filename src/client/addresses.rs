@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use raftkv_api::{Leader, ReadBy, Status};
 use raftkv_base::NodeId;
 
-/// After the leader was unreachable or busy, the client does not move to it for this time. Meanwhile, the other nodes
-/// forward the requests.
+/// How long the client avoids a node that was unreachable or busy. The client does not move to an avoided node, even if
+/// that node leads. Meanwhile, the other nodes forward the requests.
 const AVOIDANCE_TIME: Duration = Duration::from_secs(5);
 /// Most addresses that a client remembers. This includes the addresses from its caller.
 const ADDRESSES_MAX: usize = 64;
@@ -21,7 +21,7 @@ pub struct Addresses {
     leader: Option<Leader>,
     /// The address that failed last. The client tries all others before it.
     last_failed: Option<String>,
-    /// Addresses that have failed recently, each with the time until which the client does not move to a leader there.
+    /// The addresses that have failed recently, each with the time until which the client avoids it.
     avoided: Vec<(String, Instant)>,
 }
 
@@ -78,7 +78,7 @@ impl Addresses {
         self.leader.take_if(|leader| &*leader.address == address);
     }
 
-    /// The leader's address, if the client should move there from `current_node`, which it has reached at
+    /// Returns the leader's address if the client should move there. The client is now connected to `current_node` at
     /// `current_address`. Returns `None` if that node leads, or if the leader is unknown or avoided.
     pub fn leader_to_move_to(&self, current_address: &str, current_node: NodeId, now: Instant) -> Option<String> {
         let leader = self.usable_leader(now)?;
@@ -117,8 +117,8 @@ impl Addresses {
             }
         }
         if let Some(position) = candidates.iter().position(|address| Some(address) == self.last_failed.as_ref()) {
-            // The addresses after the failed one come first. So repeated failures go through all addresses, instead of
-            // back and forth between two of them.
+            // The addresses after the failed address come first. So repeated failures try all addresses in turn, and
+            // don't alternate between two addresses.
             let last_failed = candidates.remove(position);
             candidates.rotate_left(position);
             candidates.push(last_failed);

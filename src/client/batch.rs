@@ -4,7 +4,7 @@
 //! | method | sends | after a failure |
 //! |---|---|---|
 //! | [`Client::write_all`] | a list of writes, as one request | the error holds for the whole list |
-//! | [`Client::read_each`] | many reads, without waiting for answers | the caller repeats the reads without an answer |
+//! | [`Client::read_each`] | many reads, without waiting for answers | the caller repeats the unanswered reads |
 //!
 //! A list holds only puts and deletes. `script_writer.rs` sends several writes of any kind together.
 
@@ -16,9 +16,9 @@ use raftkv_api::{Leader, Operation, Outcome, Request, Written};
 use super::{Channel, Client, Deadline, Error};
 
 impl Client {
-    /// Does all `operations` in this order, each at its own revision. Returns one answer for each.
+    /// Applies all `operations` in this order, each at its own revision. Returns one answer for each operation.
     ///
-    /// An error holds for the whole list: either no operation took effect, or all may have ([`Error::applied`]). A list
+    /// An error holds for the whole list. [`Error::applied`] tells whether the operations may have taken effect. A list
     /// has at most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes. Nodes of older versions refuse lists with
     /// [`ErrorCode::BadFrame`].
     ///
@@ -37,15 +37,16 @@ impl Client {
 
     /// Sends all `reads` without waiting for answers. Passes the answers to `take` in order, and returns their number.
     ///
-    /// This call retries nothing; [`Client::call`] does. It stops early if `take` returns `Break`, if the node refuses a
-    /// read, or if the connection fails.
+    /// Unlike [`Client::call`], this method never retries. It stops early if `take` returns `Break`, if the node
+    /// refuses a read, or if the connection fails.
     ///
-    /// After a refused read, the call drops all later answers. The caller repeats the refused read, and may then see a
-    /// newer state. The dropped answers would go back to an older state.
+    /// After a refused read, this method drops all later answers. The caller repeats the refused read, and may then see
+    /// a newer state. If the caller used the later answers afterwards, it would see an older state again.
     pub fn read_each(&mut self, reads: &[Request], mut take: impl FnMut(Outcome) -> ControlFlow<()>) -> usize {
         let Some(first) = reads.first() else { return 0 };
         let settings = self.settings.clone();
-        // Each step gets as much time as a single read. If the node hangs, the caller has time left to ask another node.
+        // Connecting, sending and each answer get as much time as a single read. If the node hangs, the caller has time
+        // left to ask another node.
         let step_timeout = self.deadline_for_one_node(first, settings.deadline()).time_left();
         let step_deadline = || settings.deadline_in(step_timeout);
         let mut taken = 0;
@@ -73,8 +74,8 @@ impl Client {
         taken
     }
 
-    /// Lends the connection to `exchange`, which returns the last leader that an answer has named. Does nothing if the
-    /// client can't connect. Drops the connection if `exchange` fails.
+    /// Runs `exchange` on the connection. `exchange` must return the last leader that an answer has named. Does nothing
+    /// if the client can't connect. Drops the connection if `exchange` fails.
     fn lend_channel(
         &mut self,
         deadline: Deadline<'_>,

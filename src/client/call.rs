@@ -33,7 +33,8 @@ impl Client {
         self.with_retries(|client, deadline| client.attempt(request, deadline))
     }
 
-    /// Sends a poll, which the node may hold for the time `wait`. `make_poll` builds the request for a given wait.
+    /// Sends a *poll*: a request with which a watcher waits for changes. The node may hold the poll for the time
+    /// `wait`. `make_poll` builds the request for a given wait.
     ///
     /// Only the first attempt waits. If that attempt fails, the retries ask for an immediate answer, so the client's
     /// whole timeout remains for finding a working node.
@@ -57,7 +58,8 @@ impl Client {
         &mut self,
         mut attempt: impl FnMut(&mut Client, Deadline<'_>) -> Result<T, Failure>,
     ) -> Result<T, Error> {
-        // Each attempt borrows the whole client. So the loop works with copies of the settings and of the generator.
+        // Each attempt borrows the whole client. So the loop works with copies of the settings and of the random
+        // generator.
         let settings = self.settings.clone();
         let mut random = self.random.clone();
         let deadline = settings.deadline();
@@ -118,7 +120,7 @@ impl Client {
     /// remaining time, and the other half is left for another node. The node gets all of the time in these cases:
     ///
     /// - The request is a write without a session, which the client must not send to another node.
-    /// - The client knows no other node, or has too little time left to connect to one.
+    /// - The client knows no other node, or has too little time left for a new connection.
     /// - The request is a poll, which the node holds on purpose.
     pub(super) fn deadline_for_one_node<'a>(&self, request: &Request, deadline: Deadline<'a>) -> Deadline<'a> {
         let is_repeatable = !has_effect(request) || request.is_numbered();
@@ -127,7 +129,8 @@ impl Client {
         if is_repeatable && can_try_other_node && expects_prompt_answer { deadline.half() } else { deadline }
     }
 
-    /// The connected node has answered `request` with `error`. Leaves this node if another node may do better.
+    /// Handles the `error` with which the connected node has answered `request`. Leaves this node if another node may
+    /// accept the request.
     fn on_error_answer(&mut self, request: &Request, error: api::Error) -> Failure {
         if error.code.applied() == Applied::Maybe && request.is_write() {
             return self.on_unknown_outcome(request, error);
@@ -146,18 +149,20 @@ impl Client {
         }
     }
 
-    /// The connected node has answered that it does not know whether `write` was applied.
+    /// Handles a node's answer that the outcome of `write` is unknown.
     fn on_unknown_outcome(&mut self, write: &Request, error: api::Error) -> Failure {
         let address = self.node.as_ref().map_or_else(String::new, |node| node.address.clone());
         if has_effect(write) {
             return Failure::Final(Error::OutcomeUnknown { address, why: error.message });
         }
-        // The write only opens a session, so another node may open a second one.
+        // The write only opens a session. An unused session does no harm, so the client may repeat the write at another
+        // node.
         self.leave_node();
         Failure::Retry(Error::Timeout { address, after: self.settings.timeout })
     }
 
-    /// The connection to `address` has failed or timed out. `applied` tells whether the request may have taken effect.
+    /// Handles a connection to `address` that has failed or timed out. `applied` tells whether the request may have
+    /// taken effect.
     pub(super) fn on_broken_connection(
         &mut self,
         address: &str,
@@ -189,8 +194,8 @@ impl Client {
         }
     }
 
-    /// The node has answered `request` with the outcome of another kind of request. Drops the connection, because its
-    /// further answers can't be trusted. The outcome of a write is then unknown.
+    /// Handles an answer that belongs to another kind of request. Drops the connection, because its further answers
+    /// can't be trusted. The outcome of a write is then unknown.
     pub(super) fn on_mismatched_answer(&mut self, request: &Request, outcome: &Outcome) -> Error {
         let address = self.node.take().map_or_else(String::new, |node| node.address);
         match Error::mismatched_answer(&address, outcome) {
@@ -206,7 +211,8 @@ fn has_effect(request: &Request) -> bool {
     request.is_write() && *request != Request::OpenSession
 }
 
-/// Whether the node has refused the whole request with `login_required`. A run has one result for each of its writes.
+/// Whether the node has refused the whole request with `login_required`. A *run* is a request with several writes, and
+/// has one result for each write.
 fn demands_login(answer: &Result<Outcome, Failure>) -> bool {
     match answer {
         Ok(Outcome::Run(results)) => {

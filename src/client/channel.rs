@@ -20,8 +20,9 @@ pub trait Dialer: Debug + Send + Sync {
     /// a node. Returns when the connection is open, or with an error at the `deadline`. A dialer must not retry.
     fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>>;
 
-    /// Opens a connection, and sends `greeting` on it. Returns the connection and the answer, even if the answer is a
-    /// refusal. Connecting may take `step_timeout`, and the answer may take as long again.
+    /// Opens a connection, and sends `greeting` as its first request. Returns the connection and the answer, even if
+    /// the answer is a refusal. Connecting may take `step_timeout`. The wait for the answer may take another
+    /// `step_timeout`.
     ///
     /// The dialer for TCP overrides this method, because a host name may have several addresses. It greets those
     /// addresses until a node accepts the client.
@@ -45,13 +46,13 @@ pub trait Dialer: Debug + Send + Sync {
 /// 1. Each request gets exactly one answer. Answers arrive in the order of the requests.
 /// 2. Requests take effect in the order in which they were queued. Each request sees the effects of all earlier ones.
 /// 3. If [`Channel::flush`] fails, the request that was queued last never takes effect, and the client may send it to
-///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats it only
-///    in a session.
+///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats the
+///    write only if it has a session.
 /// 4. A wait ends with its [`Deadline`]: with [`io::ErrorKind::TimedOut`] when the time is over, and with
 ///    [`io::ErrorKind::Interrupted`] soon after the interrupt flag is set.
 /// 5. After any error the client drops the channel.
-/// 6. [`Request::OpenSession`] comes before the first write, and writes then come inside [`Request::Once`]. A channel that
-///    refuses the session with `bad_frame` gets plain writes.
+/// 6. The client sends [`Request::OpenSession`] before its first write, and then wraps each write in [`Request::Once`].
+///    If the channel refuses the session with `bad_frame`, the client sends its writes unwrapped.
 /// 7. A client with credentials sends [`Request::Login`] first. The login holds for all later requests of the channel.
 pub trait Channel: Debug + Send + Sync {
     /// Queues a request, which [`Channel::flush`] sends. Returns the id that the answer will carry.
@@ -65,7 +66,7 @@ pub trait Channel: Debug + Send + Sync {
     fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)>;
 
     /// Whether the next request can be sent: the node has not closed the connection, and has sent nothing without a
-    /// request. The client calls this only while no request waits for an answer. It must not block.
+    /// request. The client calls this method only while no request waits for an answer. The method must not block.
     fn is_quiet(&self) -> bool;
 }
 

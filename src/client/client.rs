@@ -23,7 +23,8 @@ pub struct Client {
     pub(super) addresses: Addresses,
     /// The client's only connection. It is `None` before the first call, and after a failure.
     pub(super) node: Option<ConnectedNode>,
-    /// The cluster for which the client has checked that the caller's addresses lead to no second cluster.
+    /// The name and id of the cluster that has passed the check in `one_cluster.rs`. That check makes sure that all of
+    /// the caller's addresses lead to the same cluster.
     pub(super) checked_cluster: Option<String>,
     /// Draws the pauses between attempts.
     pub(super) random: Random,
@@ -34,7 +35,8 @@ pub struct Client {
     pub(super) trace: Option<Trace>,
 }
 
-// After a panic in the middle of a call, the next call opens a new connection. Callers rely on these two traits.
+// A client stays usable after a panic in the middle of a call, because the next call opens a new connection. Callers
+// rely on these two traits.
 impl UnwindSafe for Client {}
 impl RefUnwindSafe for Client {}
 
@@ -86,7 +88,7 @@ impl Client {
         }
     }
 
-    /// The leader that an answer has named last.
+    /// The leader according to the latest answer that has named a leader.
     pub fn leader(&self) -> Option<&Leader> {
         self.addresses.leader()
     }

@@ -1,10 +1,10 @@
 //! Asks all nodes for their status at the same time. `raftkv status`, programs that wait for a leader, and tests use
 //! this.
 //!
-//! A leader may work although this client can't reach it. For example, its port may be mapped to another one, or all
-//! its connections may be taken. The followers still name this leader. But followers also name a leader that has just
-//! died, until their election timeout. So the client believes a follower only after a read through it has succeeded,
-//! because the leader must confirm that read.
+//! A leader may work although this client can't reach it. For example, the leader's port may be mapped to another port,
+//! or the leader may be at its limit of connections. The followers still name this leader. But followers also name a
+//! leader that has just died, until their election timeout. So the client checks a follower's claim by sending a read
+//! through that follower. The read succeeds only if the leader confirms it.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,9 @@ pub struct Leading {
 }
 
 impl ClusterStatus {
-    /// The node that says that it leads, in the highest term of all answers. A leader of an older term does not count: it
-    /// has been replaced, and does not know that yet. If the leader did not answer, [`Client::leading`] may still find it.
+    /// The node that reports itself as leader in the highest term of all answers. A leader of an older term does not
+    /// count: it has been replaced, and does not know that yet. If the leader did not answer, [`Client::leading`] may
+    /// still find it.
     pub fn leader(&self) -> Option<&Seen> {
         self.nodes_in_highest_term().find(|(_, status)| status.role == Role::Leader).map(|(seen, _)| seen)
     }
@@ -54,7 +55,7 @@ impl ClusterStatus {
         statuses().filter(move |(_, status)| Some(status.term) == highest_term)
     }
 
-    /// Why the client got no status from `leader`. Returns `None` if it got one.
+    /// Why the client got no status from `leader`. Returns `None` if the leader has sent its status.
     fn why_unreachable(&self, leader: &Leader) -> Option<String> {
         let is_leader = |seen: &&Seen| seen.id == Some(leader.id) || seen.address == *leader.address;
         match self.nodes.iter().find(is_leader) {
@@ -83,8 +84,8 @@ impl Client {
         }
     }
 
-    /// Returns the leader of the cluster. If no node in `cluster_status` says that it leads, the client sends a read through
-    /// each node that names a leader. An answer shows that this leader works.
+    /// Returns the leader of the cluster. If `cluster_status` has no answer from a leader, the client sends a read
+    /// through each node that names a leader. A successful read shows that the named leader works.
     pub fn leading(&self, cluster_status: &ClusterStatus) -> Option<Leading> {
         if let Some(Seen { id: Some(id), address, .. }) = cluster_status.leader() {
             return Some(Leading { id: *id, address: address.clone(), unreachable_because: None });
@@ -132,14 +133,16 @@ impl Client {
     }
 }
 
-/// Keeps one answer for each node, and sorts the answers by id. If a node has several addresses, an address at which it has
-/// answered wins. A node that did not answer gets the id that its peers have named for its address.
+/// Keeps one entry for each node, and sorts the entries by id. If a node has several addresses, this function prefers
+/// an address at which the node has answered. A node that did not answer gets the id that its peers have named for its
+/// address.
 fn one_entry_per_node(answers: Vec<Seen>) -> Vec<Seen> {
     let mut peer_ids: BTreeMap<String, NodeId> = BTreeMap::new();
     for status in answers.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         peer_ids.extend(status.peers.iter().map(|peer| (peer.address.to_string(), peer.id)));
     }
-    // The peers may use 127.0.0.1 where the user has written localhost, so a lookup by the exact text would not do.
+    // The peers may use 127.0.0.1 where the user has written localhost, so a comparison of the exact text would miss
+    // the address.
     let id_at = |wanted: &str| peer_ids.iter().find(|(address, _)| is_same_address(address, wanted)).map(|(_, id)| *id);
     let (reached, silent): (Vec<Seen>, Vec<Seen>) = answers.into_iter().partition(|seen| seen.status.is_ok());
     let mut nodes: Vec<Seen> = Vec::new();

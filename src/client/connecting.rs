@@ -1,4 +1,6 @@
 //! Manages the client's only connection: chooses a node, greets it, moves to the leader, and leaves a node that fails.
+//!
+//! The *greeting* is a request for the node's status, which the client sends on each new connection.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -11,8 +13,8 @@ use super::login::Login;
 use super::retry::Failure;
 use super::{Channel, Client, Deadline, Error};
 
-/// The members may change while the client stays with one node. So the client asks that node for its status at this
-/// interval. Otherwise it might know only removed nodes when its own node fails.
+/// The client asks its node for the status at this interval, because the cluster's members may change. Otherwise the
+/// client might know only removed members when its node fails.
 const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The node that the client currently uses, and the connection to it.
@@ -40,8 +42,10 @@ impl Client {
         self.node.as_ref().map(|node| (node.address.as_str(), Some(node.id)))
     }
 
-    /// The name and the id of the connected node's cluster. If the node knew no id at its last status, the client asks it
-    /// again, which can take the client's timeout. Returns `None` if it still knows none, or if the connection has broken.
+    /// The name and the id of the connected node's cluster.
+    ///
+    /// If the node's last status had no cluster id, the client asks the node again. This request can take as long as
+    /// the client's timeout. Returns `None` if the node still knows no id, or if the connection has broken.
     pub(super) fn cluster(&mut self) -> Option<&str> {
         if let Some(node) = self.node.take_if(|node| node.cluster.is_none()) {
             let settings = self.settings.clone();
@@ -137,8 +141,8 @@ impl Client {
         }
     }
 
-    /// Connects to `address`, and replaces the current connection if this succeeds. `failed` lists the addresses that have
-    /// just failed, which the check for a second cluster skips.
+    /// Connects to `address`, and replaces the current connection if this succeeds. `failed` lists the addresses that
+    /// have just failed. The check for a second cluster (`one_cluster.rs`) skips these addresses.
     fn connect_to(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
         let opened = self.open_checked(address, failed, deadline);
         let (channel, status) = opened.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;

@@ -27,14 +27,17 @@ pub struct Connection {
 impl std::panic::UnwindSafe for Connection {}
 impl std::panic::RefUnwindSafe for Connection {}
 
-/// The methods of `raftkv_tls::TlsSession`, which exists only with the feature `tls`.
+/// The TLS session of a connection. This trait hides the type `raftkv_tls::TlsSession`, which exists only with the
+/// feature `tls`.
 pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;
     /// Whether the session holds input that it has read from the socket, and has not returned yet.
     fn has_buffered_input(&self) -> bool;
-    /// Whether the certificate files are unchanged since the handshake. After a change, the client must connect again,
-    /// because the node's certificate may have been revoked. A compromised node would not close the connection itself.
+    /// Whether the certificate files are unchanged since the handshake.
+    ///
+    /// After a change, the node's certificate may have been revoked, so the client must connect again. The client can't
+    /// leave this to the node, because a compromised node would keep the connection open.
     fn has_current_certificates(&self) -> bool;
 }
 

@@ -1,7 +1,10 @@
 //! Leader elections among the programs that use a cluster. They have nothing to do with Raft's own elections.
 //!
-//! An election is a lock (`lock.rs`) with the prefix `election/NAME/`. The holder of the lock leads, and an [`Observer`]
-//! watches the lock's queue to follow the leader.
+//! An election is a lock (`lock.rs`) with the prefix `election/NAME/`. Each *candidate* has one key with this prefix,
+//! and these keys form the lock's queue. The first candidate holds the lock, and leads. An [`Observer`] watches the
+//! queue to follow the leader.
+//!
+//! A *plain key* is named like a candidate's key, but is not attached to the lease in its name. It is no candidate.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,15 +24,15 @@ const KIND: &str = "election";
 #[must_use = "a drop resigns"]
 pub struct Leadership(Lock);
 
-/// Follows the leader of an election. It learns of changes only during its calls.
+/// Follows the leader of an election. The observer learns of changes only while [`Observer::wait_changed`] runs.
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
     queue: LockQueue,
     watcher: Watcher,
     candidates: Candidates,
-    /// The changes of one revision that the observer has received, but not yet applied to `candidates`. Applying them needs
-    /// further reads. If a read fails, the changes stay here for the next call.
+    /// The received changes of one revision, which the observer has not applied to `candidates` yet. Applying them
+    /// needs further reads. If a read fails, the changes stay here for the next call.
     pending_changes: Vec<Change>,
 }
 
@@ -70,11 +73,11 @@ fn read_and_watch(client: &mut Client, queue: &LockQueue) -> Result<(Candidates,
     Ok((candidates, watcher))
 }
 
-/// Whether the key that a past change shows as `queued` is a plain key.
+/// Whether `key` was a plain key at the time of a past change. `queued` is the key's state after that change.
 ///
-/// [`LockQueue::is_plain_key`] can judge only a key's present version, and a plain key may have been overwritten since the
-/// change. So this function reads the present version first. If the key has been deleted since, it counts as a candidate,
-/// and the later change that deletes it removes that candidate.
+/// [`LockQueue::is_plain_key`] can judge only a key's present version, and a plain key may have been overwritten since
+/// the change. So this function reads the present version first. A key that has been deleted since counts as a
+/// candidate. The observer removes that candidate later, when it applies the deletion.
 fn was_plain_key(client: &mut Client, queue: &LockQueue, key: &Bytes, queued: &QueueKey) -> Result<bool, Error> {
     match client.get(key.clone())?.and_then(|found| queue.parse_key(key, &found)) {
         Some(present) if present.candidate.joined == queued.candidate.joined => queue.is_plain_key(client, &present),
@@ -93,7 +96,8 @@ impl Leadership {
         self.0.condition()
     }
 
-    /// The lease of the lead. It tells how long this program leads at least, and can wait for the loss of the lead.
+    /// The lease behind the lead. Use it to learn the guaranteed remaining time as leader, or to wait for the loss of
+    /// the lead.
     pub fn lease(&self) -> &HeldLease {
         self.0.lease()
     }
@@ -110,8 +114,8 @@ impl Observer {
         self.candidates.values().next()
     }
 
-    /// Waits until [`Observer::leader`] changes, for `wait` at most. Returns whether it has changed. An observer that lags
-    /// by more than the history skips to the current leader.
+    /// Waits until [`Observer::leader`] changes, for `wait` at most. Returns whether the leader has changed. If the
+    /// history has dropped changes that the observer needs, the observer skips to the current leader.
     pub fn wait_changed(&mut self, wait: Duration) -> Result<bool, Error> {
         let until = Instant::now() + wait.min(TIMEOUT_MAX);
         let before = self.leader().cloned();

@@ -1,4 +1,4 @@
-//! Connects to nodes by TLS.
+//! Lets a client connect to nodes by TLS. `race.rs` opens the sockets, and this file supplies their TLS sessions.
 
 use std::io::{self, IoSlice};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -33,8 +33,8 @@ struct TlsDialer {
 }
 
 impl Dialer for TlsDialer {
-    /// Sends a greeting too. In TLS 1.3, the client's handshake ends before the node checks the client's certificate. Only
-    /// the first answer shows that the node has accepted it.
+    /// Connects, and also asks the node for its status. In TLS 1.3, the client's handshake ends before the node checks
+    /// the client's certificate. Only the first answer shows that the node has accepted the certificate.
     fn dial(&self, address: &str, deadline: Deadline<'_>) -> io::Result<Box<dyn Channel>> {
         let (channel, _) = self.greet(address, &Request::Status, TIMEOUT_MAX, deadline)?;
         Ok(channel)
@@ -65,7 +65,8 @@ impl Dialer for TlsDialer {
 struct DialedSession {
     session: TlsSession,
     certificates: Certificates,
-    /// The content of the certificate files that the handshake has used. A reload of changed files makes a new `Arc`.
+    /// The content of the certificate files at the time of the handshake. A reload of changed files makes a new `Arc`,
+    /// so a comparison of pointers detects a change.
     trust: Arc<Trust>,
 }
 

@@ -25,7 +25,8 @@ pub enum Error {
          writing it again"
     )]
     OutcomeUnknown { address: String, why: String },
-    /// A read, or the request for a session before a write, got no answer in time. No write was sent.
+    /// A request got no answer in time. The request was a read, or it was to open the session for a write. No write was
+    /// sent.
     #[error("no answer from {address} within {} ms; a longer time may help", after.as_millis())]
     Timeout { address: String, after: Duration },
     /// The caller's flag [`interrupt`](super::ClientSettings::interrupt) was set before the request was sent, or while
@@ -115,7 +116,7 @@ impl Error {
         matches!(self, Error::Refused(refusal) if is_login_refusal(refusal.code))
     }
 
-    /// Whether the client lacks a login, a right or a certificate. The node itself is reachable and healthy.
+    /// Whether the client lacks a login, a permission or a certificate. The node itself is reachable and healthy.
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         self.is_login_refusal() || self.is(api::ErrorCode::PermissionDenied) || self.is(api::ErrorCode::TlsRequired)
@@ -142,7 +143,7 @@ impl Error {
         }
     }
 
-    /// Why a call to a single address failed, for a message that already names this address.
+    /// The reason why a call to a single address failed. Use it in a message that already names the address.
     pub fn why(&self) -> String {
         match self {
             Error::Unreachable { tried } if !tried.is_empty() => {

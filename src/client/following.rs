@@ -1,7 +1,7 @@
 //! Reads the committed log of a cluster page by page, for a continuous backup.
 //!
-//! The reader stays with one node, its source, and prefers a follower (`sources.rs`). It moves to another node if its source
-//! fails, becomes the leader, has dropped the wanted entries, or belongs to another cluster.
+//! The reader stays with one node, its *source*, and prefers a follower (`sources.rs`). The reader moves to another
+//! node if its source fails, becomes the leader, has dropped the wanted entries, or belongs to another cluster.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ use super::retry::Failure;
 use super::sources::SourceRound;
 use super::{Channel, Client, Deadline, Error};
 
-/// How long the reader waits for its source. The time is short, because the other nodes drop old entries meanwhile, and the
-/// reader must reach one of them before that.
+/// How long the reader waits for its source. The time is short, because the other nodes keep dropping old entries.
+/// After a failure, the reader must reach another node while that node still has the wanted entries.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the source leads, the reader stays with it for this time before it looks for a follower again.
 const TIME_AT_LEADER_MIN: Duration = Duration::from_secs(10);
@@ -46,10 +46,11 @@ struct SourceSearch<'a> {
     cluster: Option<ClusterId>,
     /// Each round asks these addresses last.
     last_resort: &'a [String],
-    /// The time limit for each greeting of the next round. It is short at first, so that a frozen node hardly delays the
-    /// search. It doubles with each round, so that a slow login succeeds in the end.
+    /// The time limit for each greeting of the next round. A *greeting* connects to a node, logs in, and asks for the
+    /// node's status. The limit is short at first, so that a frozen node hardly delays the search. It doubles with each
+    /// round, so that a slow login succeeds in the end.
     greeting_timeout: Duration,
-    /// When a round first ended with only unusable pages and failed nodes.
+    /// When the search first saw a gap: some nodes lacked the wanted entries, and all other nodes had failed.
     gap_seen_at: Option<Instant>,
 }
 
@@ -69,8 +70,8 @@ impl LogFollower {
 
     /// Returns the next page of the log of `cluster`. If `cluster` is `None`, any page will do.
     ///
-    /// If no node has the wanted entries, the returned page says that they are gone, or belongs to another cluster. The
-    /// caller must check for both.
+    /// If no node has the wanted entries, this method still returns a page. Either the page has `is_gone` set, or it
+    /// belongs to another cluster. The caller must check for both cases.
     pub fn poll(&mut self, cluster: Option<ClusterId>, poll: LogPoll) -> Result<LogPage, Error> {
         let request = Request::Log(Box::new(poll));
         if let Some(page) = self.poll_current_source(cluster, &request) {

@@ -1,9 +1,11 @@
 //! A lease with a thread that keeps it alive. The thread has a connection of its own.
 //!
-//! The holder must never count on the lease for longer than the cluster keeps it. The cluster starts the time to live (TTL)
-//! at some moment after the holder has sent the request, and the cluster's clock may run faster. So the holder counts
-//! from the moment of sending, and subtracts the allowed drift. The holder's clock also counts the time in which its
-//! machine is suspended.
+//! The holder must never rely on the lease for longer than the cluster keeps it. The cluster starts the time to live
+//! (TTL) at some moment after the holder has sent the request. The cluster's clock may also run faster. So the holder
+//! counts from the moment of sending, and subtracts the allowed drift. The holder's clock also counts the time in which
+//! its machine is suspended.
+//!
+//! A lease can have a *required key*, such as the key of a lock. The lease counts as lost if that key is deleted.
 //!
 //! | lease | event | next state |
 //! |---|---|---|
@@ -25,10 +27,12 @@ use super::retry::Failure;
 use super::{Client, ClientSettings, Error};
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
-/// One keep-alive may take the TTL divided by this number. If its node hangs, time remains to try two other nodes.
+/// The timeout of one keep-alive is the TTL divided by this number. If a node hangs, time remains to try two other
+/// nodes.
 const ATTEMPTS_PER_TTL: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// An election can delay the answer to a grant until the lease has nearly expired. The client then asks for a new lease.
+/// An election can delay the answer to a grant until the lease has nearly expired. The client then asks for a new
+/// lease, and makes at most this many attempts.
 const GRANT_ATTEMPTS_MAX: usize = 3;
 /// The timeout of a condition variable stands still while the machine is suspended. So each wait reads the clock this often.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,8 +56,8 @@ pub struct HeldLease {
 struct LeaseValidity {
     /// The lease certainly lasts until this moment.
     ///
-    /// Read the clock only while holding this lock. Otherwise, the keep-alive thread could extend the lease with an old
-    /// reading after the holder has seen it expire. A lost lease would then come back.
+    /// Read the clock only while holding this lock. Otherwise the keep-alive thread could act on an outdated time, and
+    /// extend a lease that the holder has already seen expire. A lost lease would then come back.
     until: Mutex<Moment>,
     /// Wakes the waiting threads if the lease is lost before `until`.
     lost: Condvar,
@@ -198,7 +202,8 @@ impl HeldLease {
         self.id
     }
 
-    /// The lease does not expire within this time, even if no node answers any more. Zero means that the lease is lost for good.
+    /// The time for which the lease is certainly valid, even if no node answers any more. Zero means that the lease is
+    /// lost for good.
     pub fn time_left(&self) -> Duration {
         self.validity.time_left()
     }
@@ -231,7 +236,8 @@ impl HeldLease {
         self.validity.required_key.get_or_init(|| key);
     }
 
-    /// Reads the required key now, and not only after the next keep-alive.
+    /// Checks at once whether the required key still exists. The keep-alive thread checks the key only after each
+    /// keep-alive.
     pub(super) fn check_key(&mut self) -> Result<(), Error> {
         match &mut self.client {
             Some(client) if !self.validity.time_left().is_zero() => self.validity.check_key(client),
@@ -250,8 +256,8 @@ impl HeldLease {
     }
 }
 
-/// Revoking a lease twice does no harm, so this function retries after an unknown outcome without a session. A session for
-/// each unlock would cost a durable write, and would evict the sessions of other clients.
+/// Revokes the lease, and retries after an unknown outcome. The retries need no session, because revoking a lease twice
+/// does no harm. A session for each unlock would cost a durable write, and would evict the sessions of other clients.
 fn revoke_without_session(client: &mut Client, id: LeaseId) -> Result<(), Error> {
     let request = Request::Lease(LeaseCommand::End(id));
     // The connected node may hang, so each attempt leaves half of the time for the other nodes.

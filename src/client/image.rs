@@ -1,4 +1,5 @@
-//! Reads an image of a cluster's data from one node, chunk by chunk.
+//! Reads an image from one node, chunk by chunk. An *image* is a copy of the cluster's data at one revision, for
+//! example for a backup.
 //!
 //! Any node can send an image, because the leader first tells the node how far to apply the log. `sources.rs` chooses the
 //! node. All chunks come from this node. After a broken connection, the client connects to it again, and asks for the
@@ -23,7 +24,7 @@ use super::{Channel, Client, Deadline, Error};
 /// How long a drop waits for the node to acknowledge the release of the image.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An image of the data at one revision, which a node holds while the cluster goes on.
+/// An image of the data at one revision. A node holds the image while the cluster continues to accept writes.
 ///
 /// Dropping the value releases the image on the node, and waits up to 1 s for that.
 ///
@@ -42,8 +43,8 @@ pub struct Image {
     /// The number of the next chunk to fetch.
     next_number: u32,
     has_fetched_all: bool,
-    /// Whether a drop must release the image. It need not after a confirmation, or if the node has failed or has
-    /// forgotten the image.
+    /// Whether a drop must tell the node to release the image. It is false after [`Image::confirm`]. It is also false
+    /// if the node has failed, or has forgotten the image.
     needs_release: bool,
 }
 
@@ -87,7 +88,7 @@ impl Client {
         last_resort: &[String],
         deadline: Deadline<'_>,
     ) -> Result<Image, Failure> {
-        // Connect to any node first, because its greeting names the other nodes and the leader.
+        // Connect to any node first. The client then learns the other nodes and the leader from that node's status.
         self.ensure_connected(deadline)?;
         let mut round = SourceRound::new(last_resort);
         while let Some(address) = round.next_address(self) {
@@ -187,8 +188,8 @@ impl Image {
         Ok(Some(data))
     }
 
-    /// Tells the node that the whole image is stored durably. The node then forgets the image, and shows the time of
-    /// this backup if the image has all keys.
+    /// Tells the node that the whole image is stored durably. The node then forgets the image. If the image has all
+    /// keys, the node also reports the time of this backup.
     ///
     /// # Panics
     ///
@@ -198,13 +199,14 @@ impl Image {
             self.has_fetched_all && self.first_data.is_none(),
             "an image is confirmed before all its chunks were read"
         );
-        // The request for the chunk after the last one is the confirmation.
+        // The client confirms the image by asking for the chunk after the last chunk.
         self.fetch()?;
         self.needs_release = false;
         Ok(())
     }
 
-    /// Tells the node to forget the image. It ignores the interrupt flag, because an interrupted caller drops the image too.
+    /// Tells the node to forget the image. This method ignores the interrupt flag, because the image must also be
+    /// released after an interrupt.
     fn release(&mut self) -> io::Result<()> {
         let deadline = Deadline::until(Instant::now() + RELEASE_TIMEOUT);
         let mut channel = match std::mem::take(&mut self.connection) {
@@ -253,7 +255,8 @@ impl Image {
     }
 
     fn fetch_once(&mut self, deadline: Deadline<'_>) -> Result<ImageChunk, Error> {
-        // An old connection may be dead without any sign. So it gets half of the time, and the rest is left for a new one.
+        // An existing connection may be dead without any sign. So it gets half of the time, and the rest is left for a
+        // new connection.
         let deadline = match self.connection {
             ImageConnection::Closed => deadline,
             ImageConnection::Idle(_) | ImageConnection::Prefetching(_) => deadline.half(),

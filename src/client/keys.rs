@@ -35,7 +35,8 @@ impl Client {
     }
 
     /// Lists the keys that start with `prefix` and come after the key `after`, in ascending order. Returns at most
-    /// `limit` keys. With 0 it returns all keys, or the error `result_too_large` if they don't fit a frame.
+    /// `limit` keys. A `limit` of 0 asks for all keys. The call then fails with `result_too_large` if the keys don't
+    /// fit into one answer.
     pub fn list(&mut self, prefix: impl IntoBytes, after: Option<Bytes>, limit: usize) -> Result<Page, Error> {
         let request = Request::List { prefix: prefix.into_bytes(), after, limit, revision: None };
         match self.call(&request)? {

@@ -24,11 +24,14 @@
 //! | `login_required`, with credentials | is sent again once, after a new login | the same |
 //! | refused for another reason | [`Error::Refused`] | [`Error::Refused`] |
 //! | the connection broke before the whole request was sent | goes to another node | the same: it was not applied |
-//! | the connection broke later, or no answer came | goes to another node | the same, in a session |
+//! | the connection broke later, or no answer came | goes to another node | the same, if it has a session |
 //!
 //! In the last case, the write may have been applied. The client numbers its writes in a session, so the cluster
-//! recognizes the second attempt. The caller still gets [`Error::OutcomeUnknown`] if no attempt is answered before the
-//! deadline, if the session has expired, or if the cluster has members that are too old for sessions.
+//! recognizes the second attempt. The caller still gets [`Error::OutcomeUnknown`] in three cases:
+//!
+//! - No attempt is answered before the deadline.
+//! - The session has expired.
+//! - The cluster has members that are too old for sessions.
 //!
 //! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
 //! It tries all IP addresses of one host name at the same time.

@@ -1,4 +1,7 @@
-//! The released limits that only this crate enforces. `src/limits.rs` includes this file, so it may use only the crate `base`.
+//! The limits that only this crate enforces, and that released versions have exported.
+//!
+//! The crate `raftkv` also compiles this file, as a part of `src/limits.rs`. So this file may import only from the
+//! crate `base`.
 
 /// Longest name of a lock or an election. A longer name is refused with `bad_arguments`.
 pub const LOCK_NAME_BYTES_MAX: usize = 1024;

@@ -4,11 +4,12 @@
 //! 2. The candidate whose key has the lowest create revision holds the lock. So candidates get the lock in arrival order.
 //! 3. Each other candidate watches the key just before its own. When that key changes, it reads the queue again.
 //!
-//! A *plain key* has the name of a candidate's key, but does not belong to that lease. An import can create such a key. It
-//! would block the lock for ever, so the candidates skip it.
+//! A *plain key* is named `lock/NAME/LEASE` like a candidate's key, but is not attached to the lease `LEASE`. An import
+//! can create such a key. A plain key would block the lock for ever, so the candidates skip it.
 //!
-//! The fencing number is the revision of the read in which the candidate finds itself first in the queue. The key's create
-//! revision would not do: a restore can bring back a key whose create revision is below the numbers of later holders.
+//! Each holder gets a *fencing number*, which must be higher than the numbers of all earlier holders. The number is the
+//! revision of the read in which the candidate finds itself first in the queue. The key's create revision would be
+//! unsafe. A restore can bring back an old key, whose create revision is below the numbers of later holders.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,9 @@ use super::settings::TIMEOUT_MAX;
 use super::{Client, Error, HeldLease};
 use crate::limits::LOCK_NAME_BYTES_MAX;
 
-/// A candidate that loses its lease joins the queue again. A loss within two TTLs is early, and suggests that the TTL is too
-/// short for this cluster. The candidate gives up after this many early losses in a row.
+/// A candidate that loses its lease joins the queue again. A loss is *early* if it comes within two TTLs after the
+/// grant. An early loss suggests that the TTL is too short for this cluster. The candidate gives up after this many
+/// early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;
 
 /// A lock that this program has acquired. A drop releases it, like [`Lock::unlock`].
@@ -110,8 +112,8 @@ impl LockQueue {
         [&self.prefix, lease.to_string().as_bytes()].concat().into()
     }
 
-    /// Parses a key of the form `PREFIX/LEASE`. Returns `None` for any other key. For example, the keys of the lock `a/b`
-    /// also begin with the prefix of the lock `a`.
+    /// Parses a key of the form `PREFIX/LEASE`. Returns `None` for any other key. Other keys can occur: the keys of the
+    /// lock `a/b` also begin with the prefix of the lock `a`.
     pub(super) fn parse_key(&self, key: &[u8], found: &Found) -> Option<QueueKey> {
         let suffix = str::from_utf8(key.strip_prefix(&self.prefix[..])?).ok()?;
         let lease = LeaseId(suffix.parse().ok()?);
@@ -179,8 +181,8 @@ impl LockQueue {
         }
     }
 
-    /// Joins the queue with `value`, and waits for the lock. Returns `None` if the time `wait` passes first. Each time that it
-    /// finds the lock taken, it passes the current holder to `on_held`.
+    /// Joins the queue with `value`, and waits for the lock. Returns `None` if the time `wait` passes first. Calls
+    /// `on_held` with the current holder whenever a read of the queue shows that the lock is taken.
     #[doc(hidden)]
     pub fn acquire_within(
         &self,
@@ -254,7 +256,8 @@ impl LockQueue {
         }
     }
 
-    /// The last candidate among the keys `ahead`. `holder` is the first candidate among them.
+    /// Returns the candidate to watch: the last candidate among the keys `ahead`. `holder` is the first candidate among
+    /// these keys.
     fn predecessor<'a>(
         &self,
         client: &mut Client,
@@ -279,8 +282,10 @@ fn await_change(client: &Client, watch: Watch, lease: &HeldLease, until: Instant
 }
 
 impl Lock {
-    /// The fencing number, which is higher than the numbers of all earlier holders, also after a restore. Send it with each
-    /// write to another system. That system must refuse a number below the highest that it has seen.
+    /// The fencing number. It is higher than the numbers of all earlier holders, even after a restore.
+    ///
+    /// Send the number with each write to another system. That system must remember the highest number, and refuse
+    /// writes with a lower number.
     pub fn fencing(&self) -> u64 {
         self.fencing
     }
@@ -295,7 +300,8 @@ impl Lock {
         !self.lease.time_left().is_zero()
     }
 
-    /// The lease of the lock. It tells how long the lock lasts at least, and waits for its loss.
+    /// The lease of the lock. Use it to learn the lock's guaranteed remaining time, or to wait for the loss of the
+    /// lock.
     pub fn lease(&self) -> &HeldLease {
         &self.lease
     }
@@ -305,8 +311,8 @@ impl Lock {
         self.lease.end()
     }
 
-    /// Whether another client has broken the lock before its lease could expire, by deleting its key or revoking its lease.
-    /// Reads the key from the cluster.
+    /// Whether another client has broken the lock while its lease had time left. A client breaks a lock by deleting its
+    /// key or by revoking its lease. This method reads the key from the cluster.
     #[doc(hidden)]
     pub fn check_broken(&mut self) -> Result<bool, Error> {
         self.lease.check_key()?;
@@ -314,7 +320,7 @@ impl Lock {
     }
 }
 
-/// A planted bug: a candidate from a backup gets an old fencing token.
+/// A planted bug, which the tests must find: a candidate that a restore has brought back gets an old fencing number.
 #[cfg(feature = "mutants")]
 fn mutant_fence_by_joining(acquired: Revision, joined: Revision) -> Revision {
     use raftkv_base::guard::{Guard, holds};

@@ -1,14 +1,15 @@
 //! Checks that all of the caller's addresses lead to one cluster. With two clusters behind them, the order of the addresses
 //! would decide which data the caller reads and writes.
 //!
-//! The check usually needs no request, because the status in a node's greeting names its peers. The client asks only
-//! those of the caller's addresses that belong neither to this node nor to its peers.
+//! The check usually needs no extra request. Each new connection fetches the node's status, which names the node's
+//! peers. An *outsider* is an address from the caller that belongs neither to this node nor to its peers. The client
+//! asks only the outsiders for their status.
 //!
-//! The client repeats the check when it meets another cluster, and does not insist on the first cluster. So a client
+//! If the client later reaches another cluster, it repeats the check, and may then use the new cluster. So a client
 //! keeps working after a restore, which starts a new cluster at the old addresses.
 //!
-//! A stray node, such as a new node without data, must not block all clients. The check ignores such nodes: see
-//! [`is_stray`].
+//! A *stray node* is outside the cluster that the caller certainly means. An example is a new node without data. A
+//! stray node must not block all clients, so the check ignores it: see [`is_stray`].
 
 use std::time::Duration;
 
@@ -66,8 +67,8 @@ impl Client {
         Err(Failure::Final(error))
     }
 
-    /// Asks those of the caller's addresses that are outside the cluster of the node at `address`, in parallel. Returns each
-    /// address that answers, with its status.
+    /// Asks all outsiders for their status, in parallel. `status` comes from the node at `address`, and names its
+    /// peers. Returns each address that answers, with its status.
     fn ask_outsiders(
         &self,
         address: &str,
@@ -99,7 +100,7 @@ fn is_node_or_peer(given: &str, address: &str, status: &Status) -> bool {
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))
 }
 
-/// Whether the caller certainly means the cluster of `other`, and not the cluster of `node`.
+/// Whether `node` is a stray node: the caller certainly means the cluster of `other`.
 fn is_stray(node: &Status, other: &Status) -> bool {
     if formed_cluster(node).is_none() {
         // The node has not joined a cluster yet, so it has no data.
@@ -110,7 +111,8 @@ fn is_stray(node: &Status, other: &Status) -> bool {
         // The node has formed a cluster of its own by mistake. But if its data come from a restore, the caller may want them.
         return !node.revision.follows_restore();
     }
-    // A node of the old cluster has come back after a restore or a recovery has replaced that cluster.
+    // A restore or a recovery may have replaced the cluster of `node` with the cluster of `other`. `node` is then a
+    // leftover member: it has no leader, and its revision is lower.
     let is_leaderless_member = node.leader.is_none() && !node.peers.is_empty();
     is_leaderless_member && other.revision.follows_restore() && other.revision > node.revision
 }

@@ -32,7 +32,7 @@ impl Client {
         }
     }
 
-    /// Returns the slow requests of the clients of the node at `address`, each with its main cause. A node of an older
+    /// Returns the slow requests that the node at `address` has recorded, each with its main cause. A node of an older
     /// version refuses with [`ErrorCode::BadFrame`].
     pub fn slow(&self, address: &str) -> Result<SlowList, Error> {
         match self.ask_one(address, &Request::Slow(SlowCommand::List))? {
@@ -47,8 +47,8 @@ impl Client {
         self.ask_about_members(&Request::Members)
     }
 
-    /// Changes the members of the cluster, and returns them when the change is complete. A new node is a learner by then, and
-    /// becomes a voter later.
+    /// Changes the members of the cluster, and returns the new members when the change is complete. At that time, a new
+    /// node is still a learner. It becomes a voter later.
     ///
     /// The leader refuses a change with [`ErrorCode::BadArguments`] if it expects that the cluster could not write
     /// afterwards. `force` skips this check.
@@ -57,8 +57,8 @@ impl Client {
     }
 
     /// Makes the leader hand over the lead to the voter `to`. With `None`, the leader chooses the voter that can lead
-    /// soonest. Returns the status of the former leader, as soon as another node leads. The transfer makes no request of a
-    /// client fail.
+    /// soonest. Returns the status of the former leader, as soon as another node leads. No client request fails because
+    /// of the transfer.
     pub fn transfer(&mut self, to: Option<NodeId>) -> Result<Status, Error> {
         let request = Request::Transfer { to };
         match self.call(&request)? {
@@ -100,8 +100,8 @@ impl Client {
         }
     }
 
-    /// Sends `request` to the node at `address`, as the greeting of a new connection. The request must name no key, and the
-    /// node must answer it at once.
+    /// Opens a new connection to the node at `address`, and sends `request` on it. The request must name no key, and
+    /// the node must answer it at once.
     #[doc(hidden)]
     pub fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
         self.ask_about_node(address, request, self.settings().deadline())

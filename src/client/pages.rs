@@ -1,4 +1,4 @@
-//! A listing of any length, page by page.
+//! Lists any number of keys. The client requests the keys page by page.
 
 use bytes::Bytes;
 use raftkv_base::Revision;
@@ -15,8 +15,8 @@ pub struct Page {
     pub more: bool,
 }
 
-/// An iterator that requests one page at each `next`. It ends after the last page, or after an error. There is always at least one item,
-/// even if no key matches.
+/// An iterator that requests one page at each `next`. It ends after the last page, or after an error. It always yields
+/// at least one item, even if no key matches.
 #[derive(Debug)]
 pub struct Pages<'a> {
     client: &'a mut Client,

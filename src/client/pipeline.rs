@@ -1,8 +1,10 @@
 //! The client's protocol on one connection: encodes requests, decodes answers, and matches them.
 //!
-//! This module does no input or output. So the blocking [`super::Connection`] can share it with a load generator that
-//! has thousands of non-blocking sockets. Answers arrive in the order of the requests. An id out of order means that
-//! the client and the node disagree about which request was answered, so the connection can't be used any more.
+//! This module does no input or output. So both the blocking [`super::Connection`] and a load generator with thousands
+//! of non-blocking sockets can use it.
+//!
+//! Answers arrive in the order of the requests. If an answer has an unexpected id, the client and the node disagree
+//! about the requests. The connection then can't be used any more.
 
 use std::collections::VecDeque;
 
@@ -17,10 +19,11 @@ pub struct Pipeline {
     waiting: VecDeque<u64>,
     outgoing: BytesMut,
     incoming: BytesMut,
-    /// The last leader that an answer has named. Later answers that name the same leader share its address's memory.
+    /// The last leader that an answer has named. Later answers with the same leader reuse this address string, and need
+    /// no allocation for it.
     leader: Option<Leader>,
-    /// The node's answer to a request that it could not read. It counts for all later requests too, because the node
-    /// reads none of them.
+    /// The node's refusal of a request that it could not decode. The node reads no later request, so all later requests
+    /// get this refusal too.
     refusal: Option<Reply>,
 }
 

@@ -4,8 +4,9 @@
 //! 8305 ("Happy Eyeballs"). The next attempt starts as soon as an earlier attempt fails, or after a quarter of a second.
 //! Each attempt has its own time limit.
 //!
-//! The first address that answers the greeting wins, and the client closes the other connections. If the answer is a
-//! refusal, the race goes on. The refusal is returned only if no other address accepts the client.
+//! The *greeting* is the first request on a new connection, apart from a login. The first address that answers the
+//! greeting wins, and the client closes the other connections. If the answer is a refusal, the race goes on. The
+//! refusal is returned only if no other address accepts the client.
 //!
 //! ```text
 //! Connecting --connected--> Greeting --answer--> finished
@@ -41,7 +42,7 @@ pub(super) struct Race<'a> {
     new_encryption: Option<NewEncryption<'a>>,
     /// The first request on each connection. Without a greeting, an address wins as soon as it accepts the connection.
     greeting: Option<&'a Request>,
-    /// Time limit for connecting to one address. The answer to the greeting has the same limit again.
+    /// The time limit for connecting to one address. The wait for the answer to the greeting gets the same time.
     step_timeout: Duration,
     deadline: Deadline<'a>,
     untried: VecDeque<SocketAddr>,
@@ -163,8 +164,8 @@ impl<'a> Race<'a> {
         Ok(Connection::new(start_connect(address)?, encryption))
     }
 
-    /// Waits until a socket is ready, an attempt reaches its time limit, or the next attempt must start. Waits for at
-    /// most `slice`.
+    /// Waits until a socket is ready, an attempt reaches its time limit, or the next attempt must start. `slice` is the
+    /// longest time for which this call may block.
     fn wait(&self, slice: Duration) -> io::Result<()> {
         if self.attempts.iter().any(|attempt| attempt.connection.has_buffered_input()) {
             return Ok(());
@@ -230,8 +231,9 @@ impl Attempt {
         }
         if self.phase == Phase::Greeting {
             self.connection.read_some()?;
-            // The greeting fits into the empty buffer of a new socket, so the attempt never polls for writing. With TLS,
-            // this write sends the greeting only after the reads have finished the handshake.
+            // The greeting fits into the empty buffer of a new socket, so the attempt never has to wait until the
+            // socket is writable. With TLS, this write sends the greeting only after the reads have finished the
+            // handshake.
             self.connection.write_some()?;
             if let Some((_, reply)) = self.connection.take_reply()? {
                 return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: Some(reply) }));
@@ -242,8 +244,8 @@ impl Attempt {
 }
 
 impl OpenConnection {
-    /// Whether the node has refused the greeting, and a node at another address may accept it. A refused login does not
-    /// count, because every node would refuse the same credentials.
+    /// Whether the node has refused the greeting for a reason that may not hold at another address. A refused login
+    /// does not count, because every node would refuse the same credentials.
     fn is_refused(&self) -> bool {
         self.answer
             .as_ref()
@@ -280,10 +282,11 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     }
 }
 
-/// Alternates between IPv4 and IPv6. If one of them has no route, the second attempt already uses the other one.
+/// Orders the addresses so that IPv4 and IPv6 alternate. If one family has no route, the second attempt already uses
+/// the other family.
 fn alternate_families(addresses: impl IntoIterator<Item = SocketAddr>) -> VecDeque<SocketAddr> {
     let addresses: Vec<SocketAddr> = addresses.into_iter().collect();
-    // The family of the resolver's first address begins.
+    // Begin with the family of the first address that the resolver has returned.
     let (mut first_family, mut second_family): (VecDeque<SocketAddr>, VecDeque<SocketAddr>) =
         addresses.iter().partition(|address| address.is_ipv4() == addresses[0].is_ipv4());
     let mut alternating = VecDeque::new();

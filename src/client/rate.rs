@@ -1,8 +1,8 @@
 //! Repeats a request on the same connection while the node answers `rate_limited`.
 //!
-//! Some calls, such as those for images and snapshots, open a new connection for each attempt. The greeting of a new
-//! connection counts against the user's rate limit. If such a call connected again after `rate_limited`, its greetings
-//! would use up every request that the limit allows. The call's own request would never get through.
+//! Some calls, such as the calls for images and snapshots, open a new connection for each attempt. Each new connection
+//! begins with a status request, which counts against the user's rate limit. If such a call connected again after
+//! `rate_limited`, the status requests would use up the limit. The call's own request would never get through.
 
 use std::io;
 use std::time::Instant;

@@ -68,7 +68,7 @@ pub(super) fn retry<T>(
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Error> {
     let mut backoff = BACKOFF_MIN;
-    // The error of the previous attempt, if that attempt has reached no node of the cluster.
+    // The error of the previous attempt, if that error was `Unreachable`.
     let mut previous_unreachable = None;
     loop {
         let error = match attempt() {
@@ -94,10 +94,12 @@ pub(super) fn retry<T>(
     }
 }
 
-/// The longest pause that leaves the next attempt time for its answer. A write that is sent just before the deadline
-/// would end with an unknown outcome, although the node was about to refuse it.
+/// The longest pause after which the next attempt still has time to get its answer. Without this limit, the client
+/// could send a write just before the deadline. The write would end with an unknown outcome, even if the node was about
+/// to refuse it.
 ///
-/// The reserved time equals the shortest pause of `backoff`. So no further attempt fits after the one that uses it.
+/// The attempt gets half of `backoff`, which is also the shortest possible pause. So an attempt after a shortened pause
+/// is the last attempt.
 fn longest_pause(time_left: Duration, backoff: Duration) -> Duration {
     time_left.saturating_sub(backoff / 2)
 }

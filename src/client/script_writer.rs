@@ -1,9 +1,9 @@
 //! Sends consecutive writes from a file of commands together. Each write takes effect at most once, and never after a later
 //! write.
 //!
-//! The writes travel as one run (`raftkv_api::run`), and each write has its own number in the client's session. The leader
-//! accepts all writes of the run or none. So the client can repeat the run like a single write, after a refusal and after
-//! a lost answer.
+//! The writes travel as one *run*: a request that holds several writes (`raftkv_api::run`). Each write has its own
+//! number in the client's session. The leader accepts either all writes of the run or no write. So the client can
+//! repeat the run like a single write, after a refusal and after a lost answer.
 
 use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
@@ -50,8 +50,8 @@ impl ScriptWriter {
         answers
     }
 
-    /// Returns `None` if no run is possible, and no write has taken effect. The first write must then go alone, which also
-    /// opens a session for the next run.
+    /// Sends the first `writes` as one run. Returns `None` if no run is possible. No write has then taken effect, and
+    /// the caller must send the first write alone. That single write also opens a session for the next run.
     fn send_run(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
         while let Grouping::Runs { writes_max } = self.grouping {
             let run = client.numbered_run(&writes[..writes.len().min(writes_max)])?;
@@ -70,14 +70,15 @@ impl ScriptWriter {
 }
 
 impl Client {
-    /// Numbers the first `writes` in the client's session, and joins them into a run. The run ends before a write that is
-    /// invalid, or that the caller has numbered. Returns `None` if no session is open, or if the run would have less than
-    /// two writes.
+    /// Numbers the first `writes` in the client's session, and joins them into a run. The run ends before an invalid
+    /// write, and before a write that already has a number. Returns `None` if no session is open, or if the run would
+    /// have fewer than two writes.
     fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
             let fits = write.describe().fits_session() && write.check().is_ok();
-            // The keys of a revoked lease may disappear at any time until the answer. A later write must wait for that.
+            // A revocation deletes the lease's keys at some time before its answer. A later write must not overtake
+            // these deletions, so it waits for the next run.
             let must_wait = run.revokes_lease() && !write.revokes_lease();
             if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
                 break;

@@ -3,8 +3,9 @@
 //! The client opens a session before its first write, and numbers each write. The cluster applies each number at most once.
 //! So the client may send a write again after an attempt with an unknown outcome.
 //!
-//! Each write also confirms all earlier numbers, and the cluster refuses confirmed numbers. So a delayed write that the
-//! client has given up can't take effect after a later write of the same session.
+//! Each write also *confirms* all earlier numbers: it tells the cluster that the client is done with them. The cluster
+//! refuses a write with a confirmed number. So a delayed, abandoned write can't take effect after a later write of the
+//! same session.
 //!
 //! | answer | to the first attempt | after an attempt with an unknown outcome |
 //! |---|---|---|
@@ -23,7 +24,7 @@ use raftkv_base::limits::TRANSACTIONS_LEVEL;
 use super::retry::Failure;
 use super::{Client, Deadline, Error};
 
-/// After a cluster has refused a session, the client writes without one for this long.
+/// After a cluster has refused to open a session, the client writes without a session for this long.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,8 +77,8 @@ impl Client {
         self
     }
 
-    /// Opens a session for [`Request::Once`]. Only programs that repeat a write after their own restart need this. The
-    /// client has a session of its own for all other writes.
+    /// Opens a session for [`Request::Once`]. A program needs this method only if it repeats a write after its own
+    /// restart. For all other writes, the client opens a session by itself.
     pub fn open_session(&mut self) -> Result<SessionId, Error> {
         match self.call(&Request::OpenSession)? {
             Outcome::Session { id, .. } => Ok(id),
@@ -117,8 +118,9 @@ impl Client {
             Ok(outcome) => outcome,
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
         };
-        // An expired session refuses each write of a run. Report this as a failure of the whole run, so that
-        // `write_at_most_once` can check whether an earlier attempt may have been applied.
+        // A run is a request with several writes. If the session has expired, each write of the run is refused. Report
+        // a failure of the whole run, so that `write_at_most_once` can check whether an earlier attempt may have been
+        // applied.
         match session_expiry_in_run(&outcome) {
             Some(error) => Err(Failure::Final(Error::Refused(error.clone()))),
             None => Ok(outcome),
@@ -199,10 +201,11 @@ fn session_expiry_in_run(outcome: &Outcome) -> Option<&api::Error> {
     results.iter().filter_map(|result| result.as_ref().err()).find(|error| error.code == ErrorCode::SessionExpired)
 }
 
-/// Whether the cluster has refused `write` because of its session, which has expired or which an older node can't handle.
+/// Whether the cluster has refused `write` because of its session. Either the session has expired, or a node is too old
+/// for sessions.
 fn is_caused_by_session(write: &Request, error: &Error) -> bool {
-    // Sessions came with `TRANSACTIONS_LEVEL`. If the write needs a later level, an older node may know sessions and only
-    // lack this kind of write. Giving up the session would not help then.
+    // Sessions exist since the feature level `TRANSACTIONS_LEVEL`. A write may need a later level. An older node may
+    // then support sessions, and still refuse this kind of write. Giving up the session would not help in that case.
     let is_as_old_as_sessions = write.describe().level() <= TRANSACTIONS_LEVEL;
     error.is(ErrorCode::SessionExpired) || (is_as_old_as_sessions && is_from_older_version(error))
 }

@@ -16,7 +16,7 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub struct ClientSettings {
     /// Time limit for one call, including connecting and retries.
     pub timeout: Duration,
-    /// Time limit for connecting to one address. The first answer of the node there has the same limit again. With
+    /// Time limit for connecting to one address. The wait for the node's first answer gets the same time. With
     /// credentials, both limits are three times as long.
     pub dial_timeout: Duration,
     /// The nodes that may answer reads. With `Any`, the client stays with the node that it has reached. This node

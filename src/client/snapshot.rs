@@ -1,8 +1,8 @@
 //! Makes a node take a snapshot, and waits for it.
 //!
-//! A snapshot of much data takes longer than a node lets a request wait, so the node answers `timeout`. The client then
-//! sends the same request again on a new connection. The greeting of that connection also reveals a node that hangs or
-//! has restarted.
+//! A node limits how long a request may wait. A large snapshot takes longer, so the node answers `timeout`. The client
+//! then sends the same request again on a new connection. On each new connection, the client first asks for the node's
+//! status. So the client also notices a node that hangs or has restarted.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -30,9 +30,9 @@ pub struct TakenSnapshot {
 }
 
 impl Client {
-    /// Makes the node at `address` take a snapshot of its data, unless nothing has changed since its last one. Returns when
-    /// the snapshot is durable. The snapshot includes the log entry `at_least`. With 0, it includes all entries that the
-    /// node has applied.
+    /// Makes the node at `address` take a snapshot of its data, unless nothing has changed since its last snapshot.
+    /// Returns when the snapshot is durable. The snapshot includes the log entry `at_least`. If `at_least` is 0, the
+    /// snapshot includes all entries that the node has applied.
     ///
     /// A snapshot takes longer than other calls, so this function has its own `timeout`. After a timeout, the node continues
     /// the snapshot. A second call with the same `at_least` waits for that snapshot.

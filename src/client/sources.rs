@@ -1,4 +1,5 @@
-//! Chooses the source of a backup: the node that sends an image (`image.rs`) or the log (`following.rs`).
+//! Chooses the *source* of a backup. The source is the node that sends an image of the data (`image.rs`), or the log
+//! (`following.rs`).
 //!
 //! Any node can be the source. The client asks the followers first, because the leader has the most work.
 
@@ -53,7 +54,8 @@ impl<'a> SourceRound<'a> {
 }
 
 impl Client {
-    /// The outcome in the answer of the source at `address`. A refusal or a broken connection becomes an error.
+    /// Extracts the outcome from the answer of the source at `address`. A refusal or a broken connection becomes an
+    /// error.
     pub(super) fn outcome_from_source(
         &self,
         address: &str,

@@ -1,5 +1,8 @@
-//! Traces a client's calls. The client sends one request before each attempt to begin a trace, and one request after it to
-//! fetch the timelines. The traced request itself is the same as without a trace.
+//! Traces a client's calls. The trace has a *timeline* for each request, which shows where the request has spent its
+//! time.
+//!
+//! The client sends two extra requests for each attempt. The first request begins the trace at the node, and the second
+//! fetches the timelines afterwards. The traced request itself is the same as without a trace.
 
 use raftkv_api::{Answer, Applied, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 
@@ -11,14 +14,15 @@ use super::{Client, Deadline, Error};
 pub(super) type Trace = Result<Vec<Timeline>, Error>;
 
 impl Client {
-    /// Makes the nodes trace the following calls, up to [`Client::end_trace`]. Each attempt then takes two more round trips,
-    /// which its timeline leaves out. Pipelines, batches, watches and images are not traced.
+    /// Makes the nodes trace the following calls, up to [`Client::end_trace`]. Each attempt then takes two more round
+    /// trips. The timelines do not include these round trips. Pipelines, batches, watches and images are not traced.
     pub fn begin_trace(&mut self) {
         self.trace = Some(Ok(Vec::new()));
     }
 
-    /// Returns a timeline for each request since [`Client::begin_trace`], at most [`TRACE_TIMELINES_MAX`]. A node of an older
-    /// version runs the requests too, but the error is then [`ErrorCode::BadFrame`](raftkv_api::ErrorCode::BadFrame).
+    /// Returns a timeline for each request since [`Client::begin_trace`], at most [`TRACE_TIMELINES_MAX`]. A node of an
+    /// older version runs the requests, but can't trace them. This method then fails with
+    /// [`ErrorCode::BadFrame`](raftkv_api::ErrorCode::BadFrame).
     pub fn end_trace(&mut self) -> Result<Vec<Timeline>, Error> {
         self.trace.take().unwrap_or(Ok(Vec::new()))
     }
@@ -35,7 +39,7 @@ impl Client {
         // The request may have taken effect. So a failure of the trace only ends the trace, and never replaces the answer.
         match begun {
             Ok(_) if self.node.is_some() => self.fetch_timelines(deadline),
-            // The client has lost or left the node, which has the timeline.
+            // The connection is gone, so the client can't fetch the timeline from that node.
             Ok(_) => {}
             Err(refusal) => self.trace = Some(Err(Error::Refused(refusal))),
         }

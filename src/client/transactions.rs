@@ -48,7 +48,8 @@ impl Client {
         }
     }
 
-    /// Reads a range page by page. All pages show one revision: `revision`, or the current one for `None`.
+    /// Reads a range page by page. All pages show the keys at `revision`. With `None`, they show the revision of the
+    /// first page.
     pub fn scan(&mut self, scan: Scan, revision: Option<Revision>) -> ScanPages<'_> {
         ScanPages { client: self, rest: Some(PagedScan { scan, revision }) }
     }
@@ -64,8 +65,8 @@ impl Client {
     }
 }
 
-/// An iterator that requests one page at each `next`, and returns the page with its revision. It ends after the last page, or
-/// after an error. There is always at least one item.
+/// An iterator that requests one page at each `next`, and returns the page with its revision. It ends after the last
+/// page, or after an error. It always yields at least one item.
 #[derive(Debug)]
 pub struct ScanPages<'a> {
     client: &'a mut Client,

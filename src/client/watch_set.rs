@@ -3,8 +3,9 @@
 //! The node keeps a copy of the set for this connection. The client sends two kinds of requests. An *update* adds and removes
 //! watches, and is a linearizable read. A *poll* fetches events from the node's own state.
 //!
-//! The node's copy ends with the connection, and the next request then fails with `session_expired`. So the client remembers
-//! the next revision of each watch. With these revisions, it rebuilds the set on any node without losing an event.
+//! The node's copy ends with the connection, and the next request then fails with `session_expired`. The client then
+//! *rebuilds* the copy: it sends all watches again, to any node. The client remembers the next revision of each watch,
+//! so a rebuild loses no event.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -37,7 +38,8 @@ pub enum WatchEvent {
     Ended { watch: WatchId, error: api::Error },
 }
 
-/// Delivers each change to each of its watches once and in order, also across nodes. It asks for changes only during its calls.
+/// Delivers each change to each of its watches once and in order, even if the client moves to another node. The set
+/// asks for changes only while one of its methods runs.
 ///
 /// An error of a call loses no change, so the caller may try again.
 #[derive(Debug)]
@@ -49,7 +51,7 @@ pub struct WatchSet {
     ended: BTreeSet<u64>,
     /// The id of the newest watch. Ids count up from 1.
     last_id: u64,
-    /// The highest id before the current call of [`WatchSet::add_all`]. The caller does not know the later watches yet.
+    /// The highest id before the current call of [`WatchSet::add_all`]. The caller has not received the higher ids yet.
     last_returned_id: u64,
     node_copy: NodeCopy,
     /// The events that the caller has not taken yet.
@@ -99,13 +101,13 @@ impl Client {
 }
 
 impl WatchSet {
-    /// Begins a watch. A watch from now delivers all writes that begin after this call has returned.
+    /// Begins a watch. A watch without a start revision delivers all writes that begin after this call has returned.
     pub fn add(&mut self, watch: Watch) -> Result<WatchId, Error> {
         Ok(self.add_all([watch])?[0])
     }
 
-    /// Like [`WatchSet::add`], but adds up to 1,024 watches with each request. After an error, the set has none of
-    /// the new watches.
+    /// Like [`WatchSet::add`], but adds up to 1,024 watches with each request. After an error, no new watch remains in
+    /// the set.
     pub fn add_all(&mut self, watches: impl IntoIterator<Item = Watch>) -> Result<Vec<WatchId>, Error> {
         let first_id = self.last_id + 1;
         for watch in watches {
@@ -124,7 +126,8 @@ impl WatchSet {
         Ok(ids.collect())
     }
 
-    /// Ends a watch, and drops its undelivered events. Returns whether the set had it. The next call tells the node.
+    /// Ends a watch, and drops its undelivered events. Returns whether the set had the watch. The node learns of the
+    /// removal with the set's next update.
     pub fn remove(&mut self, WatchId(id): WatchId) -> bool {
         let has_existed = self.watches.remove(&id).is_some();
         if has_existed && id <= self.node_copy.last_sent_id {
@@ -150,7 +153,8 @@ impl WatchSet {
         }
     }
 
-    /// Like [`WatchSet::next_event`], but returns `None` after `wait`. A failing node can add the client's timeout.
+    /// Like [`WatchSet::next_event`], but returns `None` after `wait`. If a node fails, the call can exceed `wait` by
+    /// the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<WatchEvent>, Error> {
         let until = Instant::now() + wait.min(TIMEOUT_MAX);
         let mut backlog = Backlog::Possible;
@@ -164,7 +168,8 @@ impl WatchSet {
             }
             backlog = self.with_rebuilds(|set| {
                 set.send_updates()?;
-                // An update may have ended a watch. The caller gets that event without the wait of a poll.
+                // An update may have ended a watch. Skip the poll in that case, so that the caller gets the event at
+                // once.
                 if set.ready.is_empty() { set.poll(time_left.min(POLL_WAIT)) } else { Ok(Backlog::Possible) }
             })?;
         }
@@ -212,9 +217,9 @@ impl WatchSet {
 
     /// Sends updates until the node's copy equals the set.
     ///
-    /// The user may have lost the permission for a watch that the caller added earlier. The node then refuses the whole update
-    /// of a rebuild. This function halves the update until it has found that watch, and ends only that watch. For a watch
-    /// that the caller is adding now, the refusal is an error of the call.
+    /// The user may have lost the permission for a watch that the caller added earlier. During a rebuild, the node then
+    /// refuses the whole update. This function halves the update until it has found the refused watch, and ends only
+    /// that watch. If the node refuses a watch that the caller is adding now, this function returns the error.
     fn send_updates(&mut self) -> Result<(), Error> {
         let mut additions_max = WATCH_SET_CALL_WATCHES_MAX;
         loop {
@@ -255,8 +260,8 @@ impl WatchSet {
         let begins_copy = update.number == 0;
         if begins_copy {
             request.check().map_err(Error::Refused)?;
-            // Connect first, because the greeting names the leader. The call below then moves to the leader before it sends
-            // the watches. Moving after the call would lose the node's copy, and cost a rebuild.
+            // Connect first, to learn the leader from the node's status. The call below then moves to the leader before
+            // it sends the watches. Moving after the call would lose the node's copy, and cost a rebuild.
             self.client.connect()?;
         }
         let outcome = self.client.call(&request)?;
@@ -269,7 +274,8 @@ impl WatchSet {
         for (id, _) in &update.add {
             self.node_copy.last_sent_id = *id;
             if let Some(watch) = self.watches.get_mut(id) {
-                // A watch from now begins after the update's revision. A rebuild must begin it at the same revision.
+                // A watch without a start revision begins after the update's revision. Store that start, because a
+                // rebuild must use the same start.
                 watch.from.get_or_insert(revision.next());
             }
         }
@@ -279,7 +285,8 @@ impl WatchSet {
     /// Checks that the node with the new copy belongs to the same cluster as the earlier nodes. `revision` comes from a
     /// linearizable read, so it never goes back within one cluster.
     ///
-    /// In another cluster, the revisions of the watches mean nothing. So all watches that the caller knows end there.
+    /// In another cluster, the revisions of the watches mean nothing. So this function then ends all watches, except
+    /// the watches that the caller is adding now.
     fn check_cluster(&mut self, revision: Revision) -> Result<(), Error> {
         let answering = self.client.cluster().map(String::from);
         let has_other_name =
@@ -324,8 +331,9 @@ impl WatchSet {
         let outcome = self.client.long_poll(make_poll, wait)?;
         let (revision, page) = self.accept_answer(&make_poll(wait), outcome)?;
         let has_all_events = page.complete >= revision;
-        // A node that has stopped applying the log answers polls like a node of an idle cluster. So an idle poll is followed
-        // by an empty update. A stalled node can't answer this linearizable read, and the client moves to another node.
+        // A poll can't tell an idle cluster from a node that has stopped applying the log. So the client sends an empty
+        // update after an idle poll. A stalled node can't answer this linearizable read, and the client moves to
+        // another node.
         let looks_idle = page.events.is_empty() && has_all_events && revision <= self.highest_revision;
         if looks_idle && !wait.is_zero() {
             self.node_copy.pending_removals.push(UNUSED_ID);
@@ -342,7 +350,7 @@ impl WatchSet {
         for events_of_revision in events.chunk_by(|(one, _), (next, _)| one.revision == next.revision) {
             self.queue_revision(events_of_revision);
         }
-        // The node reports zero while some watches lag.
+        // `page.complete` is zero while some watches still read older revisions.
         if page.complete > Revision::ZERO {
             self.node_copy.progress = Some(Progress { last_id: self.node_copy.last_sent_id, revision: page.complete });
         }

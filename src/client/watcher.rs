@@ -1,4 +1,6 @@
-//! Follows the changes of one key or range, by a series of polls. A [`Watcher`] has a connection of its own, and no thread.
+//! Follows the changes of one key or range. A [`Watcher`] has a connection of its own, and no thread.
+//!
+//! The watcher sends a series of *polls*. Each poll waits at the node for changes, and returns a *page* of them.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,7 +24,8 @@ pub(super) enum Backlog {
     Possible,
 }
 
-/// Delivers each change once and in order, also across nodes. It asks for changes only during its calls.
+/// Delivers each change once and in order, even if the client moves to another node. The watcher asks for changes only
+/// while one of its methods runs.
 ///
 /// An error loses no change, so the caller may try again. Only `revision_compacted` is final.
 #[derive(Debug)]
@@ -37,13 +40,13 @@ pub struct Watcher {
     highest_revision: Revision,
     /// The cluster that has answered the polls so far.
     cluster: Option<String>,
-    /// The error that has ended the watch, after another cluster has answered. The watcher returns it from then on, because
-    /// a later poll could succeed in the other cluster, and would hide the missed changes.
+    /// The error that has ended the watch because another cluster has answered. All later calls return this error.
+    /// Otherwise a later poll could succeed in the other cluster, and the caller would not notice the missed changes.
     final_error: Option<Error>,
 }
 
 impl Client {
-    /// Begins a watch. A watch from now delivers all writes that begin after this call has returned.
+    /// Begins a watch. A watch without a start revision delivers all writes that begin after this call has returned.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let client = self.sibling(self.settings().clone());
         let mut watcher = Watcher {
@@ -69,7 +72,8 @@ impl Watcher {
         }
     }
 
-    /// Like [`Watcher::next_changes`], but returns `None` after `wait`. A failing node can add the client's timeout.
+    /// Like [`Watcher::next_changes`], but returns `None` after `wait`. If a node fails, the call can exceed `wait` by
+    /// the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Vec<Change>>, Error> {
         let until = Instant::now() + wait.min(TIMEOUT_MAX);
         let mut backlog = Backlog::Possible;
@@ -85,12 +89,12 @@ impl Watcher {
         }
     }
 
-    /// The revision from which another watch would continue this one.
+    /// The revision at which a new watch must start to get the changes that this watcher has not delivered yet.
     pub fn next_revision(&self) -> Revision {
         self.received.front().map_or(self.first_incomplete(), |change| change.revision)
     }
 
-    /// The first revision of which the watcher may still lack changes.
+    /// The first revision whose changes may not all have arrived yet.
     fn first_incomplete(&self) -> Revision {
         self.cursor.next_revision().expect("the first poll has named a revision")
     }
@@ -115,7 +119,8 @@ impl Watcher {
             Ok(Outcome::Changes { revision, page }) => (revision, page),
             Ok(other) => return Err(self.client.on_mismatched_answer(&request, &other)),
             Err(error) => {
-                // The next poll may reach another cluster. Make it a linearizable read, so that its revision reveals this.
+                // The next poll may reach another cluster. Make that poll a linearizable read, so that the check below
+                // notices a revision that has gone back.
                 self.cursor.confirm_next();
                 return Err(error);
             }

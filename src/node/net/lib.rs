@@ -1,9 +1,9 @@
 //! The event loops of a node: they own all sockets of clients and peers, and enforce all limits on connections.
 //!
 //! A node has up to two ports. Its *own port* serves peers, and clients that speak frames, lines or Redis's RESP. The
-//! first byte of a connection shows the protocol; a peer sends frames too, and begins with a hello. The *HTTP port*
-//! serves HTTP and gRPC. Each port has one event loop ([`Net`]) on its own thread, or several if the operator asks for
-//! them.
+//! first byte of a connection shows the protocol. A peer sends frames too, and its first frame is a *hello*, which
+//! identifies the peer. The *HTTP port* serves HTTP and gRPC. Each port has one event loop ([`Net`]) on its own thread,
+//! or several loops if the operator asks for them. A *turn* is one pass through a loop.
 //!
 //! A loop passes the requests of clients to the consensus thread through one callback
 //! ([`Deliver`](raftkv_interthread::events::Deliver)). The answers come back through the loop's inbox ([`Mailbox`]).
@@ -12,7 +12,8 @@
 //! or the state of consensus.
 //!
 //! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small
-//! writes reach consensus as one *run*, but each write counts against the limits on requests.
+//! writes reach consensus as a single request, called a *run*. Each write of a run still counts against the limits on
+//! requests.
 //!
 //! A request passes the first five folders in this order:
 //!
@@ -21,7 +22,7 @@
 //! | `event_loop` | [`Net`]: the steps of a turn, accepting connections, and several loops for one port |
 //! | `connections` | the table of connections, with their sockets, deadlines and memory |
 //! | `clients` | reads from clients and writes to them, on both ports |
-//! | `pipeline` | decodes the requests of one ordered connection, keeps their order, and encodes the answers. Pure |
+//! | `pipeline` | decodes the requests of one client of the own port, orders them, and encodes the answers. Pure |
 //! | `dispatcher` | for all protocols: fair admission, local reads, runs, and the way to consensus and back. Pure |
 //! | `peers` | the links to peers, and the messages from them |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
@@ -29,7 +30,7 @@
 //! | `mailbox` | the inbox of a loop |
 //! | `split_tls` | the TLS rules of the node's own port, if peers and clients have separate rules |
 //! | `traffic` | the count of the bytes on all sockets |
-//! | `local`, `roster` | the handles for other threads; the list of members for them |
+//! | `local`, `roster` | the handles that other threads use; the list of members that other threads read |
 //! | `limits`, `settings` | the constants of this crate; the limits that a node or a test can change |
 //! | `slots`, `warning_limit` | a table with reusable ids; a limit on repeated warnings |
 //!
@@ -41,13 +42,14 @@
 //! its answers in time, or does not complete a request in time.
 //!
 //! All connections of a port share one budget for buffers. When the budget is nearly used up, a loop reads only from
-//! clients with small buffers. If that lasts, it closes the clients with the largest buffers. Peers have limits of
-//! their own: a bounded queue for each link, and a credit for received messages. So peers never wait for clients.
+//! clients with small buffers. If the shortage lasts, the loop closes the clients with the largest buffers. Peers have
+//! separate limits, so they never wait for clients. The send queue for each peer is bounded, and so are the received
+//! messages that wait for consensus.
 //!
-//! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. It checks certificates,
-//! but without TLS, every program that reaches the port can be a client or a peer. It decides no rights: while
-//! authentication is on, the rules of the cluster's users do. A listing in the line protocol consists of pages, and
-//! only each single page is atomic.
+//! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. A loop checks
+//! certificates, but without TLS, every program that reaches the port can be a client or a peer. A loop does not define
+//! permissions: while authentication is on, they follow from the cluster's users and roles. A listing in the line
+//! protocol is not atomic as a whole: only each of its pages is atomic.
 
 mod clients;
 mod connections;
@@ -119,7 +121,7 @@ pub struct NetConfig {
     /// The addresses of peers from the node's options. They are tried before the addresses in the log, so that a peer
     /// can move.
     pub optional_addresses: Vec<(NodeId, Arc<str>)>,
-    /// The caller has bound these sockets already, so that a port in use keeps the node from starting.
+    /// The listening sockets. The caller has bound them already, so the node fails to start if a port is in use.
     pub listeners: Vec<TcpListener>,
     pub tls: Option<NodeTls>,
     /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port.

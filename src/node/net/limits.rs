@@ -1,12 +1,17 @@
-//! The released limits that only this crate enforces. `src/limits.rs` includes this file, so it may use only the crate `base`.
+//! The limits that only this crate enforces. They belong to the released API: `src/limits.rs` includes this file. So
+//! this file may use only the crate `base`.
+//!
+//! In each comment, "Reached:" introduces what happens at the limit. A *turn* is one pass through an event loop. A
+//! *link* is the connection between two nodes.
 
 use std::time::Duration;
 
 /// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
 pub const UNAUTHENTICATED_DEADLINE: Duration = Duration::from_secs(5);
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
-/// Once unauthenticated connections take half of a port's slots, one address may have only one in this many slots.
-/// Reached: the node closes further connections from that address.
+/// Limits the unauthenticated connections of one IP address to the port's connection limit divided by this number. The
+/// limit applies only while unauthenticated connections fill at least half of the port. Reached: the node closes
+/// further connections from that address.
 pub const UNAUTHENTICATED_SHARES: usize = 8;
 /// Most steps of TLS handshakes, and most rechecks of certificates, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;
@@ -22,15 +27,16 @@ pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// Most bytes of writes that one Redis client has in flight. Reached: its further writes wait, so a bulk load does not
 /// get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How long the buffers of all connections may stay above three quarters of `BUFFERED_BYTES_MAX`. Above that mark, the
-/// node does not read from clients with large buffers. Reached: the node closes the connections with the largest
-/// buffers, until the total is a quarter below the mark.
+/// How long the buffers of all connections may stay above a threshold, which is three quarters of `BUFFERED_BYTES_MAX`.
+/// Above the threshold, the node does not read from clients with large buffers. Reached: the node closes the
+/// connections with the largest buffers, until the total is a quarter below the threshold.
 pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
 /// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
-/// Deadline for the handshake on one of the few connections reserved for peers, which are used when clients have taken
-/// all others. It counts from the start of the connection, since a peer sends its handshake at once. So neither a
-/// silent client nor a refused client that stays can keep a peer out.
+/// When clients have taken all regular connections, the port accepts a few more as a reserve for peers. On such a
+/// connection, the peer's handshake must arrive within this time. The time counts from the start of the connection,
+/// since a peer sends its handshake at once. So a client can't keep a peer out, even if the client is silent or stays
+/// connected after a refusal.
 pub const RESERVE_HELLO_DEADLINE: Duration = Duration::from_millis(200);
 /// A frame or line must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const FRAME_DEADLINE: Duration = Duration::from_secs(30);
@@ -41,8 +47,9 @@ pub const READ_CHUNK_BYTES: usize = 64 * 1024;
 /// Most reads from one client's connection in one turn of the loop. Reached: the connection waits for the next turn,
 /// after the others.
 pub const TURN_READS_MAX: usize = 4;
-/// Most client connections that one turn of the loop reads, and most that it writes. Reached: the others come first in
-/// the next turn. A limit of 16 gives 0.93 times the rate of writes, and 0.96 times the rate of reads.
+/// Most client connections that one turn of the loop reads, and most that it writes. Reached: the other connections
+/// come first in the next turn. Lowering the limit to 16 reduces the rate of writes by 7 %, and the rate of reads by 4
+/// %.
 pub const TURN_CONNECTIONS_MAX: usize = 256;
 /// Most bytes of all clients that one turn of the loop reads, and most that it encodes and writes. This work can delay
 /// a heartbeat by about a millisecond. Reached: the other clients wait for the next turn, after the peers, and keep
@@ -60,16 +67,16 @@ pub const TURN_PEER_BYTES_MAX: usize = 1024 * 1024;
 /// turn.
 pub const TURN_ACCEPTS_MAX: usize = 64;
 pub const TURN_EVENTS_MAX: usize = 4096;
-/// After its last answer, the node reads from a connection for this long and drops the input. If it closed a socket
-/// with unread input, the system would send a reset, and the client could lose the answer.
+/// After the last answer on a connection, the node keeps reading for this long and drops the input. If the node closed
+/// a socket with unread input, the system would send a reset, and the client could lose the answer.
 pub const LINGER_DEADLINE: Duration = Duration::from_secs(1);
 /// When the process has run out of file descriptors, the node tries to accept again after this time. It does so even if
 /// none of its connections has closed.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Most bytes of peers' messages that wait for consensus. Reached: the node reads from no peer until there are fewer.
 pub const PEER_CREDIT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// How often the net thread checks [`PEER_CREDIT_BYTES_MAX`] while it does not read from peers. Consensus does not wake
-/// it when the messages are taken.
+/// How often the net thread checks [`PEER_CREDIT_BYTES_MAX`] while it does not read from peers. The thread must poll,
+/// because consensus does not wake it after taking the messages.
 pub const PEER_CREDIT_RETRY: Duration = Duration::from_millis(2);
 /// Most bytes queued for one peer. Reached: the node closes the link and tells consensus. Forwarded requests may use
 /// half of the queue and get `busy` after that, so that clients can't bring down a link.
@@ -86,19 +93,20 @@ pub const DIAL_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// the pause before the next connection no longer starts from its minimum.
 pub const LINK_STEADY_AFTER: Duration = Duration::from_secs(5);
 pub const LINK_FLAPS_MAX: u32 = 3;
-/// If a process takes back its link [`RIVAL_RETURNS_MIN`] times within [`RIVAL_RETURNS_TIME`], two processes run under
-/// one node id. A single process needs more time, because it notices a silently broken connection only after
+/// If two processes run under one node id, each new link of one process replaces the link of the other process. A peer
+/// assumes two processes if the displaced process reconnects [`RIVAL_RETURNS_MIN`] times within [`RIVAL_RETURNS_TIME`].
+/// A single process can't reconnect so often, because it notices a silently broken connection only after
 /// [`LINK_WRITE_DEADLINE`].
 pub const RIVAL_RETURNS_MIN: u32 = 3;
 pub const RIVAL_RETURNS_TIME: Duration = Duration::from_secs(5);
-/// If a peer can't decide between two processes with one node id, the process with the link loses it after this
-/// silence. Links between followers are often silent, so a shorter time would let two live processes take the link from
-/// each other again.
+/// A peer may be unable to decide between two processes with one node id. The connected process then keeps its link
+/// until it has been silent for this long. Links between followers are often silent, so a shorter time would let two
+/// live processes take the link from each other again.
 pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The net thread spins before it sleeps only under light load. It must have at most this many requests in progress,
-/// and have read at most [`SPIN_PEER_BYTES_MAX`] from peers in the last turn. Under more load it sleeps at once: events
-/// gather meanwhile, and one turn handles them together. Spinning gives one client 1.2 to 1.4 times the rate, but would
-/// give 64 clients only 0.9 times.
+/// The net thread busy-polls (spins) before it sleeps, but only under light load. The load is light with at most this
+/// many requests in progress, and at most [`SPIN_PEER_BYTES_MAX`] read from peers in the last turn. Under more load,
+/// the thread sleeps at once: events gather meanwhile, and one turn handles them together. Spinning multiplies the
+/// request rate of a single client by 1.2 to 1.4, but would lower the rate of 64 clients by 10 %.
 pub const SPIN_EVENTS_MAX: usize = 4;
 pub const SPIN_PEER_BYTES_MAX: usize = 2 * 1024;
 

@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use crate::NodeTls;
 use crate::connections::socket::Socket;
 
-/// Most listeners of one port. Reached: the node does not start.
+/// The maximum number of listeners of one port. With more listeners, the node does not start.
 pub const LISTENERS_MAX: usize = 64;
-/// Most connections of [`ConnectionPool::Monitoring`]. Reached: the oldest idle one closes, or else the oldest one.
+/// The maximum number of connections in [`ConnectionPool::Monitoring`]. At this limit, a new connection displaces the
+/// oldest idle connection. If no connection is idle, the oldest connection closes.
 pub const MONITORING_CONNECTIONS_MAX: usize = 32;
-/// Most bytes in the buffers of one monitoring connection. Reached: the node closes it.
+/// The maximum size of the buffers of one monitoring connection. At this limit, the node closes the connection.
 pub const MONITORING_BUFFERED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The limit against which the connections of a listener count.
@@ -23,8 +24,9 @@ pub const MONITORING_BUFFERED_BYTES_MAX: usize = 1024 * 1024;
 pub enum ConnectionPool {
     /// The port's limit, [`crate::NetLimits::connections_max`].
     Clients,
-    /// A small pool for probes and metrics. Anyone may reach such a listener, so it must not displace clients. Clients must not
-    /// block it either, because a supervisor restarts a node whose probe fails.
+    /// A small, separate pool for health probes and metrics. Anyone may reach such a listener, so its connections must
+    /// not displace clients. Clients must not block the probes either, because a supervisor restarts a node whose probe
+    /// fails.
     Monitoring,
 }
 

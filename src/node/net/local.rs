@@ -1,7 +1,7 @@
 //! The handles through which the other parts of a node see its network and its state.
 //!
-//! The node builds one [`LocalAccess`] while it starts. The HTTP port and the start as etcd use clones of it on their
-//! own threads.
+//! The node builds one [`LocalAccess`] while it starts. The HTTP port uses a clone of it, and so does the code that
+//! runs a node as a replacement for etcd. Both run on their own threads.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! The inbox of an event loop: the only way in which other threads reach the loop.
 //!
-//! Consensus and the wal send answers and messages for peers. The other loops of the port send connections.
+//! The consensus thread and the wal thread send answers for clients and messages for peers. If a port has several event
+//! loops, they also hand connections to each other through their inboxes.
 
 use raftkv_interthread::events::ToNet;
 use raftkv_threads::InboxSender;
@@ -14,9 +15,10 @@ pub enum LoopMessage {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
-    /// The node is about to stop, so the HTTP port must drain. The module `clients::multiplexed` describes the steps.
+    /// The node is about to stop, so the HTTP port must drain its connections. The module `clients::multiplexed`
+    /// describes the steps.
     Drain,
-    /// From another loop of the same port.
+    /// A message from another loop of the same port.
     FromGroup(GroupMessage),
 }
 
@@ -25,7 +27,7 @@ pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
 /// Moves all `events` into the inbox, in their order, and wakes the loop at most once.
 ///
-/// It is never inlined, because the calling crate is optimised for size, and would make this code slower.
+/// This function is never inlined. The calling crate is optimised for size, so the inlined code would be slower.
 #[inline(never)]
 pub fn send_all(mailbox: &Mailbox, events: &mut Vec<ToNet>) {
     if events.is_empty() {

@@ -1,4 +1,7 @@
-//! The bugs that this crate plants for a removed [`Guard`]. Only the feature `mutants` compiles them.
+//! Deliberate bugs for mutation tests. Only the feature `mutants` compiles them.
+//!
+//! A [`Guard`] is a safety rule that a test build can remove, to prove that a test notices. Each function here behaves
+//! correctly while its guard holds, and introduces a bug when the guard is removed.
 
 use std::cell::Cell;
 use std::io;
@@ -16,17 +19,18 @@ pub fn begin_turn(clock: fn() -> Moment) {
     }
 }
 
-/// The bug: a read by lease is confirmed with the time at which the turn began.
+/// The bug: a read checks the leader lease against the time at which the loop's turn began, instead of the current
+/// time.
 pub fn lease_clock(clock: fn() -> Moment) -> fn() -> Moment {
     if holds(Guard::ClockAfterRequest) { clock } else { || TURN_BEGAN.get() }
 }
 
-/// The bug: the answers leave although the lease has ended.
+/// The bug: the node sends the answers to reads although its leader lease has ended.
 pub fn confirmation_time(now: Moment) -> Moment {
     if holds(Guard::UnconfirmedReadsWithdrawn) { now } else { Moment::ZERO }
 }
 
-/// The bug: a failed write to one client ends the loop.
+/// The bug: a failed write to one client makes the event loop panic.
 pub fn on_broken_write(error: &io::Error) {
     assert!(holds(Guard::BrokenWriteCloses), "{error}");
 }

@@ -1,7 +1,8 @@
 //! The settings and the counts that all event loops of one port share.
 //!
-//! The first loop of a port creates one [`PortHandles`], and each further loop gets a clone. The counts are atomic,
-//! because each loop changes them on its own thread.
+//! A node has up to two ports: its own port, for peers and clients, and the HTTP port. The first loop of a port creates
+//! one [`PortHandles`], and each further loop gets a clone. The counts are atomic, because each loop changes them on
+//! its own thread.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,9 +20,9 @@ use crate::{LoopMessage, Mailbox, NetConfig, NetLimits, SharedRoster};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortKind {
-    /// The node's own port, for peers and ordered connections.
+    /// The node's own port. It serves peers, and clients whose requests take effect in the order of their connection.
     Ordered,
-    /// The HTTP port.
+    /// The HTTP port, where one connection may carry many independent calls.
     Multiplexed,
 }
 
@@ -96,8 +97,8 @@ impl PortCounts {
         self.clients.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Subtracts a connection that has closed, or has turned out to be a peer's. If the port was full, wakes the loop
-    /// that accepts connections.
+    /// Subtracts a connection that has closed, or has turned out to belong to a peer. If the port was full, wakes the
+    /// loop that accepts connections.
     pub fn remove_client(&self) {
         let was_full = self.clients.fetch_sub(1, Ordering::Relaxed) >= self.clients_max;
         if was_full && let Some(acceptor) = self.acceptor.get() {

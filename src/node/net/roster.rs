@@ -1,8 +1,8 @@
-//! The members of the cluster and the URLs of their HTTP ports, as this node knows them.
+//! The *roster* lists the members of the cluster and the URLs of their HTTP ports, as this node knows them.
 //!
-//! The first loop of the node's own port writes the roster, and the loops of the HTTP port read it. Each peer names its
-//! HTTP port in its handshake. So the roster needs no leader, but it lacks the port of a peer that has been down since
-//! this node started.
+//! The event loop that serves the peers writes the roster, and the loops of the HTTP port read it. Each peer names its
+//! HTTP port in its handshake, so the roster needs no leader. But if a peer has been down since this node started, the
+//! roster lacks the URL of that peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub struct Roster {
     pub peer_counters: BTreeMap<NodeId, Arc<PeerCounters>>,
 }
 
-/// Shares the roster between threads. A reader holds the lock only to clone the pointer, and a change copies the roster
-/// if a reader still has it.
+/// Shares the roster between threads. A reader holds the lock only to clone the `Arc`. If a reader still uses the
+/// roster, a writer changes a copy (copy-on-write).
 #[derive(Clone, Debug, Default)]
 pub struct SharedRoster {
     roster: Arc<Mutex<Arc<Roster>>>,

@@ -1,7 +1,7 @@
 //! The limits of the event loops that a node or a test can change.
 //!
-//! Each field has a constant in capitals as its default. [`raftkv_base::limits`] and this crate's `limits` explain what
-//! happens at each limit. Tests set lower limits, so that they reach them quickly.
+//! The default of each field is a constant, usually with the field's name in capitals. [`raftkv_base::limits`] and this
+//! crate's `limits` explain what happens at each limit. Tests lower the limits to reach them quickly.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl NetLimits {
         }
     }
 
-    /// The size of all buffers from which the memory pressure is high.
+    /// The memory pressure is high when the buffers of all connections hold at least this many bytes.
     pub fn scarce_from_bytes(&self) -> usize {
         self.buffered_bytes_max / 4 * 3
     }
@@ -89,8 +89,8 @@ impl NetLimits {
         self.buffered_bytes_max / 8 * 7
     }
 
-    /// The threshold for a client whose buffers hold `bytes`. The loop does not read from this client while the buffers
-    /// of all connections hold at least the returned number of bytes.
+    /// Returns the backpressure threshold for a client whose own buffers hold `bytes`. While the buffers of all
+    /// connections together reach this threshold, the loop does not read from the client.
     pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
         if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
     }

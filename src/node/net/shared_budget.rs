@@ -1,10 +1,13 @@
-//! A budget that the event loops of a port share, without a write to shared memory for each request.
+//! A budget of requests or buffer bytes that the event loops of a port share. The loops don't have to write to shared
+//! memory for each request.
 //!
-//! Each loop *claims* a little more than it uses. It changes its claim only when its use has left that margin. So under
-//! a steady load, the loops only read the sum of the claims.
+//! Each loop reserves a part of the budget, called its *claim*. The claim is the amount that the loop uses, plus a
+//! small margin. The loop updates its claim only when its use exceeds the claim, or falls more than two margins below
+//! it. So under a steady load, the loops only read the sum of the claims.
 //!
-//! A loop stops when its own use and the claims of the other loops fill the budget. Two loops can see the same free
-//! capacity at the same time. So each loop can exceed the budget by the requests of one socket read. The code is pure.
+//! A loop stops taking work when its own use and the claims of the other loops fill the budget. Two loops can see the
+//! same free capacity at the same time. So each loop can exceed the budget by the requests of one socket read. The code
+//! is pure: it does no I/O.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
 //! A table whose slots are reused. An event loop keeps its connections and its pending calls in such tables.
 //!
 //! An id consists of a slot and a *generation*, which grows with each use of the slot. Events and answers carry the
-//! whole id. So an answer for a closed connection never reaches the next connection in the same slot, not even if one
-//! batch of events concerns both. The code is pure.
+//! whole id. So an answer for a closed connection never reaches the next connection in the same slot. This holds even
+//! if one batch of events concerns both connections. The code is pure: it does no I/O.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

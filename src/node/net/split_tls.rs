@@ -1,17 +1,19 @@
-//! Decides who may use the node's own port, if peers and clients have separate TLS rules, as under etcd's flags. The
-//! first event loop asks for each accepted connection.
+//! Decides who may use the node's own port if peers and clients have separate TLS rules, as with etcd's flags. The
+//! first event loop calls this code for each accepted connection.
 //!
-//! The own port must admit no client that the listeners for clients would refuse. So it applies the rules of the client
-//! listener at the connection's local IP address:
+//! The own port listens at the peer URL, but it serves clients too. The client URLs have separate listeners. The own
+//! port must admit no client that those listeners would refuse. So it looks for a client listener at the connection's
+//! local IP address, and applies the rules of that listener:
 //!
 //! | listener for clients at that address | the own port serves |
 //! |---|---|
-//! | plain | each client |
+//! | without TLS | each client |
 //! | only with TLS | a client that completes a handshake under the clients' rules |
 //! | none | only peers |
 //!
-//! If the peer URL has TLS, each client must also pass the peers' rules. It then needs TLS, and a certificate that
-//! passes the peers' authority, allowed names and revocation list. [`PeerUrlRules::OfClients`] turns this addition off.
+//! If the peer URL has TLS, each client must also pass the peers' rules. The client then needs TLS and a certificate.
+//! That certificate is checked against the peers' authority, allowed names and revocation list. With
+//! [`PeerUrlRules::OfClients`], a client need not pass the peers' rules.
 
 use std::fmt::Display;
 use std::io;
@@ -26,7 +28,7 @@ use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::tls::UnauthenticatedSlot;
 
-/// With the value `on`, a node has [`PeerUrlRules::OfClients`].
+/// If this environment variable has the value `on`, the node uses [`PeerUrlRules::OfClients`].
 pub const CLIENT_RULES_VARIABLE: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
 
 /// The rules that a client must pass at a peer URL with TLS.
@@ -34,8 +36,8 @@ pub const CLIENT_RULES_VARIABLE: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
 pub enum PeerUrlRules {
     #[default]
     OfClientsAndPeers,
-    /// With separate authorities for peers and clients, no certificate passes both rules. raftkv's own commands then
-    /// need this choice.
+    /// Only the clients' rules apply. If peers and clients have separate authorities, no certificate passes both sets
+    /// of rules. raftkv's own commands then need this setting.
     OfClients,
 }
 
@@ -74,7 +76,7 @@ impl SplitTls {
         self.peers.as_ref().is_some_and(|tls| tls.certificates.trust().names(&node_name(own)))
     }
 
-    /// Says in words where TLS is on, for the log and the node's facts.
+    /// Describes where TLS is on, for the log and for the node's reports.
     pub fn describe(&self) -> String {
         let describe = |tls: Option<&NodeTls>| match tls.and_then(|tls| tls.certificates.counterpart()) {
             None => "off",
@@ -87,9 +89,9 @@ impl SplitTls {
         format!("{peers} for peers, and {clients} for {}", if is_mixed { "some client URLs" } else { "clients" })
     }
 
-    /// Chooses the TLS rules for an accepted connection. `take_slot` marks the connection as unauthenticated. Such a
-    /// connection runs no request, until it completes a handshake under the clients' rules or sends a valid peer's
-    /// hello.
+    /// Chooses the TLS rules for an accepted connection. `take_slot` marks the connection as unauthenticated. The node
+    /// runs no request of an unauthenticated connection. The mark ends with a TLS handshake under the clients' rules,
+    /// or with a valid hello, which is the first message of a peer.
     pub(crate) fn admit(
         &self,
         socket: Socket,
@@ -97,8 +99,8 @@ impl SplitTls {
     ) -> io::Result<Transport> {
         let local = socket.local_ip();
         if let Some(peers) = self.peer_rules_for_clients(local) {
-            // If clients may be anonymous, their handshake asks for no certificate. The peers' rules could then never
-            // be met, so the peers' handshake is used.
+            // If clients may be anonymous, the clients' handshake asks for no certificate. No client could then pass
+            // the peers' rules, so the node uses the peers' handshake instead.
             let needs_peer_handshake =
                 |clients: &NodeTls| clients.mode == TlsMode::Login && peers.certificates.trust().asks_for_certificate();
             let tls = self.tls_of_clients(local).filter(|clients| !needs_peer_handshake(clients)).unwrap_or(peers);
@@ -147,7 +149,8 @@ pub(crate) fn about_peer_rules(why: impl Display) -> String {
     )
 }
 
-/// Whether a listener at one of the `bound` addresses takes connections to `local`. A wildcard listens on IPv4 and IPv6.
+/// Whether a listener at one of the `bound` addresses accepts connections to `local`. A listener at a wildcard address
+/// accepts both IPv4 and IPv6.
 fn covers(bound: &[IpAddr], local: Option<IpAddr>) -> bool {
     let Some(local) = local.map(|local| local.to_canonical()) else { return false };
     let mut bound = bound.iter().map(IpAddr::to_canonical);

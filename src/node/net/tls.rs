@@ -1,11 +1,12 @@
 //! The TLS policy of one port: which connections it accepts, and when it checks the certificates of open connections
 //! again.
 //!
-//! The policy also adds the problems of the node's own certificate to a status, because consensus knows nothing about
-//! TLS. All event loops of the port share one policy. `connections/transport.rs` runs the handshakes.
+//! The policy also adds the problems of the node's own certificate to the answer to a status request, because consensus
+//! knows nothing about TLS. All event loops of the port share one policy. `connections/transport.rs` runs the
+//! handshakes.
 //!
-//! A connection is *unauthenticated* while it must show a certificate, and has not done so yet. Anybody can open such
-//! connections, so each address gets only a share of them.
+//! A connection is *unauthenticated* if it needs a certificate and has not shown it yet. Anybody can open such
+//! connections, so each IP address may fill only a limited *share* of the port with them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -59,8 +60,8 @@ impl TlsPolicy {
         TlsPolicy { tls, ..TlsPolicy::default() }
     }
 
-    /// The policy for one listener of the port. An address's share of unauthenticated connections holds for all these
-    /// listeners together.
+    /// Returns the policy for one listener of the port. All these policies share the counts of unauthenticated
+    /// connections, so an address has one share for all listeners together.
     pub fn for_listener(&self, tls: Option<NodeTls>) -> TlsPolicy {
         TlsPolicy { tls, ..self.clone() }
     }
@@ -81,14 +82,16 @@ impl TlsPolicy {
         self.split.as_deref()
     }
 
-    /// The certificates of the port, then those of the clients if the port has two sets.
+    /// Returns the certificates of the port. If peers and clients have separate certificates, the peers' certificates
+    /// come first.
     fn certificates(&self) -> impl Iterator<Item = &Certificates> {
         let second = self.split().filter(|split| split.peers.is_some()).and_then(|split| split.clients.as_ref());
         self.tls.iter().chain(second).map(|tls| &tls.certificates)
     }
 
-    /// Whether to believe a hello on this connection that reports another cluster. While a cluster changes to TLS,
-    /// anybody can send a plain hello, so only an encrypted hello counts.
+    /// Whether to believe a peer on this connection if its hello (its first message) names another cluster. While a
+    /// cluster changes to TLS, anybody can send an unencrypted hello. So if the port has TLS for peers, only an
+    /// encrypted hello counts.
     pub fn is_credible(&self, transport: &Transport) -> bool {
         transport.is_encrypted() || self.split().map_or(self.tls.is_none(), |split| split.peers.is_none())
     }
@@ -165,7 +168,8 @@ impl TlsPolicy {
         }
     }
 
-    /// A password or a token has arrived from `remote`. Warns if others on the network could read it.
+    /// Call this when a password or a token has arrived from `remote`. Logs a warning if others on the network could
+    /// have read the secret.
     #[cold]
     pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
@@ -184,8 +188,8 @@ impl TlsPolicy {
         match &mut reply.result {
             Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
                 status.problems.extend(self.certificates().flat_map(Certificates::problems));
-                // The warnings below are for an unfinished change to TLS. With separate rules, the mode follows from
-                // the operator's URLs, and is meant to stay.
+                // The warnings below are for an unfinished change to TLS. They don't apply if peers and clients have
+                // separate rules. The TLS mode then follows from the operator's URLs, and is permanent.
                 if tls.certificates.counterpart().is_some() {
                     return;
                 }
@@ -243,8 +247,9 @@ impl CertificateChecks {
         self.unchecked.push(id);
     }
 
-    /// Returns the few connections that this turn must pass to [`Transport::recheck`]. After a reload or a long time, a
-    /// new pass over all connections begins; `open` lists them.
+    /// Returns the few connections that the loop must pass to [`Transport::recheck`] now. A new pass over all
+    /// connections begins after a reload of the certificates, or after `TLS_RECHECK_INTERVAL`. `open` lists the
+    /// connections for that pass.
     pub fn due_for_check(
         &mut self,
         tls: &TlsPolicy,
@@ -262,8 +267,8 @@ impl CertificateChecks {
         self.unchecked.drain(self.unchecked.len().saturating_sub(TURN_HANDSHAKES_MAX)..).collect()
     }
 
-    /// The latest time for the next turn of a loop with TLS. No event reports a reload of the certificates, so the loop
-    /// must check.
+    /// The time at which a loop with TLS must wake up at the latest. No event reports a reload of the certificates, so
+    /// the loop must check periodically.
     pub fn deadline(&self, now: Instant) -> Instant {
         if self.unchecked.is_empty() { now + TLS_RELOAD_INTERVAL } else { now }
     }

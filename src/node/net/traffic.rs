@@ -1,10 +1,12 @@
-//! Counts the bytes on the sockets of all event loops in this process. Leader placement needs the rate, to tell a slow link from
-//! a full one.
+//! Counts the bytes on the sockets of all event loops in this process.
+//!
+//! Leader placement, which moves the leadership to a faster node, needs the rate of this traffic. The rate shows
+//! whether a network link is slow in itself or only saturated.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A loop adds to the shared total only in steps of this size, so that the loops seldom contend for its cache line.
+/// A loop adds to `TOTAL_BYTES` only in steps of this size, so that the loops seldom contend for that cache line.
 const STEP_BYTES: usize = 16 * 1024;
 
 static TOTAL_BYTES: AtomicU64 = AtomicU64::new(0);

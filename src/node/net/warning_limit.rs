@@ -1,4 +1,5 @@
-//! Limits how often the log repeats a warning that clients or peers can trigger at will. Net thread.
+//! Limits how often the log repeats a warning that clients or peers can trigger at will. The event loops use this
+//! limit.
 
 use std::time::Instant;
 
@@ -9,7 +10,8 @@ use raftkv_base::limits::WARNING_PAUSE;
 pub struct WarningLimit(Option<Instant>);
 
 impl WarningLimit {
-    /// Whether the warning may be logged now. The caller must then log it, because this call notes the time.
+    /// Returns true if the warning may be logged now. The caller must then log the warning, because this call starts
+    /// the next pause.
     pub fn allows(&mut self, now: Instant) -> bool {
         let may = self.0.is_none_or(|last| now >= last + WARNING_PAUSE);
         if may {

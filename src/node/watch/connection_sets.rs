@@ -1,11 +1,12 @@
-//! The watch sets of connections in frames. Each connection has at most one set. Runs inside the watch engine.
+//! The watch sets of the connections that use frames, raftkv's binary protocol. A *set* holds many watches, and each
+//! connection has at most one set. Runs inside the watch engine.
 //!
-//! A client sends calls that add or remove watches, and polls that fetch the events of all its watches.
-//! `proto/raftkv.proto` has the rules of these calls. One search serves the whole set, and its page lists each change
-//! once, with the ids of the watches that cover it.
+//! A client sends calls that add or remove watches. It also sends *polls*, which fetch a *page* with the events of all
+//! its watches. `proto/raftkv.proto` has the rules of these calls. One search of the history serves the whole set. The
+//! page lists each change once, with the ids of the watches that cover its key.
 //!
-//! A set can have 100,000 watches. So this file adds, checks and frees them a few at a time, and keeps each batch
-//! short. All sets of a node share one memory budget, which the watch index counts.
+//! A set can have 100,000 watches. So this file adds, checks and frees only a few watches at a time, to keep each turn
+//! of the event loop short. All sets of a node share one memory budget, which the watch index counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,15 +21,16 @@ use raftkv_kv::{KeyChange, RevisionError, View};
 
 use crate::set::{SetMember, WatchSet, Watches, watch_bytes};
 
-/// The most watches whose rights one page checks, or that one page cancels.
+/// One poll checks the rights of at most this many watches, and cancels at most this many.
 const TURN_WATCHES_MAX: usize = 256;
-/// The most watches that one turn of the loop adds or frees. The number is small, because a write of another client
-/// takes several turns, and each of them would be delayed.
+/// The most watches that one turn of the loop adds or frees. The number is small, because this work delays each turn.
+/// Another client's write needs several turns, so the delays add up.
 pub(crate) const TURN_INDEXED_WATCHES_MAX: usize = 32;
-/// The most groups of lagging watches in a set. The limit keeps the removal of a watch cheap, which looks into each
-/// group.
+/// The most lagging groups in a set. A *lagging group* holds watches that still read older revisions. Removing a watch
+/// looks into each group, so this limit keeps the removal cheap.
 const LAGGING_GROUPS_MAX: usize = 64;
-/// Reading this many bytes of events counts as one visit. So the limit on visits also limits the size of a page.
+/// A *visit* is the unit of work in a search, about one step in the history. Reading this many bytes of events also
+/// counts as one visit. So the limit on visits also limits the size of a page.
 const VISIT_BYTES: usize = SCAN_PAGE_BYTES_MAX / SCAN_VISITS_MAX;
 
 const _: () = assert!(TURN_WATCHES_MAX <= WATCH_SET_CALL_WATCHES_MAX);
@@ -45,10 +47,10 @@ pub struct ConnectionSets {
 #[derive(Debug)]
 struct OpenSet {
     caller: Caller,
-    /// See [`WatchSetCall::number`].
+    /// The number that the set's next call must carry. See [`WatchSetCall::number`].
     number: u64,
     set: WatchSet<SetWatch>,
-    /// The watches that the last call has added, and that are not in `set` yet. Their memory is already reserved.
+    /// The new watches of the last call, which wait to be added to `set`. Their memory is already reserved.
     additions: std::vec::IntoIter<(i64, SetWatch)>,
     rights_check: RightsCheck,
     /// The watches that need a revision which the history has dropped. They are canceled before the next search.
@@ -59,11 +61,11 @@ struct OpenSet {
     is_unfinished: bool,
 }
 
-/// After each change of users or roles, the set checks the rights of all its watches again. This can take several
-/// pages.
+/// After each change of users or roles, the set checks the rights of all its watches again. This check can take several
+/// polls.
 #[derive(Debug, Default)]
 struct RightsCheck {
-    /// The number of changes of users and roles at the start of the last check.
+    /// How often users and roles had changed when the last check began.
     access_changes: u64,
     /// The check continues with this watch. It is `None` when the check is complete.
     next_watch: Option<i64>,
@@ -89,7 +91,7 @@ impl SetMember for SetWatch {
 /// The result of a poll.
 pub enum SetPoll {
     Page(WatchSetPage),
-    /// The set has no event up to the present revision. The page is the answer in case the poll must not wait.
+    /// The set has no event up to the present revision. If the poll must not wait, it gets this empty page.
     Idle(WatchSetPage),
 }
 
@@ -109,8 +111,10 @@ impl ConnectionSets {
         !self.closed.is_empty()
     }
 
-    /// Replaces the connection's set with an empty one. The engine calls this before consensus has confirmed the first
-    /// call. If it created the set later, the connection could close in between, and nothing would ever free the set.
+    /// Replaces the connection's set with an empty set.
+    ///
+    /// The engine calls this method before consensus has confirmed the set's first call. The connection may close
+    /// before that confirmation, and nothing would ever free a set that is created after the close.
     pub fn begin(&mut self, origin: &Origin) {
         self.close(origin.address);
         let open = OpenSet {
@@ -147,8 +151,8 @@ impl ConnectionSets {
         }
     }
 
-    /// The set that a call refers to. It fails unless the call has the set's user, and the set's next
-    /// [number](WatchSetCall::number).
+    /// Returns the id of the set that a call refers to. The call must come from the set's user, and must carry the
+    /// set's next [number](WatchSetCall::number).
     pub fn id_of(&self, origin: &Origin, number: u64) -> Result<SetId, Error> {
         let is_meant = |open: &&OpenSet| open.number == number && open.caller == origin.requester.caller;
         self.open.get(&origin.address).filter(is_meant).map(|open| open.set.id()).ok_or_else(no_such_set)
@@ -159,7 +163,9 @@ impl ConnectionSets {
         self.open.get_mut(&address).filter(|open| open.set.id() == id)
     }
 
-    /// Removes the watches that a confirmed call names, and queues its new watches for [`ConnectionSets::add_some`].
+    /// Applies a call that consensus has confirmed. Removes the watches in `call.remove`, and queues the new watches
+    /// for [`ConnectionSets::add_some`].
+    ///
     /// The call must have passed [`ConnectionSets::id_of`], and the set's previous change must be complete.
     pub fn change(&mut self, origin: &Origin, permit: &Permit<'_, WatchSetCall>) -> Result<(), Error> {
         let (view, call) = (permit.view(), permit.read());
@@ -294,8 +300,8 @@ impl OpenSet {
         if all_watches_are_current && !page.is_unfinished {
             page.complete = self.set.complete_revision();
         }
-        // After an unfinished page, the client needs the next page at once: it learns there that the revision is
-        // complete.
+        // After an unfinished page, the next page must not wait, even if it is empty. That page tells the client that
+        // the revision is complete.
         let is_idle = page.events.is_empty()
             && !was_unfinished
             && all_watches_are_current
@@ -305,8 +311,8 @@ impl OpenSet {
 
     /// Adds the events of one search to `page`, and notes the watches that can't continue.
     fn search(&mut self, view: View<'_>, page: &mut WatchSetPage, visits: &mut usize) {
-        // An event may need the value that its change has replaced. The history lacks these values for its oldest
-        // revision.
+        // An event may need the previous value of its key. The history lacks the previous values for its oldest
+        // revision, so the search begins after that revision.
         let first_readable = view.oldest_revision().next();
         let mut damaged = BTreeMap::new();
         let found = self.set.search(view, first_readable, visits, |watches, change, ids| {
@@ -315,8 +321,8 @@ impl OpenSet {
         let found = found.unwrap_or_default();
         self.compacted = found.compacted;
         if !self.compacted.is_empty() {
-            // Remember the gap. A repair may bring the lost revisions back before the next page cancels these watches,
-            // but the search has already passed them.
+            // Remember which revisions the search has skipped. A repair may restore them before the next page cancels
+            // the compacted watches. These watches must still be canceled, because they have missed events.
             self.last_skipped = self.last_skipped.max(first_readable.prev());
         }
         if !damaged.is_empty() {
@@ -328,8 +334,9 @@ impl OpenSet {
         self.is_unfinished = page.is_unfinished;
     }
 
-    /// A damaged value has cost these watches an event, so they are canceled like compacted watches. They also lose
-    /// their other events in this page, because a client must never see the events after a gap.
+    /// Handles the watches that have missed an event because its value is damaged. A later page cancels them like
+    /// compacted watches. They also lose their other events in this page, because a client must never see the events
+    /// after a gap.
     #[cold]
     fn mark_damaged(&mut self, damaged: BTreeMap<u64, Revision>, page: &mut WatchSetPage) {
         page.events.retain_mut(|(_, ids)| {
@@ -342,8 +349,8 @@ impl OpenSet {
         }
     }
 
-    /// Checks some watches against changed access rules, and cancels the refused ones. Returns whether it has done any
-    /// work.
+    /// Checks some watches against changed access rules, and cancels the watches that the rules refuse. Returns whether
+    /// it has done any work.
     fn recheck_some_rights(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
         if self.rights_check.access_changes != view.access().changes() {
             self.rights_check = RightsCheck { access_changes: view.access().changes(), next_watch: Some(i64::MIN) };
@@ -368,7 +375,8 @@ impl OpenSet {
         let ids = self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX));
         let first = view.oldest_revision().max(self.last_skipped).next();
         for &id in &ids {
-            // Since the search, the client may have removed the watch, or replaced it with one that starts late enough.
+            // Since the search, the client may have removed the watch. It may also have reused the id for a watch that
+            // starts at a readable revision.
             if let Some(asked) = self.set.watches().get(&id).map(|watch| watch.from).filter(|from| *from < first) {
                 page.ended.push((id.cast_unsigned(), revision_error(RevisionError::ChangesCompacted { asked, first })));
                 self.set.remove(id);
@@ -378,9 +386,10 @@ impl OpenSet {
     }
 }
 
-/// Adds `change` to the page, and returns the cost as a number of visits. `ids` are the watches that cover its key, but
-/// a watch that starts at a later revision does not get the event. If a value is damaged, the receivers go into
-/// `damaged` instead.
+/// Adds `change` to the page, and returns the cost as a number of visits.
+///
+/// `ids` are the watches that cover the changed key. Only the watches that start at or before the change receive the
+/// event. If a value is damaged, this function adds no event, and records the receivers in `damaged`.
 fn add_event(
     page: &mut WatchSetPage,
     damaged: &mut BTreeMap<u64, Revision>,

@@ -1,13 +1,17 @@
-//! The watch engine. It takes polls and signals, and answers the polls in bounded batches. Runs on an event loop, or on
-//! the thread of an embedded client. Each batch holds the read lock of the state, so consensus waits for it.
+//! The watch engine, which answers the requests of watchers in bounded batches. Runs on an event loop, or on the thread
+//! of an embedded client. Each batch holds the read lock of the state, so consensus waits for the batch.
+//!
+//! A *poll* is one request of a watch: it waits for changes, and gets a *page* of events. Each poll waits for a *set*
+//! of key ranges. A poll without events is *parked*. When a key of the set changes, consensus sends a *signal* through
+//! the watch index. The poll then becomes *due*, and a batch searches the history for its events.
 //!
 //! The engine passes three kinds of requests on to consensus:
 //!
 //! | request | reason |
 //! |---|---|
 //! | a call that adds or removes watches | Consensus confirms the call like a read. The engine then changes the set. |
-//! | a poll without the right to read | This node may only lack a recent grant. Consensus also writes the audit log. |
-//! | a poll that this node's state can't serve | Consensus knows the cause, and words the error. |
+//! | a poll without the right to read | This node may lag behind a new grant. Consensus also audits the refusal. |
+//! | a poll that this node's state can't serve | Consensus knows the cause, and builds the error. |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +64,7 @@ impl WatchBudget {
 /// The engine does no input or output, and works only when its owner calls it. The owner's duties:
 ///
 /// 1. Pass each request of a client through [`WatchRoute::of`](crate::WatchRoute::of). Give the requests for the
-///    engine to [`on_request`](Self::on_request). Each gets exactly one answer, from step 6 or from consensus.
+///    engine to [`on_request`](Self::on_request). Each request gets exactly one answer, from step 6 or from consensus.
 /// 2. Show each reply of consensus to [`takes_reply`](Self::takes_reply) first. If the engine takes the reply, drop it:
 ///    the client gets its answer from step 6.
 /// 3. Call [`on_signal`](Self::on_signal) for each `ToNet::WatchSignal` of consensus.
@@ -69,14 +73,15 @@ impl WatchBudget {
 /// 5. Call [`close`](Self::close) when a connection closes. `end_wait` is enough if the connection has never begun a
 ///    set.
 /// 6. Call [`serve`](Self::serve) while [`has_work`](Self::has_work) is true, and at the [`deadline`](Self::deadline).
-///    Steps 1 to 5 only note work, so check again after them. Don't hold the lock of the state: `serve` takes it.
+///    Steps 1 to 5 can create work, so check again after them. Don't hold the lock of the state: `serve` takes it.
 /// 7. Encode the answers of a batch before the next `serve`. Equal pages share one encoding, and `serve` may free it. A
-///    late answer is still correct, but is encoded anew.
+///    late answer is still correct, but needs its own encoding.
 /// 8. When consensus has ended, call [`stop`](Self::stop), and `serve` until no work is left. The open polls then get
-///    their last answer. The engine ignores later requests, so the owner must refuse them.
+///    their last answer. Polls stay open if the state is unreadable at that time. The engine also ignores later
+///    requests. The owner must refuse these polls and requests.
 ///
-/// The owner may skip step 6 while [`is_active`](Self::is_active) is false. A loop without watchers then pays one
-/// check.
+/// The owner may skip step 6 while [`is_active`](Self::is_active) is false. So a loop without watchers only checks one
+/// flag.
 pub struct WatchEngine {
     id: EngineId,
     shared: Arc<SharedState>,
@@ -85,7 +90,7 @@ pub struct WatchEngine {
     pages: SharedPages,
     connection_sets: ConnectionSets,
     set_changes: SetChanges,
-    /// The polls that name a set which does not exist. The next batch sends these errors.
+    /// The errors for polls that name an unknown set. The next batch sends these errors.
     refused: Vec<(Origin, Error)>,
     /// The watch index holds signals that the engine has not taken yet.
     has_signals: bool,
@@ -119,8 +124,8 @@ impl WatchEngine {
             return;
         }
         self.is_active = true;
-        // A trial of the access rules serves each poll, but consensus must report the polls that the rules would
-        // refuse.
+        // In trial mode, the access rules refuse no poll. Consensus still gets a copy of each poll, so that it can
+        // report the polls that violate the rules.
         if self.shared.served.access_mode() == AccessMode::Trial && request.may_wait() {
             consensus.deliver(FromNet::PollInTrial { origin, request: request.clone().into() });
         }
@@ -148,8 +153,10 @@ impl WatchEngine {
         }
     }
 
-    /// Whether the engine may answer this poll of a set without consensus. A client that has lost its login has also
-    /// lost its set. The engine would only report the missing set, so consensus must tell that client to log in.
+    /// Whether the engine may answer this poll of a set without consensus.
+    ///
+    /// A client that has lost its login has also lost its set. The engine would only report the missing set. So such a
+    /// poll goes to consensus, which tells the client to log in.
     fn may_poll_here(&self, origin: &Origin, call: &WatchSetCall) -> bool {
         self.connection_sets.id_of(origin, call.number).is_ok()
             || self.shared.served.enforce(origin.requester.caller, call).is_ok()
@@ -170,7 +177,8 @@ impl WatchEngine {
         consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
     }
 
-    /// Returns true if the reply confirms the call of a set. The engine then continues that call, and answers it later.
+    /// Returns true if the reply of consensus confirms a call for a watch set. The engine then continues that call, and
+    /// answers it later.
     #[inline]
     pub fn takes_reply(&mut self, origin: &Origin, reply: &Reply) -> bool {
         self.set_changes.has_unconfirmed() && self.on_reply(origin, reply)
@@ -183,8 +191,8 @@ impl WatchEngine {
         }
         self.is_active = true;
         if call.is_poll() {
-            // The owner may have called `end_wait` while consensus had the poll. So the poll gets a deadline in the
-            // past.
+            // The owner may have called `end_wait` while consensus had the poll. So the poll must not wait any more,
+            // and gets a deadline in the past.
             self.add_set_poll(Moment::ZERO, *origin, call);
         } else {
             self.set_changes.push_confirmed(*origin, call);
@@ -328,8 +336,10 @@ impl WatchEngine {
         }
     }
 
-    /// Wakes the polls whose sets have changed. The caller holds the lock of the state, so consensus can apply nothing
-    /// meanwhile. Each poll that is still parked afterwards has therefore missed no change up to the present revision.
+    /// Wakes the polls whose sets have changed.
+    ///
+    /// The caller holds the lock of the state, so consensus can apply nothing meanwhile. If a poll is still parked
+    /// afterwards, its keys are unchanged up to the present revision.
     fn take_signals(&mut self) -> WatchStatus {
         self.has_signals = false;
         let mut index = self.shared.watch_index.lock();
@@ -347,8 +357,10 @@ impl WatchEngine {
         status
     }
 
-    /// The node has not caught up since its start, so its access rules may be out of date, and it must show no event.
-    /// Polls that may still wait stay due. The other polls go to consensus, which refuses them.
+    /// Handles the due polls while the node catches up after its start. Its access rules may be out of date, so the
+    /// node must show no event.
+    ///
+    /// A poll stays due as long as it may wait. When its wait is over, the poll goes to consensus, which refuses it.
     fn postpone_polls(&mut self, now: Moment, consensus: &mut dyn Deliver) {
         for poll in self.polls.take_ended() {
             self.pass_to_consensus(now, poll, consensus);
@@ -395,14 +407,14 @@ impl WatchEngine {
 
     fn search(&mut self, id: PollId, view: View<'_>, mode: WatchMode, visits: &mut usize) -> Verdict {
         let poll = &*self.polls.get_mut(id);
-        // A closed node expects no further change. It gives a last page to the polls that have waited, and takes no new
-        // ones.
+        // In the mode `Closed`, the node expects no further change. A poll that has waited gets a last page. A new poll
+        // goes to consensus, which refuses it.
         if mode == WatchMode::Unreadable || (mode == WatchMode::Closed && !poll.has_waited()) {
             return Verdict::AskConsensus;
         }
         if self.set_changes.is_in_progress() {
-            // A client may poll before it has the answer to its change. Add all its remaining watches now, or the
-            // search would pass their events.
+            // A client may poll while the engine is still adding its new watches. Add all remaining watches now.
+            // Otherwise the search would skip their events.
             self.connection_sets.add_some(poll.origin.address, usize::MAX);
         }
         let quiet_after = self.shared.watch_index.lock().follow(poll.set, view.revision(), self.id);
@@ -423,8 +435,10 @@ impl WatchEngine {
     }
 }
 
-/// Moves the start of a parked poll forward to `revision`, because none of its keys has changed before. Otherwise the
-/// poll would fail as soon as the node trims the changes of other keys from the history.
+/// Moves the start of a parked poll forward to `revision`. The caller knows that the poll has no event before
+/// `revision`.
+///
+/// A poll that kept its old start would fail as soon as the node trims that revision from the history.
 fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut ConnectionSets) {
     if !holds(Guard::PollFollowsRevision) {
         return;

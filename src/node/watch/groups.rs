@@ -1,12 +1,14 @@
-//! Tracks how far the watches of one set have come in the history, and finds their next events. Runs on the thread that
-//! owns the set.
+//! Tracks the positions of many watches in the history, and finds their next events. The watches belong to one *set*,
+//! such as a Watch stream of etcd. Runs on the thread that owns the set.
 //!
 //! The watches of a *group* are at the same position in the history, so one search serves them all. The *current* group
-//! follows the node's revision. A watch that starts at an older revision goes into a *lagging* group, which merges into
-//! the current group when it has caught up. Searches alternate between the current group and the lagging groups, so an
-//! old watch never holds up a current one.
+//! follows the node's revision. A watch that starts at an older revision goes into a *lagging* group. When a lagging
+//! group has caught up, it merges into the current group. Searches alternate between the current group and the lagging
+//! groups, so a lagging watch can't starve the current watches.
 //!
 //! Each group has an index of its ranges. So a change costs work only for the watches that cover its key.
+//!
+//! A *visit* is the unit of work in a search, about one step in the history. Each search has a limit on its visits.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -42,7 +44,8 @@ pub struct Groups {
 struct Group {
     /// The next search begins here.
     next: Position,
-    /// A group that has searched takes no further lagging watch, because its position must not move back.
+    /// Whether the group has begun to search. A new lagging watch can't join such a group, because the group's position
+    /// must not move back.
     has_searched: bool,
     ids: BTreeSet<i64>,
     index: RangeIndex<i64>,
@@ -153,8 +156,10 @@ impl Groups {
         has_new_revisions.then(|| self.current.search(view, view.revision(), search, visits))
     }
 
-    /// Searches for a lagging `group`. Afterwards it merges the group into the current one, or queues it again. The
-    /// current group must be between two revisions, or the merged watches would miss the first part of a revision.
+    /// Searches the history for a lagging `group`. Then merges the group into the current group, or queues it again.
+    ///
+    /// The current group must be between two revisions. Otherwise the merged watches would miss the first part of a
+    /// revision.
     fn search_lagging(
         &mut self,
         mut group: Group,
@@ -188,7 +193,7 @@ impl Group {
         self.index.add(range, id);
     }
 
-    /// Reports the changes up to the revision `until`, or fewer if the search uses up its visits.
+    /// Passes the changes up to the revision `until` to `search.on_change`. Stops earlier at the limit on visits.
     fn search(
         &mut self,
         view: View<'_>,
@@ -226,8 +231,9 @@ impl Group {
         SearchResult { complete, is_unfinished: self.next.is_within_revision(), compacted: Vec::new() }
     }
 
-    /// The history has dropped the group's position. Moves the group to the first readable revision, and reports the
-    /// watches that may have missed an event. The watch of a single key has missed nothing if that key is unchanged.
+    /// Handles a group whose position the history has dropped. Moves the group to the first readable revision, and
+    /// reports the watches that may have missed an event. The watch of a single key has missed nothing if that key is
+    /// unchanged.
     fn skip_compacted(&mut self, view: View<'_>, search: &Search<'_, impl SetMember>) -> SearchResult {
         self.next = Position::start_of(search.first_readable);
         let has_gap = |id: &i64| {

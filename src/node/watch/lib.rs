@@ -1,5 +1,5 @@
-//! The watch engine, which serves the watches of all protocols. Each event loop has one engine, and so has each
-//! embedded client that watches. The crate is pure: the caller passes the time in.
+//! The watch engine, which serves the watches of all protocols. Each event loop has one engine. An embedded client that
+//! watches also has one engine. The crate is pure: it does no input or output, and the caller passes the time in.
 //!
 //! A watch is a series of long polls. Each *poll* names a revision, waits for a change from that revision on, and gets
 //! a *page* of events. The page names the revision at which the next poll starts. Events come straight from the store's
@@ -14,9 +14,9 @@
 //!  5. reads the history  <------------   signals  - - - - - - -  4. wakes the loop
 //! ```
 //!
-//! A *signal* names the first new change in a set's ranges, and the index remembers the last one. So a search reads
-//! only the revisions between these two. It never needs the changes of other keys before and after them, and a watch
-//! survives when the node trims those from the history.
+//! For each set, the watch index records the revision of the first new change in its ranges, and the revision of the
+//! last change. A *signal* tells the loop the first revision. A search reads only the revisions from the first to the
+//! last. So a watch survives when the node trims other revisions from the history.
 //!
 //! A waiting poll needs no leader. Every applied change is committed, and all nodes apply the same changes in the same
 //! order.
@@ -31,10 +31,12 @@
 //! | `single` | the sets of single watches, which the line protocol, frames and HTTP use |
 //! | `shared_pages` | lets equal polls of single watches share one page |
 //! | `set`, `groups` | a set of many watches, and its search of the history |
-//! | `connection_sets`, `set_changes` | the set of a connection in frames; the calls that change it |
+//! | `connection_sets` | the set of each connection that uses frames, raftkv's binary protocol |
+//! | `set_changes` | the calls that add watches to a connection's set, or remove watches |
+//! | `limits` | the constants that released versions have exported |
 //!
 //! A Watch stream of etcd owns its [`WatchSet`] and reads the history itself, because it encodes events without copying
-//! them first. Its polls only ask the engine to wake it.
+//! them first. The stream's polls only ask the engine to wake the stream.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -1,7 +1,8 @@
-//! The table of the open polls in one engine. Runs inside the watch engine.
+//! The table of the open polls in one watch engine. A *poll* is one request of a watch. It waits until a key changes in
+//! its *set* of key ranges, or until its deadline. The engine learns of such a change by a *signal*.
 //!
-//! A *due* poll waits in the fair queue for its next search. A *parked* poll waits for a signal, or for the end of its
-//! wait.
+//! A *due* poll waits in the fair queue for its next search of the history. A *parked* poll waits for a signal, or for
+//! the end of its wait.
 //!
 //! | poll | event | next state |
 //! |---|---|---|
@@ -12,9 +13,10 @@
 //! | parked | its wait is over | both parked and due |
 //!
 //! In the last row, the poll stays parked so that it still gets signals until its search. If no signal has come by
-//! then, the engine knows that the poll has missed nothing, and moves it to the present revision.
+//! then, the poll has missed no change. The engine then moves the poll's start to the present revision.
 //!
-//! Each address has at most one poll that may wait. A new poll ends the wait of the earlier one.
+//! Each reply address, such as a connection, has at most one poll that may wait. A new poll ends the wait of the
+//! earlier poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +33,8 @@ pub type PollId = u32;
 
 #[derive(Debug)]
 pub enum PollKind {
-    /// The poll of a single watch. `arrival` is the number of the newest shared page at the time when the poll arrived.
+    /// The poll of a single watch. Equal polls share their pages of events (`shared_pages.rs`). `arrival` is the number
+    /// of the newest shared page at the time when the poll arrived.
     Single { request: Box<WatchPoll>, arrival: PageNumber },
     /// The poll of a connection's set.
     ConnectionSet(Box<WatchSetCall>),
@@ -90,7 +93,7 @@ pub struct Polls {
     parked: BTreeSet<(SetId, PollId)>,
     /// The polls whose wait is not over, by their address.
     waiting: BTreeMap<ReplyAddress, PollId>,
-    /// The same polls, by their deadline.
+    /// The polls whose wait is not over, by their deadline.
     deadlines: BTreeSet<(Moment, PollId)>,
 }
 
@@ -163,7 +166,7 @@ impl Polls {
         Some(DuePoll { id, was_parked })
     }
 
-    /// Removes the due polls whose wait is over. The others keep their order.
+    /// Removes the due polls whose wait is over. The other due polls keep their order.
     pub fn take_ended(&mut self) -> Vec<Poll> {
         let mut ended = Vec::new();
         for _ in 0..self.due.len() {

@@ -1,16 +1,19 @@
-//! Decides whether an event from a client goes to the watch engine or to consensus. Runs on the thread that owns the
+//! Decides whether a message from a client goes to the watch engine or to consensus. Runs on the thread that owns the
 //! engine, for every request.
+//!
+//! The engine serves *polls*: the requests with which a watcher waits for changes. It also serves the calls for a
+//! *watch set*, which holds many watches of one connection.
 
 use raftkv_api::{Request, WatchPoll, WatchSetCall};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{FromNet, Origin};
 
-/// The receiver of an event.
+/// The receiver of a message.
 #[derive(Debug)]
 pub enum WatchRoute {
     /// Pass the request to [`WatchEngine::on_request`](crate::WatchEngine::on_request).
     Engine(Origin, EngineRequest),
-    /// Deliver the unchanged event to consensus.
+    /// Deliver the unchanged message to consensus.
     Consensus(FromNet),
 }
 
@@ -24,8 +27,10 @@ pub enum EngineRequest {
 }
 
 impl WatchRoute {
-    /// A poll that starts "from now", or that must not wait, is a linearizable read. It goes to consensus, because this
-    /// node's own revision may lag.
+    /// Chooses the receiver of `event`.
+    ///
+    /// A poll is a linearizable read if it starts "from now", or if it must not wait. Such a poll goes to consensus,
+    /// because this node's own revision may lag.
     #[inline(always)]
     pub fn of(event: FromNet) -> WatchRoute {
         match event {

@@ -1,8 +1,12 @@
-//! Searches the history for one due poll, and decides whether the poll gets an answer or keeps waiting. Runs inside the
+//! Searches the history for one poll, and decides whether the poll gets an answer or keeps waiting. Runs inside the
 //! watch engine, under the read lock of the state.
 //!
-//! Each kind of poll has one function here. Each function first checks the caller's rights. It passes a refused poll to
-//! consensus, because this node may only lack a recent grant.
+//! A *poll* is one request of a watch: it waits for changes, and gets a *page* of events. A poll waits for a *set* of
+//! key ranges. The watch index sends a *signal* when a key in the set changes. Each search adds its work to `visits`,
+//! which counts steps in the history.
+//!
+//! Each kind of poll has one function here. Each function first checks the caller's rights. If the check fails,
+//! consensus decides about the poll, because this node may not have applied a recent grant yet.
 
 use bytes::Bytes;
 use raftkv_api::{Answer, ChangePage, Outcome, WatchPoll, WatchSetCall};
@@ -20,6 +24,7 @@ pub enum Verdict {
     Answer(Answer),
     /// The history has no event for the poll. The poll waits for a signal or for its deadline.
     Park,
+    /// The engine passes the poll on to consensus, which decides about it.
     AskConsensus,
 }
 
@@ -47,8 +52,8 @@ impl PollSearch<'_> {
         let PollSearch { poll, view, .. } = *self;
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, request) else { return Verdict::AskConsensus };
         let present = view.revision();
-        // Clients expect an error for a new poll that starts before a compaction, even if its keys have not changed
-        // since. So such a poll ignores the index, and the search of the history reports the error.
+        // A new poll that starts before a compaction must fail, even if its keys are unchanged: clients expect that
+        // error. So such a poll ignores the watch index and searches the history, which reports the error.
         let is_compacted = !poll.has_waited() && request.watch.from < view.compacted();
         let quiet_after = if is_compacted { present } else { self.quiet_after };
         let set = SearchedSet { id: poll.set, quiet_after, has_other_polls: singles.polls_of(poll.set) > 1 };
@@ -75,8 +80,8 @@ impl PollSearch<'_> {
         }
     }
 
-    /// Answers with an empty page, which names the revision at which the poller must continue. The poller then reads
-    /// the history itself.
+    /// Serves the poll of a Watch stream of etcd, which only waits for a change. The answer is an empty page that names
+    /// the revision at which the stream must continue. The stream then reads the history itself.
     #[inline]
     pub fn for_signal(&self, request: &WatchPoll) -> Verdict {
         let PollSearch { poll, view, .. } = *self;

@@ -1,8 +1,8 @@
-//! A set of watches that share one poll and one search of the history. A Watch stream of etcd has such a set, and so
-//! can a connection in frames. Runs on the thread of that stream or connection.
+//! A set of watches that share one search of the history. Each Watch stream of etcd has such a set. A connection in
+//! frames, raftkv's binary protocol, can have a set too. Runs on the thread of that stream or connection.
 //!
-//! The set stores the watches, and registers their ranges in the node's watch index. `groups` tracks how far each watch
-//! has come in the history.
+//! The set stores the watches, and registers their ranges in the node's watch index, which reports new changes.
+//! `groups.rs` tracks the position of each watch in the history.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::groups::{Groups, Search, SearchResult};
 
 /// The estimated memory of a watch of one key or prefix, without the bytes of its keys.
 const WATCH_BYTES: usize = 512;
-/// The same for any other range. Such a range takes more memory, both in the set's index and in the node's index.
+/// The estimated memory of a watch of any other range. Such a range takes more memory, both in the set's index and in
+/// the node's index.
 const RANGE_WATCH_BYTES: usize = 1024;
 
 /// The estimated memory of a watch of `range`.
@@ -32,8 +33,8 @@ pub trait SetMember {
     fn from(&self) -> Revision;
 }
 
-/// The watches by their ids. Clients choose ascending ids, which leave the nodes of a B-tree half empty. The box keeps
-/// each empty slot small.
+/// The watches by their ids. Clients choose ascending ids, and ascending inserts leave the nodes of a B-tree half
+/// empty. The watches are boxed, so that each empty slot wastes only a pointer.
 pub type Watches<W> = BTreeMap<i64, Box<W>>;
 
 #[derive(Debug)]
@@ -100,8 +101,8 @@ impl<W: SetMember> WatchSet<W> {
         self.groups.hull()
     }
 
-    /// The searches have found all events up to this revision, except for the watches that still catch up with older
-    /// ones.
+    /// The revision up to which the searches have found all events. This does not hold for lagging watches, which still
+    /// read older revisions.
     pub fn complete_revision(&self) -> Revision {
         self.groups.complete_revision()
     }
@@ -119,7 +120,10 @@ impl<W: SetMember> WatchSet<W> {
     /// Searches a bounded part of the history. Returns `None` if all watches have reached the node's revision.
     ///
     /// `first_readable` is the oldest revision whose events the caller can deliver. `on_change` gets each change with
-    /// the ids of the watches that cover its key, and returns the cost of its own work as a number of visits.
+    /// the ids of the watches that cover its key.
+    ///
+    /// A *visit* is the unit of work in a search, about one step in the history. The search adds its work to `visits`,
+    /// and `on_change` returns its own work in the same unit.
     pub fn search(
         &mut self,
         view: View<'_>,

@@ -1,4 +1,8 @@
-//! Tracks the calls that add watches to a connection's set, or remove watches from it. Runs inside the watch engine.
+//! Tracks the calls that add watches to a connection's watch set, or remove watches from it. Runs inside the watch
+//! engine.
+//!
+//! The engine works in short *batches*, so that other clients don't wait long. Each batch adds only a few watches, and
+//! a large call takes many batches.
 //!
 //! | state of a call | event | next state |
 //! |---|---|---|
@@ -18,7 +22,8 @@ use crate::work_queue::WorkQueue;
 
 /// The fair queue measures all work in bytes. Adding or removing one watch counts as this many bytes.
 const WATCH_COST_BYTES: usize = 1024;
-/// Even a small call occupies a whole batch, so each call also pays for the watches that the batch could have added.
+/// The fixed cost of a call. A batch handles only one call, however small. So each call also pays for the watches that
+/// a full batch would add.
 const CALL_COST_BYTES: usize = TURN_INDEXED_WATCHES_MAX * WATCH_COST_BYTES;
 
 #[derive(Default)]
@@ -49,7 +54,7 @@ impl SetChanges {
         self.unconfirmed.insert((origin.address, origin.sequence), call);
     }
 
-    /// Returns the call that a reply to `origin` belongs to, or `None` if the reply is for another kind of request.
+    /// Takes the call that a reply to `origin` answers. Returns `None` if the reply is for another kind of request.
     pub fn take_unconfirmed(&mut self, origin: &Origin) -> Option<Box<WatchSetCall>> {
         self.unconfirmed.remove(&(origin.address, origin.sequence))
     }
@@ -58,7 +63,8 @@ impl SetChanges {
         self.confirmed.push((origin, call));
     }
 
-    /// Takes the next confirmed call, unless another call is in progress. Pass its result to [`SetChanges::begin`].
+    /// Takes the next confirmed call, unless another call is in progress. The caller applies the call, and passes the
+    /// call's answer to [`SetChanges::begin`].
     pub fn pop_confirmed(&mut self, view: View<'_>) -> Option<(Origin, Box<WatchSetCall>)> {
         if self.is_in_progress() || self.confirmed.is_empty() {
             return None;

@@ -1,6 +1,9 @@
-//! Lets equal polls of single watches share one search of the history, its page, and the encodings of that page.
-//! Without this, a write to a key with a thousand watchers would be read and encoded a thousand times. Runs inside the
-//! watch engine.
+//! Lets the watchers of one key range share a search of the history. Without sharing, a write to a key with a thousand
+//! watchers would be read and encoded a thousand times. Runs inside the watch engine.
+//!
+//! A *poll* is one request of a watch: it waits for changes, and gets a *page* of events. All polls for the same range
+//! belong to one *set*. Equal polls share the page and its encodings. This file serves only single watches, which have
+//! one range each.
 //!
 //! A stored page stays correct while the store changes, but it may lack the latest events. A poll gets a copy in three
 //! cases:
@@ -25,7 +28,7 @@ use crate::limits::SHARED_PAGES_BYTES_MAX;
 /// The memory of a page without its changes.
 const PAGE_OVERHEAD_BYTES: usize = 1024;
 
-/// The engine numbers the pages that it stores. A poll notes the latest number at its arrival, so each page with a
+/// The engine numbers the pages that it stores. Each poll records the latest number when it arrives. A page with a
 /// higher number was read after the poll arrived.
 pub type PageNumber = u64;
 
@@ -126,7 +129,8 @@ impl SharedPages {
         }
         let visits_before = *visits;
         let mut page = view.changes_up_to(poll, set.quiet_after, visits).map_err(revision_error)?;
-        // Store the page only if another poll may want it, and if the search has cost anything.
+        // Store the page only if another poll may want it. If the search has visited nothing, storing its page would
+        // save no work.
         if set.has_other_polls && *visits > visits_before {
             self.last_number += 1;
             self.bytes += PAGE_OVERHEAD_BYTES + poll.from_key.len();

@@ -1,7 +1,11 @@
-//! Registers the ranges of single watches in the watch index. Runs inside the watch engine.
+//! Registers the key ranges of single watches in the watch index, which reports the changes in these ranges. Runs
+//! inside the watch engine.
 //!
-//! The index knows only sets, so each watched range becomes a set with one range. All polls for the same range share
-//! that set. A set without polls is *idle*. It stays registered for a moment, because its watcher usually polls again.
+//! A *single watch* follows one key range by a series of *polls*: requests that wait for changes.
+//!
+//! The index knows only *sets* of ranges, so each watched range becomes a set with one range. All polls for the same
+//! range share that set. A set without polls is *idle*. An idle set stays registered for a moment, because its watcher
+//! usually polls again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,8 +24,8 @@ pub const IDLE_SETS_MAX: usize = 1024;
 pub struct SingleWatches {
     ids: BTreeMap<KeyRange, SetId>,
     sets: BTreeMap<SetId, SingleSet>,
-    /// The sets that have become idle, each with the time at which to drop it. A set that has a poll again by then
-    /// stays.
+    /// The sets that have become idle, each with the time at which to drop it. A set is kept if it has a new poll at
+    /// that time.
     idle: VecDeque<(Moment, SetId)>,
 }
 
@@ -77,7 +81,8 @@ impl SingleWatches {
         self.idle.front().map(|(at, _)| *at)
     }
 
-    /// Drops the idle sets whose time is over, and those above [`IDLE_SETS_MAX`].
+    /// Drops the idle sets whose time is over. Also drops the oldest idle sets while their number exceeds
+    /// [`IDLE_SETS_MAX`].
     pub fn free_idle(&mut self, now: Moment) {
         while let Some(&(_, id)) = self.idle.front().filter(|(at, _)| *at <= now || self.idle.len() > IDLE_SETS_MAX) {
             self.idle.pop_front();

@@ -1,10 +1,12 @@
-//! Shares the engine's time fairly among clients. The engine has one such queue for the due polls, and one for the
-//! calls that change sets. Runs inside the watch engine.
+//! A queue that shares the watch engine's time fairly among clients. The engine takes the items in bounded batches. It
+//! has one queue for the watchers' requests for events (polls), and one queue for the calls that add or remove watches.
 //!
-//! While each batch can serve all items, they leave in the order of their arrival. Otherwise the items move into a
-//! *backlog*, with one list for each client. A [`FairQueue`] then picks the next client by its user and address, and
-//! the queue serves that client for one *quantum* of work. A quantum covers many items, so a write that wakes thousands
-//! of watchers seldom touches the fair queue. The items of one client always keep their order.
+//! As long as each batch can serve all items, the items leave in the order of their arrival. Otherwise the items move
+//! into a *backlog*, with one list for each client. A [`FairQueue`] then picks the next client by its user and address.
+//! That client is served for one *quantum*: a fixed amount of work, measured in bytes.
+//!
+//! A quantum covers many items. So the fair queue is seldom used, even if a write wakes thousands of watchers. The
+//! items of one client always keep their order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +15,8 @@ use raftkv_interthread::events::Requester;
 use raftkv_interthread::fair_queue::{FairQueue, Flow};
 use raftkv_kv::View;
 
-/// The fair queue charges this cost before a quantum begins. It covers one small page. The rest is charged afterwards.
+/// The fair queue charges this cost before a quantum begins. The cost equals one small answer. The rest of the real
+/// cost is charged when the quantum ends.
 const ESTIMATED_COST_BYTES: usize = 2 * 1024;
 /// A quantum ends at this cost if another client waits.
 const QUANTUM_BYTES: usize = 32 * 1024;
@@ -21,7 +24,8 @@ const QUANTUM_BYTES: usize = 32 * 1024;
 #[derive(Debug)]
 pub struct WorkQueue<T> {
     len: usize,
-    /// The number of items that were here at the start of the last batch, and that the batch has not served.
+    /// The number of items that the last batch has left unserved. Items that arrived during or after that batch do not
+    /// count.
     left_over: usize,
     /// The items that are newer than the whole backlog, in the order of their arrival.
     arrivals: VecDeque<T>,
@@ -121,8 +125,8 @@ impl<T> WorkQueue<T> {
         }
     }
 
-    /// Returns the client's remaining items to the backlog, and charges the rest of its cost. If no client waits any
-    /// more, the work has delayed no other client, and stays free.
+    /// Returns the client's remaining items to the backlog, and charges the rest of its cost. If no client is waiting,
+    /// the work has delayed nobody, so the rest is not charged.
     fn end_quantum(&mut self) {
         let Some(Quantum { requester, flow, items, cost_bytes }) = self.current.take() else { return };
         if !items.is_empty() {

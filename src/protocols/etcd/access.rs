@@ -1,8 +1,9 @@
-//! Finds the user of a call, and checks the rights of reads that bypass consensus. Runs on an event loop of the HTTP
-//! port.
+//! Finds the user of a call to etcd's API, and checks the rights of reads that bypass consensus. Runs on an event loop
+//! of the HTTP port.
 //!
-//! The checks use the users and rules that this node has applied, which may lag behind the leader's. So the node
-//! catches up before it refuses a token. A read that the local rules refuse goes to consensus, which has the last word.
+//! The checks use the users and access rules that this node has applied. This node may lag behind the leader, so it
+//! catches up before it refuses a token. If the local rules refuse a read, the call asks consensus, which makes the
+//! final decision.
 
 use bytes::Bytes;
 use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
@@ -17,7 +18,7 @@ use crate::step::{CallIo, Context, Continuation, StepResult, ask, run_routine};
 /// The rights that one read of the node's own state needs. The handler must read only the data that it names here.
 #[derive(Clone, Debug)]
 pub enum ReadNeeds {
-    /// Any user may read revisions and members. This covers no key.
+    /// The read needs only a login, because any user may read revisions and members. The read must not touch a key.
     Login,
     Key(Bytes),
     Range(KeyRange),
@@ -54,7 +55,7 @@ pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Ste
     if !is_from_raftkv {
         return on_unknown_token(cx, then);
     }
-    // Another node may have signed the token for a user that this node has not applied yet. Catch up, and look again.
+    // Another node may have signed the token for a new user that this node does not know yet. Catch up, and look again.
     request_confirmation(move |answer, cx| {
         cx.call.identity = cx.node.user_of_token(&token);
         if cx.call.identity.is_some() {
@@ -81,8 +82,8 @@ fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) ->
 }
 
 /// Refines the error `login_required`. If the call had a user, that login has become invalid, and the client must log
-/// in again. If this node may only lack the user of the client's certificate, the client must try again. Other errors
-/// stay unchanged.
+/// in again. If the client's certificate may name a new user that this node does not know yet, the client must try
+/// again. Other errors stay unchanged.
 pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallHost) -> CallError {
     if !status.requires_login() || status.code == Code::Unauthenticated {
         return status;
@@ -93,20 +94,22 @@ pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallH
     node.doubt_about_certificate().map_or(status, CallError::from)
 }
 
-/// Whether consensus must authorize a read first. That is the case if the user has a rate limit, which consensus
-/// counts. It is also the case if the user lacks a right, because consensus reports each refusal, even during a trial
-/// of the rules.
+/// Whether consensus must authorize a read first. There are two such cases:
+///
+/// - The user has a rate limit, and consensus counts the requests against that limit.
+/// - The user lacks a right. Consensus reports each missing right, even in the access mode `trial`.
 pub(crate) fn needs_consensus_check(needs: impl FnOnce() -> ReadNeeds, cx: &Context<'_>) -> bool {
     cx.has_users() && !cx.node.may_bypass_consensus(cx.caller(), &needs())
 }
 
-/// Asks consensus whether the call's user may read `range`. If so, it calls `then` with a confirmed revision.
+/// Asks consensus whether the call's user may read `range`. If so, calls `then` with a revision that is new enough for
+/// a linearizable read.
 pub(crate) fn authorize_by_consensus(range: KeyRange, then: impl Continuation<Revision>) -> StepResult {
     run_routine(Instruction::RequireRead(range), |result, cx| then(result.revision, cx))
 }
 
-/// Calls `then` if the call has a user, or needs none. In doubt, it sends a request for the node's status, which
-/// consensus refuses without a login. That request needs no leader.
+/// Calls `then` if the client has logged in, or needs no login. If the local rules can't confirm this, the call
+/// requests the node's status. Consensus refuses that request without a login, and needs no leader to answer it.
 pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Login) {
         return then((), cx);

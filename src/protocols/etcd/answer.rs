@@ -1,10 +1,10 @@
-//! Builds responses that may hold many key-value pairs, and writes them in pieces. Runs on an event loop of the HTTP
-//! port.
+//! Builds the responses of etcd's API that may hold many key-value pairs, and writes them in pieces. Runs on an event
+//! loop of the HTTP port.
 //!
 //! A message of gRPC begins with its length, so a read must find all its pairs before it can send the first byte.
 //! Encoding them all at once could take gigabytes. So [`Pairs`] holds only a reference to each stored record, and adds
 //! up the encoded length. [`ChunkedMessage`] then copies the values into the output as fast as the client reads them,
-//! and decompresses them only then.
+//! and decompresses each value just before it is copied.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
 /// The longest message that gRPC's clients accept. etcd has the same limit.
 pub(crate) const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
-/// One step fills the output up to this size. Only a single large pair can exceed it.
+/// One step of the call fills the output up to this size. Only a single large pair can exceed it.
 const STEP_BYTES_MAX: usize = 2 * OUTPUT_BYTES_TARGET;
 
 pub(crate) fn too_large(bytes: usize) -> CallError {
@@ -65,11 +65,11 @@ pub(crate) enum PairContent {
 #[derive(Default)]
 pub(crate) struct Pairs {
     pub content: PairContent,
-    /// The length of the user's home. Each key begins with that prefix, and the response leaves it out.
+    /// The length of the user's key prefix (the *home*). Each key begins with that prefix, and the response omits it.
     home_bytes: usize,
     pairs: VecDeque<LeasedRecord>,
-    /// The values that are still compressed, in the order of `pairs`. Each comes with the record of its pair, which has
-    /// the key.
+    /// The values that are still compressed, in the order of `pairs`. Each value is stored with the record of its pair,
+    /// so that the key identifies the pair.
     compressed: VecDeque<(Record, DeltaChain)>,
     encoded_bytes: usize,
 }
@@ -171,7 +171,7 @@ struct PairList {
 }
 
 impl ChunkedMessage {
-    /// Begins a response. The header is field 1 in all of them.
+    /// Begins a response. The header is field 1 of every response.
     pub fn with_header(header: ResponseHeader) -> ChunkedMessage {
         let mut encoded = Vec::with_capacity(64);
         Append(&mut encoded).message(1, &header);
@@ -247,9 +247,9 @@ impl ChunkedMessage {
             return Err(too_large(bytes));
         }
         if cx.is_gateway() && bytes > STEP_BYTES_MAX {
-            // Write only the length for now. The gateway reads it, and may have to wait for memory for the whole JSON
-            // text. A waiting call must hold no copies of values, because they would use up the memory that it waits
-            // for.
+            // Write only the length for now. The gateway reads it, and may then wait until there is memory for the
+            // whole JSON text. A waiting call must not hold copies of values. The copies would use up the memory that
+            // the call waits for.
             put_prefix(bytes, 0, &mut cx.call.out);
             return wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then));
         }

@@ -1,8 +1,8 @@
-//! The service Auth: logins, and the management of users and roles. These are the same users and roles that
-//! `raftkv user` and `raftkv role` manage. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Auth: logins, and the management of users and roles. These are the same users and roles
+//! that `raftkv user` and `raftkv role` manage. Runs on an event loop of the HTTP port.
 //!
-//! Each change and each query becomes one routine, so consensus checks the caller's rights. This file only translates
-//! the requests, the responses and the refusals.
+//! Each change and each query becomes one *routine*, which is an atomic program for the store. So consensus checks the
+//! caller's rights. This file only translates the requests, the responses and the refusals.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -58,8 +58,8 @@ fn await_latest_users(then: impl Continuation<()>) -> StepResult {
     })
 }
 
-/// The method AuthStatus. A node without a leader may report that authentication is on. It must not report that it is
-/// off, because the rest of the cluster may have turned it on meanwhile.
+/// The method AuthStatus. A node without a leader may report that authentication is on. The node must not report that
+/// authentication is off, because the rest of the cluster may have turned it on meanwhile.
 pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let report = |(), cx: &mut Context<'_>| {
         let (enabled, auth_revision) = (cx.node.access_mode() == AccessMode::On, cx.node.access_changes() + 1);
@@ -98,13 +98,13 @@ fn log_in(credentials: Credentials) -> StepResult {
 }
 
 fn on_login(answer: Answer, cx: &mut Context<'_>) -> StepResult {
-    // The node may have applied a change during the check that turns authentication off.
+    // Authentication may have been turned off while the node checked the password.
     let has_checked_password = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
     if has_checked_password && cx.node.ignores_logins() {
         return Err(not_enabled());
     }
     let Outcome::LoggedIn(identity) = answer? else { return Err(CallError::unexpected()) };
-    // While authentication is off, only a user with a home needs a token.
+    // While authentication is off, only a user with a home (a private key prefix) needs a token.
     if cx.node.access_mode() == AccessMode::Off && identity.home.is_none() {
         return Err(not_enabled());
     }
@@ -119,8 +119,8 @@ fn on_login(answer: Answer, cx: &mut Context<'_>) -> StepResult {
     respond_with_token(identity.caller, cx.node.now() + cx.node.answers_within(), cx)
 }
 
-/// The leader creates the signing key shortly after the first user. A login in between waits for that key until the
-/// `deadline`.
+/// Signs a token, and sends it to the client. The leader creates the signing key shortly after the first user is added.
+/// If that key does not exist yet, the call waits for it until the `deadline`.
 fn respond_with_token(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
     match cx.node.sign_login(caller) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
@@ -235,8 +235,8 @@ pub(crate) fn delete_role(cx: &mut Context<'_>) -> StepResult {
 }
 
 /// Converts the range of a permission. etcd's clients write "from the first key" as a zero byte, and raftkv's other
-/// protocols as an empty key. No key is empty, so both mean the same. This function stores raftkv's form, so that all
-/// protocols name the same rule.
+/// protocols as an empty key. No stored key is empty, so both forms select the same keys. This function stores raftkv's
+/// form, so that all protocols name the same rule.
 fn range_of_rule(key: &Bytes, range_end: &Bytes) -> KeyRange {
     let range = key_range(key, range_end);
     if *key == ZERO && !range_end.is_empty() { KeyRange { start: Bytes::new(), ..range } } else { range }

@@ -1,6 +1,9 @@
-//! Runs one call: it starts the method's handler, sends the handler's requests to the node, and resumes the handler
-//! when its event has come. It also repeats requests after transient errors, and enforces the client's deadline. Runs
-//! on an event loop of the HTTP port. [`CallHost`] states how that loop drives a call.
+//! Runs one *call*, which is one invocation of a method of etcd. Each method has a *handler*, which works in steps and
+//! never blocks. The call starts the handler, sends the handler's requests to the node, and resumes the handler after
+//! each wait. The call also repeats requests after transient errors, and enforces the client's deadline.
+//!
+//! A call runs on an event loop of the HTTP port. [`CallHost`] states how that loop drives the call. About twice a
+//! second, the loop lets the call check its timeouts. This check is a *sweep*.
 //!
 //! | state | event | next state |
 //! |---|---|---|
@@ -13,7 +16,8 @@
 //! | any | [`Call::fail`], [`Call::cancel`], or the client's deadline | ended |
 //! | ended | [`Call::run`] returns the status | closed |
 //!
-//! If a call of gRPC is canceled or passes its deadline, it withdraws the requests that still wait for the scheduler.
+//! Under load, a request waits until the event loop's *scheduler* admits it. If a gRPC call is canceled or passes its
+//! deadline, the call withdraws these waiting requests.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::ErrorCode;
@@ -34,10 +38,11 @@ use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn
 
 /// A handler that yields to other calls resumes only when its unsent output is below this size.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
-/// The most steps in one [`Call::run`].
+/// [`Call::run`] takes at most this many steps before it returns.
 const RUN_STEPS_MAX: usize = 8;
 
-/// The transport of a call. The JSON gateway differs from gRPC in some details, because its released versions did.
+/// The transport of a call. The JSON gateway differs from gRPC in some details, to stay compatible with raftkv's
+/// released versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     Grpc,
@@ -67,7 +72,8 @@ pub struct Call {
     method: Method,
     state: CallState,
     io: CallIo,
-    /// The memory of the client's messages: those in the inbox, and the last one that the handler has taken.
+    /// The memory of the client's messages. It covers the messages in the inbox, and the last message that the handler
+    /// has taken.
     input_bytes: usize,
     deadline: Option<ClientDeadline>,
 }
@@ -83,7 +89,7 @@ enum CallState {
     New,
     Waiting {
         until: WakeOn,
-        /// The awaited pause or sweep has come.
+        /// The pause has ended, or the awaited sweep has happened.
         is_due: bool,
         next: Then<()>,
     },
@@ -119,8 +125,8 @@ impl Call {
         }
     }
 
-    /// Sets the client's deadline, on the node's clock. After it, the call sends no further request, and ends by the
-    /// next sweep.
+    /// Sets the client's deadline, on the node's clock. After the deadline, the call sends no further request, and ends
+    /// by the next sweep.
     pub fn set_deadline(&mut self, at: Moment) {
         self.deadline = Some(ClientDeadline { at, possible_writes: 0 });
     }
@@ -210,9 +216,9 @@ impl Call {
         }
     }
 
-    /// Drops the requests that still wait for the scheduler. Returns true if the call had open requests, and all of
-    /// them are dropped. The call must end afterwards. It sends its clean-up request only then, so that request is
-    /// never dropped.
+    /// Drops the requests that still wait for the scheduler. Returns true if the call had unanswered requests, and all
+    /// of them were dropped. The call must end afterwards. The call sends its clean-up request only when it ends, so
+    /// this function never drops that request.
     fn withdraw(&mut self, node: &mut dyn CallHost) -> bool {
         let CallState::Asking(pending) = &self.state else { return false };
         // The gateway lets a request run after its client has left. The put of a lock's key is the exception: that key
@@ -227,8 +233,8 @@ impl Call {
         true
     }
 
-    /// Whether a call of Lock or Campaign waits for the put of its key. It needs the result of that put to delete the
-    /// key again. So it outlives its deadline until the result has come.
+    /// Whether a call of Lock or Campaign waits for the put of its key. The call needs the result of the put to delete
+    /// the key again. So the call keeps running after its deadline, until the result arrives.
     fn is_joining_lock_queue(&self) -> bool {
         self.method.shape() == CallShape::Blocking
             && self.io.clean_up.is_none()
@@ -282,7 +288,7 @@ impl Call {
         }
     }
 
-    /// Takes steps until the call has to wait, but at most a few.
+    /// Advances the call until it has to wait, but by at most `RUN_STEPS_MAX` steps.
     pub fn run(&mut self, node: &mut dyn CallHost) -> CallProgress {
         for _ in 0..RUN_STEPS_MAX {
             if !self.is_ready() {
@@ -363,7 +369,8 @@ impl Call {
         if self.works_without_leader() && status.lacks_leader() { snapshot::refusal(&status.cause) } else { status }
     }
 
-    /// Whether the handler has a fallback if no leader comes. Only Snapshot has one: it sends the node's own state.
+    /// Whether the handler has a fallback if no leader comes. Only the method Snapshot has a fallback: it sends the
+    /// node's own state.
     fn works_without_leader(&self) -> bool {
         self.method.is_snapshot() && !self.io.options.requires_leader
     }
@@ -391,7 +398,8 @@ impl Call {
         self.state = CallState::Asking(pending);
     }
 
-    /// The client has sent a message while the handler waits for a poll. The handler must resume to read that message.
+    /// Ends the wait of the handler's *poll*, which is a request that waits for keys to change. The client has sent a
+    /// message, and the handler must resume to read it.
     fn interrupt_poll(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         pending.end_wait(node);
         self.state = CallState::Asking(pending);
@@ -407,7 +415,7 @@ impl Call {
     /// Pauses before the call repeats its failed requests.
     #[cold]
     fn back_off(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
-        // A call repeats only the writes that have had no effect, and keep-alives, which may apply twice.
+        // A call repeats only the writes that have had no effect, and keep-alives, which are safe to apply twice.
         if let Some(deadline) = &mut self.deadline {
             deadline.possible_writes -= pending.unanswered_writes();
         }
@@ -417,7 +425,8 @@ impl Call {
         self.state = CallState::BackingOff { pending, is_due: false };
     }
 
-    /// Discards the errors that the handler must not see. Returns whether there were any.
+    /// Discards transient errors, so that the call repeats their requests and the handler does not see them. Returns
+    /// whether it has discarded an error.
     #[cold]
     fn discard_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
         let options = self.io.options;

@@ -1,5 +1,5 @@
-//! The service Cluster, which lists and changes the members, and the method MoveLeader. Runs on an event loop of the
-//! HTTP port.
+//! Implements etcd's service Cluster, which lists and changes the members. The method MoveLeader is here too. Runs on
+//! an event loop of the HTTP port.
 //!
 //! A call that names a member takes two steps. It first looks the member up in the leader's list, with [`find_member`].
 //! It then sends its change as a [`ChangeCall`]. The leader decides whether the change is safe, and this file
@@ -27,11 +27,11 @@ use crate::state::confirm_revision;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, wait};
 
-/// Names these calls in the error for a user who is not root.
+/// The name of the operation in the error that a user other than root gets.
 const ROOT_OPERATION: &str = "change the members or the leader";
 
-/// Builds etcd's description of a member. A member without a `profile` has no name or URLs from etcd's flags, so it
-/// gets substitutes.
+/// Builds etcd's description of a member. The `profile` holds the name and the URLs from etcd's flags. For a member
+/// without a profile, this function builds a name from the id, and URLs from the member's addresses.
 fn describe_member(
     id: NodeId,
     address: &str,
@@ -54,8 +54,8 @@ fn describe_member(
 }
 
 fn http_url(id: NodeId, cx: &Context<'_>) -> Option<String> {
-    // This node has had no handshake with a member that has been down since this node started. The store still has its
-    // URL.
+    // If a member has been down since this node started, no handshake has told this node the member's URL. The store
+    // still has that URL.
     let stored_url = || {
         cx.read(&ReadNeeds::Login, |view| view.url_of(id).map(|url| String::from_utf8_lossy(url).into_owned()))
             .ok()??
@@ -107,8 +107,8 @@ fn find_member(id: u64, then: impl Continuation<Option<MemberStatus>>) -> StepRe
     ask_members(move |list, cx| then(list.members.into_iter().find(|member| u64::from(member.id.get()) == id), cx))
 }
 
-/// Ends a call with an error, without asking consensus. Consensus would check the user's rights first, so this function
-/// does too.
+/// Ends a call with an error, without asking consensus. Consensus would report a missing right before any other error,
+/// so this function checks the user's rights first.
 fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> StepResult {
     require_root(ROOT_OPERATION, cx)?;
     Err(CallError::of_etcd(code, sentence))
@@ -147,8 +147,8 @@ fn change_members(change: MemberChange, cx: &Context<'_>, then: impl Continuatio
     ChangeCall { change, deadline: cx.node.now() + retry_time(cx.node), then: Box::new(then) }.send()
 }
 
-/// A change of the members in progress. etcd's clients never repeat such a call, so the node hides short obstacles from
-/// them.
+/// A change of the members in progress. etcd's clients never repeat such a call, so the node itself retries after a
+/// temporary refusal.
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
@@ -158,7 +158,7 @@ fn change_members(change: MemberChange, cx: &Context<'_>, then: impl Continuatio
 /// | `check_removal` | the leader's list, unless this node is removed | the end if the member is gone; else `on_error` |
 struct ChangeCall {
     change: MemberChange,
-    /// After this time, the call stops waiting for other changes, and for the proof of its own removal.
+    /// After this time, the call stops waiting for other changes, and stops checking whether its removal has succeeded.
     deadline: Moment,
     then: Then<Vec<Member>>,
 }
@@ -187,14 +187,14 @@ impl ChangeCall {
         }
     }
 
-    /// Polls the list until the other change is complete. Repeating the change instead would fill the audit log with
-    /// its attempts.
+    /// Polls the member list until another change of the members is complete, and then sends this change again. Sending
+    /// the change repeatedly would fill the audit log with refused attempts.
     fn send_after_other_change(self, error: Error) -> StepResult {
         ask_members(|list, cx| if list.is_changing { self.on_error(error, cx) } else { self.send() })
     }
 
-    /// Finds out whether a removal with an unknown outcome has succeeded. Removing this node or the leader closes the
-    /// link between them, so the leader's answer often gets lost.
+    /// Finds out whether a removal with an unknown outcome has succeeded. The removal of this node or of the leader
+    /// closes the connection between these two nodes, so the leader's answer often gets lost.
     fn check_removal(self, id: NodeId, error: Error, cx: &mut Context<'_>) -> StepResult {
         let own = cx.node.header().member_id;
         if own != u64::from(id.get()) {
@@ -212,8 +212,7 @@ impl ChangeCall {
     }
 }
 
-/// Parses and checks the peer URLs of a request. It checks the user's rights first, so that a missing right is reported
-/// first.
+/// Parses and checks the peer URLs of a request. A missing right is reported before an invalid URL.
 fn peer_urls(texts: &[String], cx: &Context<'_>) -> Result<Arc<[Url]>, CallError> {
     require_root(ROOT_OPERATION, cx)?;
     let invalid =
@@ -276,7 +275,7 @@ fn promote_found(found: Option<MemberStatus>, cx: &mut Context<'_>) -> StepResul
     })
 }
 
-/// The method MoveLeader. etcd accepts it only at the leader, but any node of raftkv does.
+/// The method MoveLeader. etcd accepts this call only at the leader. raftkv accepts it at any node.
 pub(crate) fn move_leader(cx: &mut Context<'_>) -> StepResult {
     let MoveLeaderRequest { target_id } = take_request(cx)?;
     find_member(target_id, move_leader_to_found)

@@ -1,10 +1,10 @@
-//! The method Compact, which drops the history before a revision. Runs on an event loop of the HTTP port.
+//! Implements etcd's method Compact, which drops the history before a revision. Runs on an event loop of the HTTP port.
 //!
 //! The call first marks the revision as compacted, which hides all earlier revisions from etcd's clients. It then trims
 //! the history with a series of writes. Each write drops a bounded part, so that other requests can run in between.
 //!
-//! etcd lets a watch begin at the compacted revision. In raftkv, a watch also needs the revision before its first one.
-//! So the trim keeps that one further revision.
+//! etcd lets a watch begin at the compacted revision. In raftkv, a watch also needs the revision before its start. So
+//! the trim keeps one revision before the compacted revision.
 
 use raftkv_api::{ErrorCode, Instruction, RoutineResult};
 use raftkv_base::Revision;
@@ -25,8 +25,9 @@ pub(crate) fn compact(cx: &mut Context<'_>) -> StepResult {
     })
 }
 
-/// Members of an older version don't know the mark. So the call reads the bounds of the history with an empty routine,
-/// checks the revision itself, and only trims.
+/// Compacts in a cluster with older members, which can't mark a revision as compacted. The call gets the oldest and the
+/// newest revision from an empty routine (a program for the store). The call then checks `asked` against these
+/// revisions, and trims the history.
 fn compact_without_mark(asked: Revision) -> StepResult {
     run_routine(Instruction::nothing(), move |latest, cx| {
         if asked > latest.revision {

@@ -1,7 +1,8 @@
-//! The service Election. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Election. Runs on an event loop of the HTTP port.
 //!
-//! An election is a lock whose holder publishes a value, so it uses the queue of contenders in `queue`. In this file,
-//! the *leader* is the client whose key is first in that queue. It has nothing to do with the leader of Raft.
+//! An election is a lock whose holder publishes a value, so it uses the queue of contenders from the module `queue`. In
+//! this file, the *leader* is the client whose key is first in that queue. This leader has nothing to do with the
+//! leader of Raft.
 
 use raftkv_api::{Instruction, KeyRange, Order, RecordMaker};
 use raftkv_base::Revision;
@@ -35,7 +36,7 @@ fn entry_of(leader: Option<LeaderKey>, cx: &Context<'_>) -> Result<QueueEntry, C
     Ok(QueueEntry { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
 }
 
-/// Waits until the client leads.
+/// The method Campaign. It waits until the client is the leader.
 pub(crate) fn campaign(cx: &mut Context<'_>) -> StepResult {
     let CampaignRequest { name, lease, value } = take_request(cx)?;
     Contender::join(name.clone(), lease, value, cx, |won, cx| {
@@ -74,7 +75,8 @@ fn leader_response(leader: &LeasedRecord, revision: Revision, cx: &Context<'_>) 
     LeaderResponse { header: cx.header(revision), kv: Some(leader.to_message(cx.home())) }
 }
 
-/// Decodes a `LeaderRequest`. Calls `then` with the keys of its election, and with a confirmed revision.
+/// Decodes a `LeaderRequest`. Calls `then` with the key range of the election, and with a revision that is new enough
+/// for a linearizable read.
 fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revision)>) -> StepResult {
     let LeaderRequest { mut name } = take_request(cx)?;
     cx.home().enter_key(&mut name);
@@ -96,7 +98,7 @@ fn respond_with_leader(keys: &KeyRange, needed: Revision, cx: &mut Context<'_>) 
     })
 }
 
-/// Sends each value of each leader, until the client leaves.
+/// The method Observe. It sends each value of each leader, until the client leaves.
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
@@ -157,14 +159,15 @@ enum LeaderEvent {
     Gone(Revision),
 }
 
-/// Looks at the first revision in which the leader's `key` may have changed, according to `signal`.
+/// Finds the next change of the leader's `key`. `signal` is the result of the wait for a change, and names the first
+/// revision in which the key may have changed.
 fn next_event(key: &[u8], signal: Signal, view: View<'_>) -> LeaderEvent {
     let next = signal.quiet_before;
     if next < view.first_watchable() {
         return LeaderEvent::Gone(view.revision());
     }
-    // A failed poll names no revision. It may have gone to another node that has lost `next`, so this node's history
-    // decides.
+    // If the wait for a change has failed, `signal` has no revision. The request may have gone to another node whose
+    // history no longer has `next`. So the call searches this node's own history.
     let known = signal.revision.unwrap_or(view.revision());
     if next > known {
         return LeaderEvent::UnchangedBefore(next);

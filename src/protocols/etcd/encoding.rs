@@ -1,6 +1,6 @@
-//! Encodes the frequent parts of responses by hand: headers and key-value pairs. prost's generated structs own their
-//! bytes, so they would cost an extra copy of each key and value. These encoders borrow the store's records instead.
-//! The field numbers are those of the files in `proto/etcd`. Runs on an event loop of the HTTP port.
+//! Encodes the frequent parts of etcd's responses by hand: headers and key-value pairs. prost's generated structs own
+//! their bytes, so they would cost an extra copy of each key and value. These encoders borrow the store's records
+//! instead. The field numbers are those of the files in `proto/etcd`. Runs on an event loop of the HTTP port.
 //!
 //! Each message of gRPC has a prefix of five bytes:
 //!
@@ -71,7 +71,8 @@ pub(crate) struct PairView<'a> {
 }
 
 impl PairView<'_> {
-    /// The encoded length of the pair as a field. This holds for all field numbers below 16, whose tags take one byte.
+    /// The encoded length of the pair as a field. The result is correct for all field numbers below 16, whose tags take
+    /// one byte.
     pub fn field_bytes(&self) -> usize {
         nested_bytes(1, self.length())
     }
@@ -95,7 +96,8 @@ impl Message for PairView<'_> {
     }
 }
 
-/// The `RangeResponse` for one key. Without a pair it has only a header, and so it also serves as a `PutResponse`.
+/// The `RangeResponse` for one key. Without a pair, the response has only a header, and so also serves as a
+/// `PutResponse`.
 pub(crate) struct KeyResponse<'a> {
     header: Measured<ResponseHeader>,
     pair: Option<Measured<PairView<'a>>>,

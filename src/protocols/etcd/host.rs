@@ -1,5 +1,9 @@
-//! The contract between a call and the event loop that hosts it. The HTTP port implements it in `http/etcd_node.rs`,
-//! and the tests of this crate implement it without threads.
+//! The contract between a *call* and its *host*. A call is one invocation of a method of etcd, such as Put. The host is
+//! the event loop that drives the call, and gives it access to the node. The HTTP port implements the contract in
+//! `http/etcd_node.rs`. The tests of this crate implement it without threads.
+//!
+//! The *scheduler* is the event loop's admission control: under load, a request waits there before it goes to
+//! consensus. A *turn* is one pass through the event loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,21 +26,23 @@ use crate::{Call, CallProgress};
 ///
 /// A [`Call`] does no input or output, and works only when its host drives it. The host's duties:
 ///
-/// 1. Create the call with [`Call::new`]. If the client has sent a timeout, call [`Call::set_deadline`] before the
-///    first run.
+/// 1. Create the call with [`Call::new`]. If the client has sent a timeout, call [`Call::set_deadline`] before you
+///    first call [`Call::run`].
 /// 2. Pass each message of the client to [`Call::on_message`], and the end of its input to [`Call::on_input_end`].
-/// 3. Call [`Call::run`] whenever [`Call::is_ready`] is true, and serve other calls between two runs. Check again after
-///    each of the other steps, because they only note events.
-/// 4. Answer each [`ask`](Self::ask) once: by its return value, or later through [`Call::on_answer`] with the same
-///    `part`. A withdrawn request needs no answer, and neither does a request of a call that has ended.
+/// 3. Call [`Call::run`] whenever [`Call::is_ready`] is true, and serve other calls before you call it again. Check
+///    [`Call::is_ready`] after each of the other steps too, because those steps only record events.
+/// 4. Answer each request from [`ask`](Self::ask) once: in the return value of `ask`, or later through
+///    [`Call::on_answer`] with the same `part`. A withdrawn request needs no answer, and neither does a request of a
+///    call that has ended.
 /// 5. Send the bytes in [`Call::output`], and remove them from there. A call with much unsent output is not ready, so a
 ///    slow client slows down its own call.
-/// 6. After a run has returned [`CallProgress::Pauses`], call [`Call::on_pause_end`] about 10 ms later.
+/// 6. After [`Call::run`] has returned [`CallProgress::Pauses`], call [`Call::on_pause_end`] about 10 ms later.
 /// 7. Call [`Call::on_sweep`] about twice a second. The call checks its timeouts in these *sweeps*.
-/// 8. After a run has returned [`CallProgress::Ended`], send the rest of the output and then the status, and drop the
-///    call.
+/// 8. After [`Call::run`] has returned [`CallProgress::Ended`], send the rest of the output and then the status, and
+///    drop the call.
 /// 9. To end a call with an error of the host, call [`Call::fail`] and continue with step 3. If the client has left,
-///    call [`Call::cancel`]. Never just drop a running call: it may have to clean up, for example the key of a lock.
+///    call [`Call::cancel`]. Never just drop a running call: it may have to clean up first, for example by deleting the
+///    key of a lock.
 pub trait CallHost {
     // ---- clocks ------------------------------------------------------------------------------------------------
 
@@ -53,9 +59,9 @@ pub trait CallHost {
 
     // ---- requests to consensus ---------------------------------------------------------------------------------
 
-    /// Sends a request to the node. Returns the answer if the node has it at once. `part` tells the requests of one
-    /// step apart. If the request still waits for the scheduler at the `deadline`, it fails with `timeout` and has no
-    /// effect.
+    /// Sends a request to the node. Returns the answer if the node has it at once. A call may send several requests
+    /// together, and `part` numbers them. If the request still waits for the scheduler at the `deadline`, it fails with
+    /// `timeout` and has no effect.
     fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer>;
     /// The node answers each admitted request within this time, unless it hangs.
     fn answers_within(&self) -> Duration;
@@ -63,15 +69,15 @@ pub trait CallHost {
     fn is_queued(&self) -> bool;
     /// Drops the requests of this call that still wait for the scheduler, and returns their number.
     fn withdraw(&mut self) -> usize;
-    /// Makes the node answer the waiting poll of this call now.
+    /// Makes the node answer this call's waiting poll now. A *poll* is a request that waits for keys to change.
     fn end_wait(&mut self);
 
     // ---- reads of the node's own state -------------------------------------------------------------------------
 
-    /// Calls `read` under the read lock of the state. Fails if the access rules in that state deny `caller` the
-    /// `needs`.
+    /// Calls `read` under the read lock of the state. Fails if, by the access rules in that state, `caller` lacks a
+    /// right in `needs`.
     ///
-    /// It returns `Ok` without calling `read` while the state is unreadable. The state is unreadable if it is
+    /// This method returns `Ok` without calling `read` while the state is unreadable. The state is unreadable if it is
     /// incomplete, if it has diverged, or if the node has applied only a part of a long command.
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
     /// The revision of the node's own state, or `None` while that state is unreadable.
@@ -79,10 +85,11 @@ pub trait CallHost {
     /// If this node leads and holds a leader lease, returns a revision that is new enough for a linearizable read. That
     /// revision includes every write that was acknowledged before the call's input arrived.
     fn confirm_by_lease(&mut self) -> Option<Revision>;
-    /// The highest revision that any call of this port has noted, or 0. It covers each write that the port has
-    /// acknowledged. Serializable reads wait for it, so that a client reads its own writes.
+    /// The highest revision that any call of this port has passed to `note_revision`, or 0. This revision includes each
+    /// write that the port has acknowledged. Serializable reads wait for this revision, so that a client reads its own
+    /// writes.
     fn known_revision(&self) -> Revision;
-    /// Raises [`CallHost::known_revision`].
+    /// Raises [`CallHost::known_revision`] to `revision`.
     fn note_revision(&self, revision: Revision);
     /// The index in which a Watch stream registers its ranges.
     fn watch_index(&self) -> WatchIndex;
@@ -95,7 +102,7 @@ pub trait CallHost {
     /// The URL of a member's HTTP port, from the last handshake with that member. It is empty if the member has no such
     /// port, and `None` if there has been no handshake.
     fn url_of(&self, member: NodeId) -> Option<String>;
-    /// `None` while the node knows a leader.
+    /// The time since which the node has had no leader, or `None` while it knows a leader.
     fn leaderless_since(&self) -> Option<Moment>;
     /// Whether the node has had no leader for longer than an election takes.
     fn has_lost_leader(&self) -> bool;
@@ -127,7 +134,8 @@ pub trait CallHost {
     /// user.
     fn access_changes(&self) -> u64;
     fn access_mode(&self) -> AccessMode;
-    /// Whether a login makes no difference, because authentication is off and no user has a home.
+    /// Whether a login makes no difference, because authentication is off and no user has a home (a private key
+    /// prefix).
     fn ignores_logins(&self) -> bool;
     /// Returns `None` if the token is unknown or has expired, or if the node ignores logins.
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
@@ -136,14 +144,14 @@ pub trait CallHost {
     /// Takes the `answer` to a linearizable read. Succeeds if this node has applied each change of users and roles that
     /// was acknowledged before that read.
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
-    /// The connection's certificate may name a user that this node has not applied yet. In that case, this returns an
-    /// error that tells the client to try again.
+    /// Returns an error if the connection's certificate may name a new user whose creation this node has not applied
+    /// yet. The error tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;
     /// Makes a token for `caller`. Returns `None` if the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller) -> Option<String>;
-    /// Fails if the rules deny `caller` the `needs`.
+    /// Fails if `caller` lacks a right in `needs`.
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
-    /// Whether a read may run without consensus. The caller must have the rights, and no rate limit that consensus
-    /// counts.
+    /// Whether a read may run without consensus. The caller must have the rights in `needs`. The caller must also be
+    /// free of the rate limits that consensus enforces.
     fn may_bypass_consensus(&self, caller: Caller, needs: &ReadNeeds) -> bool;
 }

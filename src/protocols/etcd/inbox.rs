@@ -1,4 +1,5 @@
-//! Holds the messages that a call has received from its client, until the handler takes them. Runs inside a call.
+//! Queues the messages that the client has sent in one call to etcd's API, until the method's handler takes them. Runs
+//! on an event loop of the HTTP port.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! The service Lease. A lease has a time to live (TTL), and the node deletes the lease's keys when it expires or is
-//! revoked. These are the same leases that `raftkv lease` manages. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Lease. A lease has a time to live (TTL). When a lease expires or is revoked, the node
+//! deletes its keys. These are the same leases that `raftkv lease` manages. Runs on an event loop of the HTTP port.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::state::{SlicedRead, await_applied, confirm_revision};
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run_routine, wait};
 
-/// As in etcd, a shorter TTL is raised to this one.
+/// As in etcd, a shorter TTL is raised to this minimum.
 const TTL_MIN_S: i64 = 2;
 /// As in etcd, a longer TTL is refused.
 const REQUESTED_TTL_MAX_S: i64 = 9_000_000_000;
@@ -38,7 +38,8 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> StepResult {
     if request.ttl > requested_max_s {
         return Err(CallError::of_etcd(Code::OutOfRange, "too large lease TTL"));
     }
-    // gRPC shortens a TTL above raftkv's maximum instead of refusing it. The response tells the client the granted TTL.
+    // Over gRPC, a TTL above raftkv's maximum is shortened, and not refused. The response tells the client the granted
+    // TTL.
     let ttl_s = request.ttl.clamp(TTL_MIN_S, granted_max_s);
     let ttl = Duration::from_secs(ttl_s.unsigned_abs());
     let granted = move |(revision, id), cx: &mut Context<'_>| {
@@ -68,14 +69,15 @@ pub(crate) fn revoke(cx: &mut Context<'_>) -> StepResult {
     ask(Request::Lease(LeaseCommand::End(lease_of(request.id))), on_revoked)
 }
 
-/// Responds when this node has applied the revocation, so that its serializable reads no longer show the lease's keys.
+/// Responds when this node has applied the revocation, so that serializable reads on this node no longer show the
+/// lease's keys.
 fn on_revoked(answer: Answer, cx: &mut Context<'_>) -> StepResult {
     let Outcome::Lease { revision, .. } = answer? else { return Err(CallError::unexpected()) };
     await_applied(revision, cx, move |(), cx| cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }))
 }
 
-/// Serves a stream of keep-alives. It sends all keep-alives that have arrived in one step, so that they share a log
-/// entry.
+/// Serves a stream of keep-alives. The call sends the waiting keep-alives to the node together, so that they share a
+/// log entry.
 pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
     let mut ids = Vec::new();
     while ids.len() < RUN_WRITES_MAX
@@ -117,7 +119,7 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> StepResult {
         let InstructionResult::Lease { left_ms, ttl_ms, mut keys } = result.returned else {
             return cx.finish(&expired);
         };
-        // A user with a home sees only the keys below it.
+        // A user with a home (a private key prefix) sees only the keys with that prefix.
         keys.retain(|key| key.starts_with(&cx.home().0));
         keys.iter_mut().for_each(|key| cx.home().leave_key(key));
         let [ttl, granted_ttl] = [left_ms, ttl_ms].map(|ms| (ms / 1000).cast_signed());
@@ -125,8 +127,8 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> StepResult {
     })
 }
 
-/// Lists the leases with one routine. If they are too many for its result, the call reads the node's own state in
-/// slices instead.
+/// Lists the leases with one request to consensus. If the list is too large for the answer, the call reads the node's
+/// own state instead.
 pub(crate) fn list(cx: &mut Context<'_>) -> StepResult {
     let LeaseLeasesRequest {} = take_request(cx)?;
     ask(Instruction::Leases.into(), |answer, cx| match answer {
@@ -150,8 +152,9 @@ fn finish_list(revision: Revision, ids: &[LeaseId], cx: &mut Context<'_>) -> Ste
     cx.finish(&LeaseLeasesResponse { header: cx.header(revision), leases })
 }
 
-/// Lists the leases in slices. The list includes each lease that exists during all slices. A lease that is granted or
-/// expires in between may be missing.
+/// Lists the leases from the node's own state in short *slices*, and releases the state's lock between them. The list
+/// includes each lease that exists from the first slice to the last. A lease that is granted or expires meanwhile may
+/// be missing.
 struct LeaseListing {
     caller: Caller,
     /// The next slice begins after this id.

@@ -1,22 +1,24 @@
-//! Implements etcd's services: KV, Watch, Lease, Lock, Election, Cluster, Maintenance and Auth. gRPC and the JSON
-//! gateway, both in the crate `http`, only carry the messages. `raftkv manual etcd` describes the services for users.
+//! Implements etcd's services: KV, Watch, Lease, Lock, Election, Cluster, Maintenance and Auth. The crate `http`
+//! implements the two transports, gRPC and the JSON gateway, which only carry the messages. `raftkv manual etcd`
+//! describes the services for users.
 //!
-//! A [`Call`] is one invocation of a method. It takes encoded requests, and writes encoded responses. It runs on an
-//! event loop of the HTTP port, and reaches the node only through [`CallHost`], which states the calling contract.
+//! A [`Call`] is one invocation of a method. It takes encoded requests, and writes encoded responses. The call runs on
+//! an event loop of the HTTP port, and reaches the node only through [`CallHost`]. That trait states the calling
+//! contract.
 //!
 //! **Handlers return steps.** Each method has a *handler*, which must never block the loop. When a handler needs to
-//! wait, it returns a `HandlerStep` that names the event, and the function to call after it. `step` explains this with
-//! an example.
+//! wait, it returns a `HandlerStep` that names the event, and the function to call after it. The module `step` explains
+//! this with an example.
 //!
 //! **Only writes enter the log.** A read first learns which revision is new enough. It then reads the node's own state
 //! in short *slices*, and releases the lock of the state between them. All slices read the same revision from the
-//! history. The reads of a transaction work in the same way, after its writes. So a read of any size never holds up
-//! consensus, and on a follower, many reads share one ReadIndex request.
+//! history. The reads of a transaction work in the same way, after its writes. So even a large read delays consensus
+//! only for one slice at a time. On a follower, many reads share one ReadIndex request.
 //!
 //! **Each request and each read carries the call's user.** Consensus checks the rights for a request. For a read of the
 //! node's own state, the handler must name its [`ReadNeeds`], and the host checks them. A user may have a *home*, which
-//! is a key prefix that the user never sees. Handlers add it to each key of a request, and remove it from each key of a
-//! response.
+//! is a key prefix that the user never sees. Handlers add the home to each key of a request, and remove the home from
+//! each key of a response.
 //!
 //! | file | content |
 //! |---|---|

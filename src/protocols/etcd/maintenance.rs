@@ -1,7 +1,7 @@
-//! The service Maintenance, and gRPC's health check. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Maintenance, and gRPC's health check. Runs on an event loop of the HTTP port.
 //!
 //! As in etcd, these methods describe the node that gets the call, and work without a leader. Maintenance has two
-//! further methods: Snapshot is in `snapshot`, and MoveLeader is in `cluster`.
+//! further methods: Snapshot is in `snapshot.rs`, and MoveLeader is in `cluster.rs`.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, revision_of, wait};
 
-/// The version of etcd that the node reports. Kubernetes enables features according to it, and kubeadm refuses old
-/// versions.
+/// The version of etcd that the node reports. Kubernetes enables features according to this version, and kubeadm
+/// refuses old versions.
 pub const ETCD_VERSION: &str = "3.6.0";
-/// A slice of a hash ends after this many bytes of values.
+/// Hash and HashKV release the state's lock after they have hashed this many bytes of values.
 const HASHED_BYTES_MAX: usize = 1024 * 1024;
 /// How long a call that has disarmed an alarm waits for that alarm to clear.
 const DISARM_TIME_MAX: Duration = Duration::from_secs(1);
@@ -82,7 +82,8 @@ fn status_response(status: &Status, stored: Option<StoredData>, cx: &Context<'_>
         is_learner: cx.node.members().is_listed_as_learner(status.id),
         ..StatusResponse::default()
     };
-    // Released versions of the gateway lack the last two fields. The gateway adds them only if the node has a quota.
+    // In raftkv's released versions, the JSON gateway omits `storage_version` and `db_size_quota`. The gateway adds
+    // them only if the node has a quota.
     if cx.is_gateway() && quota.is_none() {
         return response;
     }
@@ -101,8 +102,8 @@ fn status_errors(status: &Status, cx: &Context<'_>) -> Vec<String> {
     leaderless.into_iter().chain(alarms).collect()
 }
 
-/// The method Alarm. The node raises and clears its alarms according to its condition, so no client can raise one. A
-/// client can disarm only the alarm for an exceeded quota.
+/// The method Alarm. The node raises and clears its alarms by itself, so no client can raise an alarm. A client can
+/// disarm only the alarm for an exceeded quota.
 pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
     let request: AlarmRequest = take_request(cx)?;
     if request.action != AlarmAction::Get as i32 {
@@ -125,8 +126,9 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> StepResult {
     cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
 }
 
-/// Waits for the alarm to clear. The response lists the alarms that the call has disarmed, so it is empty if the alarm
-/// is still active at the `deadline`. A full disk keeps the alarm active, and so do further refused puts.
+/// Waits for the alarm to clear. The response lists only the alarms that the call has disarmed. So the list is empty if
+/// the alarm is still active at the `deadline`. The alarm stays active while the disk is full, or if the node refuses
+/// further puts.
 fn await_disarm(alarm: AlarmMember, deadline: Moment, cx: &mut Context<'_>) -> StepResult {
     let has_cleared = !cx.node.is_full();
     if has_cleared || cx.node.now() >= deadline {
@@ -142,9 +144,10 @@ pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {
     cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
 }
 
-/// Computes a checksum of all keys and values at one revision, in slices.
+/// Computes a checksum of all keys and values at one revision. The work runs in short *slices*, and releases the
+/// state's lock between them.
 struct Hashing {
-    /// The revision to hash. If the client names none, the first slice sets the current one.
+    /// The revision to hash. If the client names no revision, the first slice stores the current revision here.
     at: Option<Revision>,
     /// The store's revision and its last compaction, at the first slice.
     at_start: Option<(Revision, Option<Revision>)>,
@@ -187,7 +190,7 @@ impl SlicedRead for Hashing {
         };
         let walk = RangeWalk { range: &self.rest, order: Order::Ascending, earliest: at };
         let Some(next) = view.walk(walk, |_| at, visits, add)? else { return Ok(true) };
-        // Charge a full slice. Hashing a few large values takes as long as visiting many small keys.
+        // Charge the user for a full slice. Hashing a few large values takes as long as visiting many small keys.
         *visits = SCAN_VISITS_MAX.max(*visits);
         self.rest.start = Bytes::copy_from_slice(next);
         Ok(false)

@@ -1,11 +1,12 @@
 //! The table of etcd's methods, and the steps that come before each handler. Runs on an event loop of the HTTP port.
 //!
-//! Each row gives a method's paths, its shape, its checks and its handler. A call starts in [`begin`], and takes these
-//! steps. Each step may wait for the node, but usually does not.
+//! A *handler* is the function that implements a method. Each row of the table gives a method's paths, its shape (such
+//! as unary or streaming), its checks and its handler. A call starts in [`begin`], and takes the following steps. A
+//! step may have to wait for the node, but most steps finish at once.
 //!
 //! | step | function | skipped if |
 //! |---|---|---|
-//! | 1. find the call's user | [`identify`] | the row says `Open`, or the cluster has no users and the call no token |
+//! | 1. find the call's user | [`identify`] | the row says `Open`, or there is neither a token nor any user |
 //! | 2. demand a login | [`require_login`] | step 1 is skipped, or the row does not say `Login` |
 //! | 3. check the row's precondition | [`prepare_store`] | |
 //! | 4. run the handler | the row's `handler` | |
@@ -65,7 +66,7 @@ pub(crate) enum Precondition {
     /// The node knows its revision, for the response's header. Without a leader, that revision may still be 0.
     Header,
     Nothing,
-    /// Like `Nothing`, and the port serves the method even to a client without the required certificate.
+    /// Like `Nothing`. In addition, the port serves the method even to a client without the required certificate.
     NoCertificate,
 }
 
@@ -75,9 +76,10 @@ pub(crate) enum Precondition {
 enum LoginCheck {
     /// The call does not look for its user. So it also works with an expired token.
     Open,
-    /// The call finds its user. If it has none and needs one, the handler's first request or read fails.
+    /// The call finds its user. If a required login is missing, the handler's first request or read fails.
     Handler,
-    /// The call finds its user, and demands a login itself. The handler may answer without any request or read.
+    /// The call finds its user, and demands a login before the handler runs. This is for handlers that may respond
+    /// without any request or read, so that the node would check nothing.
     Login,
 }
 
@@ -130,8 +132,8 @@ const METHODS: &[MethodRow] = {
         row("/v3electionpb.Election/Observe", &["election/observe"], Subscription, Store, Handler, election::observe),
         row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, Handler, election::resign),
         row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, Login, cluster::list),
-        // These methods have no path in the gateway. Released versions of the gateway could not change the members, so
-        // operators may have opened it to clients that must not do so.
+        // These methods have no path in the gateway. In raftkv's released versions, the gateway could not change the
+        // members. So operators may have opened the gateway to clients that must not change the members.
         row("/etcdserverpb.Cluster/MemberAdd", &[], Unary, Nothing, Handler, cluster::add),
         row("/etcdserverpb.Cluster/MemberUpdate", &[], Unary, Nothing, Handler, cluster::update),
         row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
@@ -142,7 +144,7 @@ const METHODS: &[MethodRow] = {
         row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, Header, Login, maintenance::defragment),
         row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, Header, Login, maintenance::hash),
         row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, Header, Login, maintenance::hash_kv),
-        // This handler does steps 1 and 3 itself, after it has waited for a leader.
+        // This handler finds the user and checks the precondition itself, after it has waited for a leader.
         row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Nothing, Open, snapshot::snapshot),
         row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, Header, Handler, auth::status),
         row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, Open, auth::authenticate),
@@ -227,7 +229,7 @@ impl Method {
     }
 
     /// Changes an error's code as etcd does. etcd implements Lock and Election as clients of its other services, and
-    /// their errors arrive with the code UNKNOWN. The codes after which a client tries again stay unchanged here.
+    /// their errors arrive with the code UNKNOWN. raftkv keeps the codes that make a client try again.
     pub(crate) fn adapt_code(self, status: CallError) -> CallError {
         let loses_code =
             self.path().starts_with("/v3") && matches!(status.code, Code::InvalidArgument | Code::NotFound);
@@ -255,7 +257,8 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
 /// Checks the `precondition`, and calls the `handler`.
 ///
 /// A new store of raftkv is at revision 0, but etcd's clients expect at least 1. So the first call of a cluster moves
-/// the store to revision 1. A node that has just started does the same, and learns the real revision from the result.
+/// the store to revision 1. A node that has just started sends the same request, and learns the real revision from the
+/// result.
 pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &mut Context<'_>) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
     if !has_leader && precondition == Precondition::Store && cx.node.is_removed() {
@@ -271,7 +274,8 @@ pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &m
     begin_revisions(precondition, has_leader, handler, cx)
 }
 
-/// No call of this port has seen a revision yet. Takes the revision from the node's own state, or else asks the leader.
+/// Finds the store's revision when no call of this port has seen a revision yet. Takes the revision from the node's own
+/// state, or else asks the leader.
 #[cold]
 fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handler, cx: &mut Context<'_>) -> StepResult {
     let own_revision = cx.node.intact_revision();
@@ -294,7 +298,7 @@ fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handle
         Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
         Err(error) if precondition == Precondition::Store => Err(error.into()),
         Err(error) if error.code == ErrorCode::NoLeader && !is_readable => Err(error.into()),
-        // A method that needs only a header can do with revision 0.
+        // A method that needs only a header also works with revision 0.
         _ => handler(cx),
     })
 }

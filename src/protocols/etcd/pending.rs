@@ -1,8 +1,8 @@
-//! The requests that one step of a call has sent to the node, and their answers so far. Runs inside a
-//! [`Call`](crate::Call).
+//! Tracks the requests that one step of a [`Call`](crate::Call) has sent to the node, and collects their answers. A
+//! call is one invocation of a method of etcd. Runs on an event loop of the HTTP port.
 //!
 //! The call keeps each request until the step is complete, so that it can send the request again after a transient
-//! error.
+//! error. Under load, a request first waits until the event loop's *scheduler* admits it.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Answer, ErrorCode, Request};
@@ -18,13 +18,13 @@ pub(crate) struct PendingRequests {
     /// The number of requests that the node has not answered yet.
     open: usize,
     then: Resumption,
-    /// The time for retries counts from this moment.
+    /// The time limit for retries starts at this moment.
     retries_since: Moment,
-    /// If an answer is still missing at this time, the node hangs.
+    /// If an answer is still missing at this time, the call concludes that the node hangs.
     overdue_at: Moment,
-    /// The only request is a poll, and the call has not ended its wait yet.
+    /// The only request is a *poll*, which waits for keys to change. The call has not ended that wait yet.
     has_waiting_poll: bool,
-    /// A request may have waited for the scheduler since the last sweep.
+    /// A request may have waited for the scheduler since the last call of `on_sweep`.
     was_queued: bool,
 }
 
@@ -111,8 +111,9 @@ impl PendingRequests {
         }
     }
 
-    /// Restarts both timers while a request waits for the scheduler. An overloaded node does not hang, and the wait for
-    /// admission must not use up the time for retries.
+    /// Runs about twice a second. While a request waits for the scheduler, this function postpones `overdue_at` and
+    /// `retries_since`. An overloaded node must not count as hung, and the wait for admission must not use up the time
+    /// for retries.
     pub fn on_sweep(&mut self, now: Moment, node: &dyn CallHost) {
         if !self.was_queued {
             return;
@@ -131,7 +132,7 @@ impl PendingRequests {
     }
 
     /// Discards the errors that `must_repeat` selects, so that [`PendingRequests::send`] sends those requests again.
-    /// Returns whether it has discarded any. A poll keeps its error, because its handler decides how to continue.
+    /// Returns whether it has discarded an error. A poll keeps its error, because its handler decides how to continue.
     pub fn discard_errors(&mut self, must_repeat: impl Fn(ErrorCode, &Request) -> bool) -> bool {
         let mut has_discarded = false;
         for SentRequest { request, answer } in &mut self.parts {

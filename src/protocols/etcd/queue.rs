@@ -1,8 +1,9 @@
-//! The service Lock, and the queue of contenders that Lock and Election share. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Lock, and the queue that the services Lock and Election share. A *contender* is a client
+//! that holds the lock or waits for it. Runs on an event loop of the HTTP port.
 //!
 //! Each contender puts the key `NAME/LEASE`. The key with the lowest create revision holds the lock. Every other
-//! contender watches only its *predecessor*, the key that was created last before its own. So a release wakes one
-//! contender, and not all of them.
+//! contender watches only its *predecessor*, which is the key just before its own key in the order of creation. So a
+//! release wakes one contender, and not all of them.
 //!
 //! etcd's client library uses the same keys. So `etcdctl lock` and these calls exclude each other.
 
@@ -29,10 +30,10 @@ use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, routine_result, run_routine, wait};
 use crate::txn::expiry_of_lease;
 
-/// If a client names no lease, the call grants one with this TTL, as etcd does.
+/// If a client names no lease, the call grants a lease with this TTL, as etcd does.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 
-/// The key of one contender. It begins with the user's home.
+/// The key of one contender. The key begins with the user's key prefix (the *home*).
 #[derive(Clone)]
 pub(crate) struct QueueEntry {
     pub key: Bytes,
@@ -57,7 +58,7 @@ fn is_created_at(key: &[u8], revision: Revision) -> RoutineCondition {
     RoutineCondition::Each { range: KeyRange::key(key), how: Comparison::Equal, attribute }
 }
 
-/// Whether the routine from [`QueueEntry::if_held`] has run its write.
+/// Whether the instruction from [`QueueEntry::if_held`] has run its write.
 pub(crate) fn condition_has_held(result: &RoutineResult) -> bool {
     matches!(result.returned, InstructionResult::Branch { held: true, .. })
 }
@@ -68,7 +69,7 @@ pub(crate) fn queue_keys(name: &[u8]) -> KeyRange {
 }
 
 /// Runs a read from [`RangeRead::by_creation`]. Calls `then` with the key that it has found, and with the revision of
-/// the read. If the node trims that revision between two slices, the read starts again.
+/// the read. If the node trims that revision from its history during the read, the read starts again.
 pub(crate) fn find_entry(
     read: RangeRead,
     needed: Revision,
@@ -90,10 +91,10 @@ pub(crate) fn find_entry(
 /// | `join` | a lease, if the client names none | `put_key` |
 /// | `put_key` | the result of the put | `read_own_key` |
 /// | `read_own_key` | this node to apply the put | `find_predecessor`; loses if the key is gone |
-/// | `find_predecessor` | a read of the queue | `watch_predecessor`; `confirm_first` if there is none |
+/// | `find_predecessor` | a read of the queue | `watch_predecessor`; `confirm_first` if no older key exists |
 /// | `watch_predecessor` | a change of that key | `check_predecessor` |
 /// | `check_predecessor` | a read of that key | `watch_predecessor`; `find_predecessor` if the key is gone |
-/// | `confirm_first` | a confirmation | `check_own_key` |
+/// | `confirm_first` | a revision for a linearizable read | `check_own_key` |
 /// | `check_own_key` | a read of the own key | wins; loses if the key is gone |
 pub(crate) struct Contender {
     /// The keys of the whole queue.
@@ -102,8 +103,8 @@ pub(crate) struct Contender {
     entry: QueueEntry,
     /// The revision at which this call has put its key.
     put_at: Revision,
-    /// Gets the entry, and a revision at which it is the first. It gets `None` if the key is gone, usually with its
-    /// lease.
+    /// Continues the call after the wait. The function gets the entry, and a revision at which the entry is first in
+    /// the queue. The function gets `None` if the key is gone, usually because its lease has ended.
     then: Then<Option<(QueueEntry, Revision)>>,
 }
 
@@ -124,9 +125,9 @@ impl Contender {
         if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), cx| with_lease(lease, cx)) } else { with_lease(lease, cx) }
     }
 
-    /// A client that calls again with the same lease has the same key, and so keeps its position. The call still puts
-    /// that key again. Otherwise a late clean-up of the client's earlier call could delete the key, and take the lock
-    /// away.
+    /// Puts the contender's key. A client that calls again with the same lease has the same key, and so keeps its
+    /// position. The call still puts that key again. When a call fails, its *clean-up* request deletes the key. Without
+    /// the new put, a late clean-up of the client's earlier call could delete the key, and so release the lock.
     fn put_key(self, cx: &Context<'_>) -> StepResult {
         let key = self.entry.key.clone();
         let mut instructions =
@@ -139,7 +140,8 @@ impl Contender {
         ask(Instruction::all(instructions).into(), |answer, cx| self.read_own_key(routine_result(answer)?.revision, cx))
     }
 
-    /// Finds the create revision of the key. It is older than the put if an earlier call has created the key.
+    /// Finds the create revision of the key. That revision is older than this call's put if an earlier call has created
+    /// the key.
     fn read_own_key(mut self, put_at: Revision, cx: &mut Context<'_>) -> StepResult {
         self.put_at = put_at;
         // For now, the clean-up deletes the key only if this put has created it. An older key may hold the lock, and a
@@ -158,7 +160,8 @@ impl Contender {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.entry.created));
         find_entry(read, needed, cx, |(predecessor, revision), cx| match predecessor {
             Some(LeasedRecord { record, .. }) => {
-                // The key does not hold the lock, so from now on the clean-up may delete an older key too.
+                // The key does not hold the lock, so from now on the clean-up may delete it even if an earlier call has
+                // created it.
                 cx.call.clean_up = Some(Box::new(self.clean_up_request(self.entry.created)));
                 self.watch_predecessor(record, revision)
             }
@@ -173,8 +176,8 @@ impl Contender {
         })
     }
 
-    /// The predecessor may be gone because it has given up, and not because it has released the lock. So the call then
-    /// looks for a further predecessor.
+    /// Checks whether the predecessor's key still exists. If the key is gone, its client may have stopped waiting
+    /// without ever holding the lock. So the call then looks for another predecessor.
     fn check_predecessor(self, predecessor: Record, needed: Revision, cx: &mut Context<'_>) -> StepResult {
         let read = move |view: View<'_>| {
             let is_same_entry = |current: &&Record| current.create_revision() == predecessor.create_revision();

@@ -1,5 +1,5 @@
-//! gRPC's reflection service. It sends the descriptors from `schema`, so that tools such as grpcurl work without the
-//! files in `proto`. Runs on an event loop of the HTTP port, and sends no request to the node.
+//! gRPC's reflection service. It sends the protobuf descriptors of etcd's services, so that tools such as grpcurl work
+//! without the files in `proto`. Runs on an event loop of the HTTP port, and sends no request to the node.
 
 use bytes::Bytes;
 
@@ -54,7 +54,8 @@ fn look_up(request: &MessageRequest) -> Option<MessageResponse> {
     }
 }
 
-/// Whether `symbol` is the full name of a service, message or enum in `file`, or of a member of one.
+/// Whether `file` defines `symbol`. A symbol is the full name of a service, a message or an enum, or of an item inside
+/// them.
 fn defines(file: &FileDescriptor, symbol: &str) -> bool {
     let Some(local) = symbol.strip_prefix(&file.package).and_then(|rest| rest.strip_prefix('.')) else { return false };
     let outermost = local.split('.').next().unwrap_or(local);

@@ -1,15 +1,16 @@
-//! Decides which failed requests a call sends again, and for how long. Runs inside a call, on an event loop of the HTTP
-//! port.
+//! Decides which failed requests a call to etcd's API sends to the node again, and for how long. Runs on an event loop
+//! of the HTTP port.
 //!
-//! The node must hide short failures, such as an election, from etcd's clients. These clients repeat no write, and no
-//! call that has failed with `too many requests`. A stream that ends with an error may cost them a watch or a lock.
+//! The node must hide short failures, such as an election, from etcd's clients. These clients never repeat a write.
+//! They also never repeat a call that has failed with `too many requests`. If a stream ends with an error, its client
+//! may lose a watch or a lock.
 //!
 //! | the node's error | the call sends the request again |
 //! |---|---|
-//! | `no_leader`, `not_leader` | if the client does not require a leader; otherwise only a non-unary call does, during an election |
+//! | `no_leader`, `not_leader` | if the client does not require a leader, or in a non-unary call during an election |
 //! | `busy` | in gRPC, but not in the gateway |
 //! | `timeout` | if the call is not unary |
-//! | `outcome_unknown` | if the request is a keep-alive, because that may apply twice |
+//! | `outcome_unknown` | if the request is a keep-alive, which is safe to apply twice |
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::methods::CallShape;
 /// in etcd.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// etcd's timeout for a request, by etcd's formula.
+/// The timeout for a request, computed with etcd's formula.
 pub fn request_time(election_timeout: Duration) -> Duration {
     Duration::from_secs(5) + 2 * election_timeout
 }

@@ -1,7 +1,9 @@
-//! The protobuf descriptors of etcd's services. Reflection sends them to clients, and the gateway uses them to
-//! translate between JSON and protobuf. The first thread that needs them decodes them from `messages/descriptors.bin`.
+//! The protobuf descriptors of etcd's services. gRPC's reflection sends them to clients, and the JSON gateway uses them
+//! to translate between JSON and protobuf. The first thread that needs them decodes them from
+//! `messages/descriptors.bin`.
 //!
-//! The structs here mirror protobuf's `descriptor.proto`, but have only the fields that these two users need.
+//! The structs here mirror protobuf's `descriptor.proto`, but have only the fields that reflection and the gateway
+//! need.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

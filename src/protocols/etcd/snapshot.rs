@@ -1,9 +1,10 @@
-//! The method Snapshot, which `etcdctl snapshot save` calls. The background thread encodes an *image* of the state as a
-//! database file of etcd, chunk by chunk. This handler passes the chunks on. Runs on an event loop of the HTTP port.
+//! Implements etcd's method Snapshot, which `etcdctl snapshot save` calls. The background thread encodes an *image* (a
+//! copy of the state) as a database file of etcd, chunk by chunk. This handler passes the chunks on. Runs on an event
+//! loop of the HTTP port.
 //!
-//! The call first waits for a leader, as a read does, so that the image has all acknowledged writes. If no leader
-//! comes, it sends the node's applied state instead. etcd always does that, and operators rely on it after a lost
-//! quorum.
+//! The call first asks for a *confirmation*, which is a linearizable read without a key. The image then has all
+//! acknowledged writes. If the cluster has no leader, the call sends a *stale* image of the node's applied state
+//! instead. etcd always sends its applied state, and operators rely on this after the loss of the quorum.
 //!
 //! | step | waits for | next step |
 //! |---|---|---|
@@ -36,8 +37,8 @@ enum ImageFreshness {
     Stale,
 }
 
-/// The call looks for its user only after the confirmation, because a node that has just started may not know that user
-/// yet.
+/// Starts the call. The call looks for its user only after the confirmation, because a node that has just started may
+/// not know that user yet.
 pub(crate) fn snapshot(cx: &mut Context<'_>) -> StepResult {
     if cx.call.options.requires_leader {
         return save_confirmed(cx);
@@ -48,14 +49,14 @@ pub(crate) fn snapshot(cx: &mut Context<'_>) -> StepResult {
     })
 }
 
-/// Whether a confirmation has failed because no majority of the members works. That includes `no_space`, because full
-/// disks can keep a new leader from committing its first entry.
+/// Whether a confirmation has failed because no majority of the members works. The error `no_space` counts too, because
+/// full disks can keep a new leader from committing its first entry.
 fn lacks_quorum(error: &Error) -> bool {
     matches!(error.code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::Timeout | ErrorCode::NoSpace)
 }
 
-/// The error for a node that can't save a snapshot. It avoids the code UNAVAILABLE, after which etcd's client would
-/// repeat the call for ever without showing the cause.
+/// The error for a node that can't save a snapshot. The error avoids the code UNAVAILABLE. After that code, etcd's
+/// client would repeat the call for ever without showing the cause.
 pub(crate) fn refusal(why: &str) -> CallError {
     let message = format!(
         "this node saves no snapshot: {why}. If the quorum is lost for good, stop the node, and run raftkv recover on the \
@@ -92,7 +93,7 @@ fn on_first_chunk(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_
     }
 }
 
-/// `earlier_bytes` is the size of the chunks before this one.
+/// `earlier_bytes` is the size of the chunks that the call has already sent.
 fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx: &mut Context<'_>) -> StepResult {
     let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
     let image = chunk.image;
@@ -109,8 +110,9 @@ fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx:
     }
     let next = Request::ImageChunk { image, chunk: chunk.chunk + 1 };
     if chunk.is_last {
-        // A request for the chunk after the last one releases the image, and records the time of a successful backup. A
-        // stale image is only released, because it must not silence the alert about an old backup.
+        // A request for the chunk after the last one releases the image, and records the time of a successful backup.
+        // For a stale image, the call requests only the release. A stale image must not silence the alert about an old
+        // backup.
         let last = if freshness == ImageFreshness::Confirmed { next } else { release };
         return wait(WakeOn::NextTurn, |_| finish_image(last));
     }

@@ -1,5 +1,5 @@
-//! The waits that the handlers share, and the reading of the node's own state in slices. Runs on an event loop of the
-//! HTTP port.
+//! Lets the handlers of etcd's methods wait for the node's state, and read it. A long read runs in short *slices*, and
+//! releases the state's lock between them. Runs on an event loop of the HTTP port.
 //!
 //! | function | waits until |
 //! |---|---|
@@ -34,8 +34,8 @@ pub(crate) fn request_confirmation(then: impl Continuation<Answer>) -> StepResul
     Ok(HandlerStep::AskAsNode(Request::for_revision(), Box::new(then)))
 }
 
-/// Extracts the revision from the answer to [`request_confirmation`]. It includes every write that was acknowledged
-/// before the request.
+/// Extracts the revision from the answer to [`request_confirmation`]. That revision includes every write that was
+/// acknowledged before the request.
 pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> {
     match answer? {
         Outcome::Value { revision, .. } => Ok(revision),
@@ -50,9 +50,9 @@ pub(crate) fn confirm_revision(then: impl Continuation<Revision>) -> StepResult 
 
 /// Calls `then` when this node has applied the call's write, which has made `revision`.
 ///
-/// A call acknowledges its write only then. So a later serializable read on this node shows the write, even if the node
-/// has lost its majority meanwhile. A follower rarely has to wait, because the leader sends its commit index update before
-/// the write's result.
+/// A call acknowledges its write only after this wait. So a later serializable read on this node shows the write, even
+/// if the node has lost its majority meanwhile. A follower rarely has to wait, because the leader sends the new commit
+/// index before the write's result.
 pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let is_applied = move |node: &dyn CallHost| {
         node.known_revision() >= revision || node.intact_revision().is_some_and(|own| own >= revision)
@@ -75,7 +75,7 @@ pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl
 /// A read of the node's own state that may be too long for one turn of the loop. Each *slice* holds the read lock of
 /// the state, so consensus waits for it. Between two slices, consensus applies writes, and the loop serves other calls.
 pub(crate) trait SlicedRead: Sized + Send + 'static {
-    /// The rights that the read needs. They are checked before each slice, because the rules may change in between.
+    /// The rights that the read needs. The node checks them before each slice, because the rules may change in between.
     fn needs(&self) -> ReadNeeds;
 
     /// Reads one slice, and adds the number of visited keys or versions to `visits`. Returns whether the read is
@@ -118,9 +118,9 @@ struct SliceRunner<R> {
 
 impl<R: SlicedRead> SliceRunner<R> {
     fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
-        // A cluster without users checks no rights, so the read need not build its list of needs. The placeholder
-        // demands a privilege that no client has. If the first user appears after this check, the slice is therefore
-        // refused, and the next attempt uses the real needs.
+        // A cluster without users checks no rights, so the read passes a cheap placeholder instead of its real needs.
+        // The placeholder demands a privilege that no client has. So if the first user is added right after this check,
+        // the node refuses the slice. The next attempt then uses the real needs.
         let needs = if cx.has_users() { self.read.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
         let mut visits = 0;
         let attempt =
@@ -145,9 +145,9 @@ impl<R: SlicedRead> SliceRunner<R> {
         }
     }
 
-    /// Waits for a state that is readable and new enough. It first asks for a confirmation. That makes a follower fetch
-    /// the leader's commit index, which it would otherwise learn only with the next append. It also waits for a long
-    /// command.
+    /// Waits until the state is readable and new enough. The first wait is for a confirmation. A confirmation makes a
+    /// follower fetch the leader's commit index, which the follower would otherwise learn only with the next append. A
+    /// confirmation also waits until the node has finished applying a long command.
     fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
@@ -211,10 +211,10 @@ pub(crate) fn read_once<T: Send + 'static>(
 /// The result of a wait for a change. The wait may also have ended without a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Signal {
-    /// No watched key has changed between the first revision of the wait and this one. This revision itself may have a
-    /// change.
+    /// No watched key has changed from the first revision of the wait up to, but excluding, this revision.
     pub quiet_before: Revision,
-    /// The node's revision at the end of the wait. It is `None` if the poll has failed.
+    /// The node's revision at the end of the wait. It is `None` if the *poll*, the request that waits for the change,
+    /// has failed.
     pub revision: Option<Revision>,
 }
 
@@ -229,8 +229,8 @@ pub(crate) fn await_change(
     await_set_change(range, None, from, time, then)
 }
 
-/// Like [`await_change`]. If `set` is given, only a change in the ranges of that set ends the wait. `range` must cover
-/// them all.
+/// Like [`await_change`]. `set` names a group of key ranges in the node's watch index. If `set` is given, only a change
+/// in these ranges ends the wait. `range` must cover all these ranges.
 pub(crate) fn await_set_change(
     range: KeyRange,
     set: Option<SetId>,
@@ -243,12 +243,13 @@ pub(crate) fn await_set_change(
     Ok(HandlerStep::Ask(Request::Changes(poll), Box::new(move |answer, cx| on_poll_answer(answer, from, cx, then))))
 }
 
-/// Most errors of a poll don't end the call. The handler gets an empty signal instead, and looks at the state itself.
+/// Most errors of a poll don't end the call. The handler gets a `Signal` without a revision instead, and reads the
+/// state itself.
 fn on_poll_answer(answer: Answer, from: Revision, cx: &mut Context<'_>, then: impl Continuation<Signal>) -> StepResult {
     let empty = Signal { quiet_before: from, revision: None };
     match answer {
         Ok(Outcome::Changes { revision, page }) => {
-            // The page normally has no events. It has some if this node has forwarded the poll to the leader.
+            // The page normally has no events. It has events if this node has forwarded the poll to the leader.
             let quiet_before = page.changes.first().map_or(page.next, |change| change.revision);
             then(Signal { quiet_before, revision: Some(revision) }, cx)
         }
@@ -264,8 +265,8 @@ fn on_poll_answer(answer: Answer, from: Revision, cx: &mut Context<'_>, then: im
     }
 }
 
-/// Waits until the next sweep, so that the cluster can elect a leader. A removed node never gets a leader again, so its
-/// call ends with `status` instead.
+/// Waits for up to about half a second, so that the cluster can elect a leader. A removed node never gets a leader
+/// again, so its call ends with `status` instead.
 fn await_leader(status: CallError, then: impl Continuation<()>) -> StepResult {
     let on_status = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {

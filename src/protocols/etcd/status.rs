@@ -1,8 +1,8 @@
-//! The status of a failed call, and the translation of the node's errors into etcd's. Runs on an event loop of the HTTP
-//! port.
+//! Defines the gRPC status of a failed call, and translates the node's errors into etcd's errors. Runs on an event loop
+//! of the HTTP port.
 //!
-//! etcd's clients recognise an error by its code and its exact message, so both must equal etcd's. raftkv's own
-//! explanation travels separately, as the *cause*.
+//! etcd's clients recognise an error by its code and its exact message, so raftkv must send the same code and message
+//! as etcd. raftkv's own explanation travels separately, as the *cause*.
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_kv::RevisionError;
@@ -52,7 +52,7 @@ impl CallError {
         Error::unexpected_answer().into()
     }
 
-    /// Makes an error of the node, and translates it into etcd's.
+    /// Builds an error with one of the node's error codes, and translates it into etcd's error.
     pub fn of(code: ErrorCode, message: impl Into<String>) -> CallError {
         Error::new(code, message).into()
     }

@@ -1,8 +1,9 @@
-//! The steps that a handler returns, and the context in which it runs. Handlers run on an event loop of the HTTP port.
+//! Each method of etcd has a *handler*. This file defines the steps that a handler returns, and the context in which it
+//! runs. Handlers run on an event loop of the HTTP port.
 //!
-//! A handler must not block the loop. So it returns a [`HandlerStep`], which names an event and a *continuation*: the
-//! function that the call runs after that event. The continuation returns the next step, and so on, until one returns
-//! `Done` or an error.
+//! A handler must not block the loop. So it returns a [`HandlerStep`], which names an event and a *continuation*. The
+//! continuation is the function that runs after that event, and it returns the next step. The call ends when a
+//! continuation returns `Done` or an error.
 //!
 //! ```text
 //! fn put(cx)                   ->  Ask(the write, on_put_result)    the loop serves other calls meanwhile
@@ -42,10 +43,11 @@ impl<T, F: FnOnce(T, &mut Context<'_>) -> StepResult + Send + 'static> Continuat
 pub(crate) enum HandlerStep {
     /// The call has succeeded.
     Done,
-    /// Sends a request with the rights of the call's user, and waits for its answer. If the request is a poll, a
-    /// message of the client ends its wait early.
+    /// Sends a request with the rights of the call's user, and waits for its answer. A poll is a request that waits for
+    /// keys to change. A message from the client ends that wait early.
     Ask(Request, Then<Answer>),
-    /// Like `Ask`, but with the node's own rights. The handler must not show the client any data that needs a right.
+    /// Like `Ask`, but with the node's own rights. The handler must not show the client any data that needs an access
+    /// right.
     AskAsNode(Request, Then<Answer>),
     /// Sends several independent requests, and waits for all their answers.
     AskAll(Vec<Request>, Then<Vec<Answer>>),
@@ -68,7 +70,7 @@ pub(crate) enum WakeOn {
 /// The part of a call that its handler may use.
 pub(crate) struct CallIo {
     pub options: CallOptions,
-    /// The client's token. The call's first step takes it, and sets `identity`.
+    /// The client's token. The call's first step takes the token, and sets `identity`.
     pub token: Option<Secret>,
     /// The call's user, or `None` for an anonymous client.
     pub identity: Option<Arc<Identity>>,
@@ -78,7 +80,7 @@ pub(crate) struct CallIo {
     pub out: BytesMut,
     /// The memory that the handler holds between its steps. It counts against the port's budget.
     pub gathered_bytes: usize,
-    /// The call sends this request if it fails or is canceled. It deletes the key of a lock, for example.
+    /// A request that the call sends if it fails or is canceled. For example, the request deletes the key of a lock.
     pub clean_up: Option<Box<Request>>,
 }
 
@@ -114,7 +116,7 @@ impl Context<'_> {
         self.call.identity.as_ref().map_or(&NO_HOME, |identity| &identity.home)
     }
 
-    /// Fails if the rules that this node has applied deny the call's user the `needs`.
+    /// Fails if the call's user lacks a right in `needs`. The check uses the access rules that this node has applied.
     pub fn enforce(&self, needs: &ReadNeeds) -> Result<(), CallError> {
         if self.has_users() { Ok(self.node.enforce(self.caller(), needs)?) } else { Ok(()) }
     }
@@ -146,7 +148,8 @@ impl Context<'_> {
         read_state(&*self.node, self.caller(), needs, read)
     }
 
-    /// A revision for a header that needs no confirmation, and so may lag behind the cluster.
+    /// The newest revision that this node knows, for a response's header. No leader has confirmed this revision, so it
+    /// may lag behind the cluster.
     pub fn local_revision(&self) -> Revision {
         self.node.intact_revision().unwrap_or_default().max(self.node.known_revision())
     }
@@ -180,7 +183,8 @@ pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> StepResu
     Ok(HandlerStep::Ask(request, Box::new(then)))
 }
 
-/// Runs a routine through consensus, and calls `then` when this node has applied its revision. An error ends the call.
+/// Sends a routine (an atomic program for the store) to consensus. Calls `then` when this node has applied the revision
+/// in the routine's result. An error ends the call.
 pub(crate) fn run_routine(root: Instruction, then: impl Continuation<RoutineResult>) -> StepResult {
     ask(root.into(), |answer, cx| on_routine_result(routine_result(answer)?, cx, then))
 }

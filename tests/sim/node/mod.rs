@@ -13,8 +13,8 @@
 //! batch at the end of the time that the batch takes. If the node is killed before that, the wal does a part of the
 //! work, up to one of its disk operations. Nothing that depends on the batch is sent then.
 
-mod end;
 mod channels;
+mod end;
 mod observe;
 mod scripts;
 mod start;

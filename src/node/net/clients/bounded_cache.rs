@@ -1,6 +1,7 @@
 //! A cache of byte strings with a limit on its memory. When it is full, it drops the entries that were inserted first.
 //!
-//! The event loops keep Redis's scan cursors and scripts in such caches (`resp_host`). The code is pure.
+//! The event loops keep Redis's scan cursors and scripts in such caches (`resp_host`). The code is pure: it uses no
+//! clock, socket or file.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// The memory of an entry without its bytes.
+/// The memory that each entry needs in addition to its byte string.
 const ENTRY_OVERHEAD_BYTES: usize = 192;
 
 /// Maps each `Name` to a byte string and a small `Note`.

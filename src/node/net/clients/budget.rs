@@ -1,14 +1,15 @@
-//! Limits the work that an event loop does for clients in one turn, so that clients can't delay a heartbeat for long.
+//! Limits the work for clients in one *turn*, which is one pass through an event loop. The loop also sends Raft's
+//! heartbeats, and clients must not delay them for long.
 //!
-//! All work is counted in bytes. Work that moves no data counts as the number of bytes that take the same time. The
-//! code is pure.
+//! All work is counted in bytes. Work that moves no data is converted by its duration: it counts as the bytes that the
+//! loop could move in that time. The code is pure: it uses no clock, socket or file.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use crate::limits::TURN_HANDSHAKES_MAX;
 
-/// The budget for one step of a turn. The loop renews it before it reads, before it writes, and before it serves
-/// watchers or subscribers. So each step gets the whole of [`crate::NetLimits::turn_client_bytes_max`].
+/// The budget for one step of a turn. The loop renews the budget before each step: reading, writing, serving watchers,
+/// and serving subscribers. So each step gets the whole of [`crate::NetLimits::turn_client_bytes_max`].
 #[derive(Debug)]
 pub struct TurnBudget {
     spent_bytes: usize,
@@ -24,7 +25,7 @@ impl TurnBudget {
         self.spent_bytes = 0;
     }
 
-    /// Renews only a fraction of the budget: one of this many `parts`.
+    /// Sets the remaining budget to `bytes_max / parts`, rounded up.
     pub fn renew_part(&mut self, parts: usize) {
         self.spent_bytes = self.bytes_max - self.bytes_max.div_ceil(parts);
     }

@@ -1,11 +1,14 @@
-//! Ends the connections of clients, on their event loop.
+//! Ends the connections of clients. The code runs on the event loop that owns the connection.
+//!
+//! An *ordered* connection speaks the line protocol, the frame protocol or Redis's RESP. A *multiplexed* connection
+//! speaks HTTP or gRPC. A *peer* is another node.
 //!
 //! The node ends a connection when a deadline passes, when the buffers are full, when the node can't serve, or when it
-//! stops. There are three ways to do so:
+//! stops. A connection can end in three ways:
 //!
 //! | way | the client gets |
 //! |---|---|
-//! | close | nothing more |
+//! | close | no further answers |
 //! | linger | one last output, usually an error that names the reason |
 //! | drain | the answers to all its open requests |
 
@@ -23,7 +26,7 @@ use crate::clients::{ClientPort, Clients, LoopPhase};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
-/// Users' log filters rely on this name.
+/// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
 
 impl Clients {
@@ -37,8 +40,8 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
-    /// Ends the protocol, and lets the connection write `output` before it closes. A multiplexed connection writes the
-    /// rest of its own output instead.
+    /// Ends the protocol, and lets the connection write `output` before it closes. A multiplexed connection ignores
+    /// `output`, and writes its remaining output.
     pub(super) fn linger(
         &mut self,
         table: &mut ConnectionTable,
@@ -67,8 +70,8 @@ impl Clients {
         }
     }
 
-    /// Handles a client whose deadline has passed. This usually closes the connection. The client first gets an
-    /// explanation, if its input shows the cause.
+    /// Handles a client whose deadline has passed. This usually closes the connection. If the client's incomplete input
+    /// shows what went wrong, the client first gets an explanation.
     pub fn end_overdue(
         &mut self,
         table: &mut ConnectionTable,
@@ -79,7 +82,8 @@ impl Clients {
         if reason == CloseReason::TooSlow
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
         {
-            // This deadline only ends the wait for the detection of the protocol, so the connection stays.
+            // The client's first bytes fit two protocols, and the node has waited for more input. The deadline only
+            // ends this wait: the node now chooses a protocol, and the connection stays open.
             if client.pipeline.awaits_detection() {
                 client.pipeline.decide();
                 self.advance(table, consensus, id);
@@ -99,9 +103,10 @@ impl Clients {
     pub fn evict_largest(&mut self, table: &mut ConnectionTable) {
         let mut holders: Vec<_> = table.client_buffers().collect();
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
-        // Closing clients frees no buffer of a peer. If those buffers counted, even idle clients would be closed.
+        // Leave out the peers' buffers, because closing clients can't free them. Otherwise large buffers of peers would
+        // make the loop close even idle clients.
         let peers_bytes = table.memory().buffered_bytes() - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        // The requests in the fair queues free their memory without a close, so they raise the target.
+        // Requests that wait for admission will free their memory without a close. So add their size to the target.
         let waiting_bytes = self.dispatcher.waiting().bytes();
         let target_bytes = waiting_bytes + self.limits.scarce_from_bytes() / 4 * 3;
         let total_before = table.memory().total_bytes();
@@ -126,8 +131,8 @@ impl Clients {
         }
     }
 
-    /// Frees the buffers of one client. A watcher of the line protocol still gets the rest of its current line, and the
-    /// revision at which to resume.
+    /// Ends one client's connection to free its buffers. A watcher of the line protocol still gets the rest of its
+    /// current line, and the revision at which to resume.
     fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         // TLS may have encrypted the first bytes of the output already, so those bytes must stay.
         if let Some(OpenConnection { role: ConnectionRole::Ordered(client), transport, .. }) = table.get_mut(id)
@@ -154,8 +159,8 @@ impl Clients {
     /// end.
     ///
     /// An ordered connection first gets all its answers. Redis's clients would otherwise repeat an unanswered command,
-    /// although it may have been applied. A multiplexed protocol is only woken: it ends its calls itself, so that each
-    /// call gets a status.
+    /// although the command may have been applied. For a multiplexed connection, this method usually only wakes the
+    /// protocol. The protocol then ends each open HTTP request or gRPC stream with a status.
     #[cold]
     pub fn drain_connections(&mut self, table: &mut ConnectionTable, cause: DrainCause) {
         for id in table.ids() {
@@ -179,8 +184,9 @@ impl Clients {
 
     /// Ends the connection of a subscriber that would miss a message.
     ///
-    /// In RESP3, a subscriber can also have open writes, whose answers it should get. While there is no leader, no
-    /// further message can arrive and hide the gap. So the connection may then drain instead of closing at once.
+    /// The connection normally closes at once, because a later message would hide from the subscriber that messages are
+    /// missing. But in RESP3, a subscriber can also have open writes, and should get their answers. While the node has
+    /// no leader, no later message can arrive. So the connection may then drain first.
     pub(super) fn end_subscriber(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::MessagesLost
             && self.dispatcher.shared().status.leaderless_since().is_some()
@@ -199,7 +205,7 @@ impl Clients {
         }
     }
 
-    /// Gives the watchers and the open calls their last answers, because consensus has ended.
+    /// Gives the watchers and the open requests of the HTTP port their last answers, because consensus has ended.
     pub fn stop(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.write_last_pages(table, consensus);
         self.phase = LoopPhase::Stopping;

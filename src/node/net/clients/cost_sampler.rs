@@ -1,7 +1,8 @@
 //! Estimates each client's share of an event loop's work, for the node's report of the busiest clients.
 //!
-//! The sampler works like a profiler. After about every 32 KiB of cost, it charges that amount to the client that the
-//! loop is serving. It keeps no state for a connection, so many short connections count like one long connection.
+//! The loop measures its work as a *cost* in bytes. The sampler works like a profiler: it takes a sample after about
+//! every 32 KiB of cost. Each sample charges 32 KiB to the client that the loop is serving. The sampler keeps no state
+//! per connection, so many short connections count like one long connection.
 //!
 //! The gaps between samples are random. The loop serves its clients in a fixed rhythm, and a fixed gap could always hit
 //! the same client.
@@ -13,7 +14,7 @@ use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 
-/// The mean gap between samples, and so the cost for which each sample stands.
+/// The mean gap between two samples. Each sample charges this cost.
 const SAMPLE_BYTES: u64 = 32 * 1024;
 
 #[derive(Debug)]
@@ -28,7 +29,7 @@ impl CostSampler {
         CostSampler { until_sample_bytes: SAMPLE_BYTES as i64, random: Random::new(seed) }
     }
 
-    /// Counts some work. If samples fall into it, returns the cost that they stand for.
+    /// Counts `cost_bytes` of work. Returns the cost to charge to the client, or `None` if no sample is due yet.
     #[inline]
     fn spend(&mut self, cost_bytes: usize) -> Option<u64> {
         self.until_sample_bytes -= cost_bytes as i64;
@@ -47,8 +48,8 @@ impl CostSampler {
 }
 
 impl Clients {
-    /// Counts the work that was just done for this connection. `spent_before` is the reading of the turn's budget
-    /// before that work.
+    /// Counts the work that was just done for this connection. `spent_before` is the value of
+    /// `self.budget.spent_bytes()` before that work.
     #[inline]
     pub(super) fn count_cost(&mut self, table: &ConnectionTable, id: ConnectionId, spent_before: usize) {
         if let Some(cost_bytes) = self.sampler.spend(self.budget.spent_bytes() - spent_before) {
@@ -58,7 +59,8 @@ impl Clients {
 
     #[cold]
     fn add_sample(&self, table: &ConnectionTable, id: ConnectionId, cost_bytes: u64) {
-        // A peer's connection counts as a client's until its hello is read. That work belongs to no client.
+        // The loop serves another node's connection like a client until it has read that node's first message. The role
+        // is then `Introduced`. This work must not be charged to a client.
         if let Some(connection) = table.get(id)
             && !matches!(connection.role, ConnectionRole::Introduced { .. })
         {

@@ -1,7 +1,9 @@
-//! Passes the dispatcher's requests to consensus, and the answers of consensus back to the dispatcher.
+//! Passes the clients' requests from the dispatcher to the consensus thread, and passes the answers back. The
+//! dispatcher is the part of an event loop that admits and routes requests.
 //!
-//! On the way out, the meter timestamps each request, and the watch engine takes the polls. On the way back, the meter
-//! notes each answer. The event loop calls this code after it has read from clients, and for each answer in its inbox.
+//! The *meter* (`meter.rs`) records the time of each request and each answer. Requests that wait for changes of keys go
+//! to the loop's watch engine instead of consensus. The event loop calls this code after it has read from clients, and
+//! for each answer in its inbox.
 
 use raftkv_api::Reply;
 use raftkv_base::Moment;
@@ -15,8 +17,8 @@ use crate::connections::ConnectionTable;
 use crate::pipeline::user::has_secret;
 
 impl Clients {
-    /// Admits the waiting requests that fit now, and delivers all outgoing events, including the requests that several
-    /// connections share.
+    /// Ends a batch of requests. Admits as many waiting requests as the limits now allow. Then delivers all outgoing
+    /// events, including the requests that the dispatcher has combined from several connections.
     #[inline]
     pub fn end_batch(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.dispatcher.admit_waiting(self.clock, &mut TableRecipients { table, ready: Moment::ZERO });
@@ -26,12 +28,13 @@ impl Clients {
         }
     }
 
-    /// Passes the dispatcher's outgoing events on. Returns whether the meter has answered a request itself, as it does
-    /// for latencies and traces.
+    /// Passes the dispatcher's outgoing events to consensus or to the watch engine. The meter answers requests for
+    /// latencies and traces itself. Returns true if the meter has answered such a request.
     #[inline(never)]
     pub(super) fn deliver(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) -> bool {
         let now = table.now();
-        // The dispatcher is borrowed during the loop, so it gets these answers afterwards.
+        // The `for` loop borrows the dispatcher. So collect the meter's answers, and pass them to the dispatcher
+        // afterwards.
         let mut own_replies = Vec::new();
         self.meter.begin_batch();
         for mut outgoing in self.dispatcher.take_outgoing() {
@@ -65,15 +68,16 @@ impl Clients {
         true
     }
 
-    /// Takes an answer from consensus or the watch engine. `ready` is the time at which consensus had the answer, or
-    /// zero.
+    /// Takes an answer from consensus or the watch engine. `ready` is the time at which consensus finished the answer.
+    /// It is zero if that time was not measured.
     pub fn on_reply(&mut self, table: &mut ConnectionTable, origin: Origin, reply: Reply, ready: Moment) {
         // Some answers are meant for the watch engine, which then answers the client itself.
         if self.watches.takes_reply(&origin, &reply) {
             return;
         }
         self.meter.on_reply(table, &self.dispatcher, &origin, &reply, ready);
-        // A large answer for an ordered connection must count against the buffer budget at once.
+        // A large answer must count against the buffer budget at once, because many such answers may arrive together.
+        // `connection()` is `None` for the HTTP port, so this rule applies only to the node's own port.
         match origin.address.connection().map(|_| reply_cost_bytes(&reply)) {
             Some(bytes @ COUNTED_AT_ONCE_BYTES..) => self.pass_or_postpone(table, origin, reply, bytes, ready),
             _ => self.pass_reply(table, &origin, reply, ready),

@@ -1,12 +1,13 @@
-//! Times the requests of one event loop's clients, to find the slow requests and to build the timelines of traced
-//! requests.
+//! Times the requests of one event loop's clients, for the log of slow requests and for traces. A client that turns on
+//! tracing gets a *timeline* for each request: the request's stages with their times.
 //!
-//! A request or a run is *in flight* from its delivery to consensus until its answer. Meanwhile it has a slot in a
-//! table with its timestamps. These come from the clock readings that the meter takes anyway. A read by lease is never
-//! in flight, and so costs nothing here.
+//! A request is *in flight* from its delivery to consensus until its answer. A *run* (a batch of consecutive writes)
+//! counts as one request. While a request is in flight, a slot in a table holds its timestamps. The timestamps reuse
+//! the clock readings of the module `meter`. The loop answers reads under the leader lease itself, so these reads are
+//! never in flight.
 //!
-//! A request can also be slow because its client does not read the answer. For this case, a connection remembers one
-//! read ([`UnreadAnswer`]) until the socket has taken the answer.
+//! A request can also be slow because its client does not read the answer. To detect this, a connection remembers one
+//! read request ([`UnreadAnswer`]) until its answer is written to the socket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,20 +25,21 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 
 /// The number of slots in the table of one loop. Further requests are not timed.
 const REQUESTS_MAX: usize = 8192;
-/// If the requests in flight cost this much, they count as bulk work, which explains a delay of the next request. The
-/// value is half of the smallest admission window.
+/// From this total cost on, the requests in flight count as *bulk work*. The log of slow requests can name bulk work as
+/// the cause of a delay. A *cost* estimates a request's work in bytes. The admission window limits the total cost in
+/// flight, and this value is half of the smallest window.
 const BULK_COST: u64 = 128 * 1024;
 
 #[derive(Debug, Default)]
 pub struct InFlightRequests {
-    /// It is `None` if the node does not measure.
+    /// The node's measurements of requests, or `None` if they are off.
     stages: Option<Arc<Stages>>,
-    /// The number of this loop's first slot. Each loop has its own range of numbers, because consensus stores a
-    /// timeline under that number.
+    /// The number of this loop's first slot. Consensus stores each timeline under its slot number, so each loop needs
+    /// its own range of numbers.
     first_slot: u32,
     table: Vec<InFlightRequest>,
     free: Vec<u32>,
-    /// The slots of the requests whose answers have arrived in this turn.
+    /// The slots of the requests whose answers have arrived in this *turn* (one pass through the event loop).
     answered: Vec<u32>,
     /// The cost of the requests in the table.
     cost: u64,
@@ -46,10 +48,10 @@ pub struct InFlightRequests {
 #[derive(Debug)]
 struct InFlightRequest {
     timing: RequestTiming,
-    /// It is false for a request that waits on purpose, such as a poll. Such a request is in the table only because it
-    /// is traced.
+    /// Whether the log of slow requests may report this request. It is false for a request that waits on purpose, such
+    /// as a watch. Such a request is in the table only because it is traced.
     may_be_slow: bool,
-    /// The request's part of the admission window.
+    /// The cost that the request takes from the admission window.
     cost: u32,
 }
 
@@ -60,7 +62,7 @@ pub struct Handoff<'a> {
     pub client: SocketAddr,
     /// The start of this turn.
     pub began: Moment,
-    /// The start of the request's wait in the fair queue. It is zero if the request has not waited.
+    /// The time at which the request began to wait for admission. It is zero if the request has not waited.
     pub queued_at: Moment,
     /// The time of the delivery.
     pub handed_on: Moment,
@@ -72,8 +74,8 @@ pub struct Handoff<'a> {
 pub struct UnreadAnswer {
     summary: RequestSummary,
     caller: Caller,
-    /// It is set when the socket is full. It holds that time, and how many bytes of the output of that time are still
-    /// unwritten.
+    /// `Some((since, bytes))` once the socket is full. `since` is the time at which the socket became full. `bytes`
+    /// starts as the size of the output at that time, and shrinks with each write.
     blocked: Option<(Moment, usize)>,
 }
 
@@ -133,8 +135,8 @@ impl InFlightRequests {
         InFlightId::new(self.first_slot + self.table.len() as u32 - 1, is_traced)
     }
 
-    /// Notes that an answer has arrived. For a read with a large answer, returns the record that its connection keeps
-    /// until the answer is written.
+    /// Notes that an answer has arrived. Returns an [`UnreadAnswer`] for a read with a large answer. The connection
+    /// keeps that record until the answer is written.
     #[inline]
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let slot = id.slot()?;
@@ -183,7 +185,8 @@ impl InFlightRequests {
         match &mut unread.blocked {
             // The socket was full before, and has taken only a part of the answer.
             Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
-            // The wait for the client begins only when the socket is full, not when the turn's budget ends the write.
+            // Output may also be left because the loop limits the bytes of one turn. That is not the client's fault, so
+            // the wait begins only when the socket is full.
             None if left > 0 => unread.blocked = (!connection.writable).then(|| (stages.now(), left)),
             _ => self.end_unread(connection),
         }
@@ -211,7 +214,8 @@ impl InFlightRequests {
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let now = stages.now();
         let mut timeline = stages.recorder.take_timeline(slot).unwrap_or_default();
-        // Consensus counts from the delivery, but the timeline begins when the loop has read the request.
+        // Consensus measures its spans from the delivery, but the timeline begins when the loop has read the request.
+        // So shift the spans by the difference.
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
         if timeline.spans.is_empty() {
             timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));

@@ -1,12 +1,15 @@
-//! Measures the latency of whole requests for the live page ([`raftkv_metrics::ClientLatency`]).
+//! Measures the latency of whole requests for the charts on the node's web page ([`raftkv_metrics::ClientLatency`]).
 //!
-//! To keep the cost low, each event loop measures only a random sample of its turns. It weights each measured request
-//! by the number of turns that the sample stands for.
+//! To keep the cost low, each event loop measures only a random sample of its *turns* (passes through the loop). If a
+//! sample stands for N turns, each request of the measured turn counts N times.
 //!
-//! A request that passes consensus has its own timestamps (`in_flight`). A read by lease has none, but it begins and
-//! ends in one turn, so it counts with the length of that turn. The sampler finds these reads through the loop's
-//! counter of all reads. This has two small errors. A leader's read that needs consensus also counts as a read by
-//! lease. And the reads of a read round are not measured.
+//! A request that goes to consensus has timestamps (see `in_flight`). A *read by lease* has no timestamps, because the
+//! leader's loop answers it at once under the leader lease. Such a read begins and ends in one turn, so the sampler
+//! takes the length of that turn as its latency.
+//!
+//! The sampler derives the number of reads by lease from the loop's counter of all reads. This shortcut causes two
+//! small errors. On a node with a lease, a read that goes to consensus also counts as a read by lease. On a node
+//! without a lease, the sampler misses the reads that the loop answers itself after a confirmation from consensus.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,8 +20,9 @@ use raftkv_metrics::{NetCounters, Stages, TurnGaps};
 
 use crate::clients::in_flight::InFlightRequests;
 
-/// While the measurements are off, a loop checks for a change at growing intervals, up to this many turns. It must
-/// check, because the HTTP port turns them on after the first loops have started.
+/// While the measurements are off, a loop checks at growing intervals whether they have been enabled. This is the
+/// longest interval, in turns. The check is needed because the HTTP port enables the measurements after the first loops
+/// have started.
 const DISABLED_TURNS_MAX: u64 = 1024;
 
 pub struct LatencySampler {
@@ -43,8 +47,8 @@ impl LatencySampler {
         self.turns_until_due == 0
     }
 
-    /// Runs at the end of two turns for each sample. The first call only notes the counter of reads. The second call
-    /// records the requests of its turn, and draws the gap until the next sample.
+    /// Each sample needs two calls, at the ends of two consecutive turns. The first call only notes the counter of
+    /// reads. The second call records the requests of its turn, and chooses a random number of turns to skip.
     #[cold]
     pub fn sample(&mut self, in_flight: &InFlightRequests, shared: &SharedState, turn_began: Instant) {
         let Some(stages) = self.stages.as_ref().filter(|stages| stages.client_latency.is_enabled()) else {

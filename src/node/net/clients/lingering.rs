@@ -1,14 +1,15 @@
-//! The last steps of a connection that is about to close ([`ConnectionRole::Lingering`]).
+//! Closes a connection gracefully. During these last steps, the connection *lingers* ([`ConnectionRole::Lingering`]).
 //!
 //! If a socket is closed with unread input, the kernel resets the connection, and the client may lose its last answer.
-//! So the event loop first writes the remaining output and shuts down its side. It then drops all input until the
-//! client closes too.
+//! So the event loop first writes the remaining output and shuts down its side. The loop then reads and drops all input
+//! until the client closes too.
 
 use crate::clients::NextStep;
 use crate::clients::budget::TurnBudget;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
-/// Which directions of a lingering connection are still open.
+/// Which directions of a lingering connection are still open. The table shows the next state after each of the two
+/// events.
 ///
 /// | state | the loop has written all output, and shuts down its side | the client ends its input |
 /// |---|---|---|

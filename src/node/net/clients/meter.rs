@@ -1,10 +1,14 @@
 //! Measures the requests of one event loop as they pass between the dispatcher and consensus.
 //!
-//! [`RequestMeter`] feeds three measurements: the histograms of the stages, the log of slow requests with the traces
-//! (`in_flight`), and the sampled latencies (`latency_sampler`).
+//! [`RequestMeter`] feeds three measurements. Histograms record how long each *stage* of a request's path takes. The
+//! module `in_flight` finds slow requests, and builds traces. The module `latency_sampler` samples the latency of whole
+//! requests.
+//!
+//! A *timeline* lists the stages of one request with their times. A *trace* collects the timelines of one connection. A
+//! *turn* is one pass through the event loop.
 //!
 //! These figures are no part of the replicated state. So the meter itself answers the requests for latencies and
-//! traces, which then work even if consensus hangs.
+//! traces. These requests therefore work even if consensus hangs.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -54,8 +58,8 @@ impl RequestMeter {
         self.stages.begin_connection();
     }
 
-    /// Answers a request for the latencies or for a trace. Returns `None` for any other request, and for a caller
-    /// without the right. Consensus then answers.
+    /// Answers a request for the latencies or for a trace. Returns `None` for any other request, and for a user without
+    /// the permission. Such a request goes on to consensus.
     #[inline]
     pub fn try_answer(
         &mut self,
@@ -77,8 +81,8 @@ impl RequestMeter {
         Some(Reply { result: Ok(Outcome::Trace(timelines.unwrap_or_default())), leader: None })
     }
 
-    /// Notes that a request leaves for consensus, in the turn that began at `now`. Returns the time of the delivery, or
-    /// zero if the node does not measure.
+    /// Notes that a request leaves for consensus, in the turn that began at `now`. Returns the time at which the
+    /// request leaves, or zero if the node's measurements are off.
     #[inline]
     pub fn on_request(
         &mut self,
@@ -105,7 +109,7 @@ impl RequestMeter {
         handed_on
     }
 
-    /// Notes that an answer has arrived. `ready` is the time at which consensus had it.
+    /// Notes that an answer has arrived. `ready` is the time at which consensus finished the answer.
     #[inline]
     pub fn on_reply(
         &mut self,

@@ -1,8 +1,9 @@
 //! Serves the client connections of one event loop.
 //!
 //! [`Clients`] moves bytes between the sockets and the protocols, and moves events between the [`Dispatcher`] and
-//! consensus. It makes no decision about a request; the dispatcher does. The event loop chooses which connection is
-//! served next, and calls these methods on its own thread.
+//! consensus. The dispatcher makes all decisions about a request, such as its admission and its route. The event loop
+//! chooses which connection is served next, and calls the methods of [`Clients`] on the loop's thread. A *turn* is one
+//! pass through that loop.
 //!
 //! | file | content |
 //! |---|---|
@@ -12,7 +13,7 @@
 //! | `ordered`, `multiplexed` | the parts of these steps that differ between the node's own port and the HTTP port |
 //! | `closing`, `lingering` | ends connections; the last steps of a closing connection |
 //! | `recipients` | lets the dispatcher reach the connections |
-//! | `budget`, `cost_sampler` | the bound on the work of a turn; samples of that work, which show each client's share |
+//! | `budget`, `cost_sampler` | limits the work of a turn; estimates each client's share of that work |
 //! | `meter`, `in_flight` | measures the stages of requests; finds slow requests, and builds traces |
 //! | `latency_sampler` | measures the latency of whole requests, in a sample of the turns |
 //! | `notifications` | delivers messages to the subscribers of Redis's channels |
@@ -66,21 +67,22 @@ use crate::tls::TlsPolicy;
 use crate::warning_limit::WarningLimit;
 use crate::{Admission, BudgetShare, Dispatcher, NetLimits};
 
-/// Users' log filters rely on this name.
+/// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::clients";
 
 /// The kind of port that a loop serves, with the state that only this kind needs.
 pub enum ClientPort {
-    /// The node's own port: lines, frames and RESP.
+    /// The node's own port, for the line protocol, the frame protocol and Redis's RESP. Each connection gets its
+    /// answers in the order of its requests.
     Ordered(OrderedPort),
-    /// The HTTP port: HTTP and gRPC.
+    /// The HTTP port, for HTTP and gRPC. A connection may get its answers in any order.
     Multiplexed(MultiplexedPort),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoopPhase {
     Running,
-    /// Consensus has ended. The loop only writes the answers that it has.
+    /// Consensus has ended. The loop only writes the remaining answers.
     Stopping,
 }
 
@@ -117,7 +119,8 @@ pub struct Clients {
     postponed: PostponedPages,
     /// The buffer for one read. All clients share it.
     chunk: Vec<u8>,
-    /// The connections that have sent a peer's hello, until the loop passes them to the peers' code.
+    /// The connections that have sent a *hello*, the first message of another node. They wait here until the loop
+    /// passes them to the module `peers`.
     hellos: VecDeque<(ConnectionId, Box<Hello>)>,
     eviction_warnings: WarningLimit,
 }
@@ -174,7 +177,7 @@ impl Clients {
     }
 
     /// Creates the protocol state for a new connection, which will get this `id`. `listener` is the index of the
-    /// listener that has accepted it.
+    /// listener that has accepted the connection.
     pub fn open(&self, id: ConnectionId, remote: IpAddr, listener: usize) -> ConnectionRole {
         match &self.port {
             ClientPort::Ordered(port) => ConnectionRole::Ordered(Box::new(port.open(id, remote, &self.dispatcher))),
@@ -208,7 +211,7 @@ impl Clients {
         }
     }
 
-    /// Whether pages for watchers or notifications for subscribers wait for the next turn.
+    /// Whether the next turn has changes to send to watchers, or notifications to send to subscribers.
     #[inline]
     pub fn has_work(&self) -> bool {
         self.watches.has_work() || !self.notifications.is_empty()

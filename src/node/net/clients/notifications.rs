@@ -1,11 +1,11 @@
 //! Delivers published messages and the changes of keys to the subscribers of Redis's channels.
 //!
 //! Consensus sends each notification to all event loops with clients. Each loop queues the notifications, and writes
-//! them to its own subscribers within the budget of a turn.
+//! them to its own subscribers. A work budget limits how much the loop writes in one iteration.
 //!
-//! A subscriber never misses a notification without learning of it. The loop ends the connection if the subscriber
-//! reads too slowly or loses its right, or if the node itself has missed notifications. Redis's clients then connect
-//! and subscribe again.
+//! A subscriber never misses a notification silently: the loop ends its connection instead. This happens if the
+//! subscriber reads too slowly, or loses its permission to read. It also happens if the node itself has missed
+//! notifications. Redis's clients then connect and subscribe again.
 
 use std::collections::VecDeque;
 
@@ -25,9 +25,9 @@ use crate::connections::connection::OpenConnection;
 use crate::limits::TURN_READ_COST_BYTES;
 use crate::{MemoryPressure, OrderedClient};
 
-/// The most memory for notifications that wait because the publishers are faster than this loop.
+/// The limit on the memory of queued notifications. The queue grows while the publishers are faster than this loop.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The most unread output of one subscriber.
+/// The limit on the output that one subscriber has not read yet.
 const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Matching one byte against a pattern takes as long as copying this many bytes.
 const MATCHED_BYTE_COST: usize = 8;
@@ -47,8 +47,8 @@ impl NotificationQueue {
         self.waiting.is_empty()
     }
 
-    /// Appends notifications. If the queue is over its limit, a gap replaces all of them, which ends the subscribers'
-    /// connections.
+    /// Appends notifications. If the queue is over its limit, drops the old and the new notifications, and queues a
+    /// `Notification::Gap` instead. Delivering the gap ends the subscribers' connections.
     pub fn add(&mut self, mut notifications: Vec<Notification>) {
         if self.bytes > WAITING_BYTES_MAX {
             *self = NotificationQueue::default();
@@ -68,7 +68,7 @@ impl Clients {
         self.notifications.add(notifications);
     }
 
-    /// Delivers the waiting notifications, as far as one budget allows.
+    /// Delivers the waiting notifications, until the work budget of this iteration is spent.
     #[inline]
     pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
         if self.notifications.is_empty() {
@@ -92,7 +92,8 @@ impl Clients {
     }
 }
 
-/// The number under which a connection subscribes. It includes the loop, because all loops share one table of channels.
+/// The number that identifies a connection in the table of channels. All loops share that table, so the number includes
+/// the loop's id. The generation and the slot are the two fields of the `ConnectionId`.
 ///
 /// ```text
 /// | 32 bits: the generation | 8 bits: the loop | 24 bits: the slot |
@@ -108,8 +109,8 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
     (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
 }
 
-/// Writes a notification to the subscribers of this loop, and returns the connections that must end. The caller ends
-/// them, because ending a subscription needs the lock on the channels that this function holds.
+/// Writes a notification to the subscribers of this loop, and returns the connections that must end. This function
+/// can't end them: it holds the lock on the channels, and ending a subscription needs that lock too.
 fn deliver_notification(
     table: &mut ConnectionTable,
     loop_id: LoopId,
@@ -136,7 +137,7 @@ fn deliver_notification(
     lost
 }
 
-/// Writes one message to one subscriber. An error is the reason for which the connection must end.
+/// Writes one message to one subscriber. After an error, the caller must end the connection with the returned reason.
 fn push(
     table: &mut ConnectionTable,
     shared: &SharedState,
@@ -153,8 +154,9 @@ fn push(
         && shared.served.access_changes() > 0
         && shared.served.enforce(pipeline.caller(), &Need::get(key)).is_err()
     {
-        // The subscriber may not read this key or channel. If its subscription needed no right, it only skips this
-        // message. Otherwise it has lost its right since it subscribed.
+        // The subscriber has no permission to read this key or channel. Some subscriptions, such as those to the
+        // changes of keys, are open to all users. Such a subscriber only skips this message, unless it now needs a
+        // login. Any other subscriber has lost its permission since it subscribed, so its connection ends.
         let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(pipeline.caller());
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }

@@ -1,8 +1,14 @@
-//! Runs one ordered connection (lines, frames or RESP) on an event loop of the node's own port.
+//! Serves a client that speaks the line protocol, the frame protocol or Redis's RESP. Such a connection is *ordered*:
+//! it gets its answers in the order of its requests. Other nodes (*peers*) connect to the same port.
 //!
 //! This file calls the dispatcher in the order that [`Dispatcher`] describes, and charges the work to the budget of the
-//! turn. It also refuses the clients that this port must not serve. The files `reading` and `writing` do the socket's
-//! input and output around these steps.
+//! *turn* (one pass through the event loop). The file also refuses a client that lacks a required certificate, or that
+//! exceeds the limit on connections. The files `reading` and `writing` do the socket's input and output around these
+//! steps.
+//!
+//! While the node holds the leader lease, the loop answers short reads itself (a *read by lease*). A request normally
+//! gets a *slot* in its connection's queue, which keeps the answers in order. A *simple get* reads one key, and the
+//! loop can answer it straight from the input, without a slot.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,13 +35,13 @@ use crate::{
     Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadAnswer,
 };
 
-/// The reason why the loop must stop treating a connection as a client's.
+/// The reason why the loop must stop serving a connection as a client.
 pub enum Interruption {
     /// The input is invalid, and the connection closes at once.
     Close(CloseReason),
     /// The node does not serve this client. The client gets this output before the connection closes.
     Refused(BytesMut, CloseReason),
-    /// The other side is a peer, which has sent this hello.
+    /// The other side is a peer, which has sent this hello as its first message.
     Hello(Box<Hello>),
 }
 
@@ -47,8 +53,8 @@ pub struct OrderedPort {
     tls: TlsPolicy,
     resp_host: Arc<dyn RespHost>,
     clock: fn() -> Moment,
-    /// The requests that the present connection has released, until the dispatcher takes them. All connections reuse
-    /// this list, so it is empty between two connections.
+    /// The current connection's requests that may start now. All connections reuse this list, so the dispatcher must
+    /// empty it before the loop serves the next connection.
     pending: Vec<PendingRequest>,
 }
 
@@ -85,8 +91,8 @@ impl OrderedPort {
     /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
     /// this turn.
     ///
-    /// Returns true if the lease has answered a read that has a slot. Another call then encodes that answer, and
-    /// releases the requests behind it.
+    /// Returns true if a read by lease has put an answer into a slot. The caller can then call `advance` again, to
+    /// encode that answer and to start the requests that have waited for it.
     #[inline]
     pub fn advance(
         &mut self,
@@ -102,7 +108,8 @@ impl OrderedPort {
         let held_before = client.pipeline.requests().held_bytes();
         let other_side = dispatcher.advance(client, &mut self.pending);
         let requests = client.pipeline.requests();
-        // Encoding costs the larger of two sizes, because a protocol may filter a large answer and write little of it.
+        // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
+        // filter a large answer, and write only a small part.
         let taken_bytes = held_before.saturating_sub(requests.held_bytes());
         budget.spend(requests.output().len().saturating_sub(output_before).max(taken_bytes));
         if may_be_refused(connection) {
@@ -136,7 +143,8 @@ impl OrderedPort {
         !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
     }
 
-    /// A quick test that spares most writes the attempt to read by lease.
+    /// Whether the connection's next request may be a read. This quick test skips the attempt to read by lease for most
+    /// writes.
     #[inline(always)]
     fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
         match self.pending.first() {
@@ -145,8 +153,9 @@ impl OrderedPort {
         }
     }
 
-    /// Answers batches of reads until no read is left or the lease fails. The budget of the turn ends a flood of simple
-    /// gets, but only after as many gets as a connection may have open.
+    /// Answers batches of reads until no read is left or the lease fails. Also stops when the turn's budget is spent,
+    /// but not before it has answered `connection_requests_max` simple gets. Returns whether a read with a slot has got
+    /// its answer.
     fn read_batches(
         &mut self,
         connection: &mut OpenConnection,
@@ -162,8 +171,8 @@ impl OrderedPort {
             && let Some(batch) = dispatcher.read_batch(client, &self.pending)
         {
             let caller = client.pipeline.caller();
-            // A simple get has a slot only if the output was full. So any read with a slot may be the one that waits
-            // for a slow client.
+            // A simple get has a slot only if the output was full. So the answer to any read with a slot may have to
+            // wait for a slow client. Remember the first such read for the log of slow requests.
             let on_read = |request: &Request| {
                 if connection.unread.is_none() {
                     connection.unread = UnreadAnswer::of(request, caller);
@@ -184,10 +193,11 @@ impl OrderedPort {
         replies > 0
     }
 
-    /// Refuses a client that lacks the required certificate, or that occupies a connection of the reserve for peers.
+    /// Refuses a client that lacks the required certificate, or that occupies a connection of the *reserve*. The
+    /// reserve is a few connections beyond the clients' limit, so that peers can connect to a full port.
     ///
-    /// The check must wait until the first bytes have shown a client, because a peer may pass. It comes before the
-    /// requests are submitted, so none of them has reached consensus.
+    /// A peer must not be refused here, so the check waits until the first bytes show that the other side is a client.
+    /// The check runs before the requests are submitted, so no refused request reaches consensus.
     #[cold]
     fn check_client(
         &mut self,
@@ -226,8 +236,8 @@ impl OrderedPort {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return NextStep::Wait };
         let pipeline = &mut client.pipeline;
         pipeline.shrink_buffers();
-        // A stopping node closes a Redis client whose remaining requests will never be answered. Such a client repeats
-        // a request only after a close.
+        // A stopping node will never answer the remaining requests of a Redis client. Close the connection, because
+        // such a client repeats a request only after a close.
         let is_left_over = phase == LoopPhase::Stopping
             && pipeline.closes_at_stop()
             && (connection.readable || !pipeline.requests().is_drained())
@@ -239,8 +249,9 @@ impl OrderedPort {
             }
             return NextStep::Linger(reason);
         }
-        // A watcher such as netcat may end its input and go on reading. Until the next write, it looks the same as a
-        // watcher that has left. So such watchers stay only while the port is at most half full.
+        // A watcher such as netcat may end its input and go on reading. Until the next write, the node can't tell this
+        // watcher from a watcher that has disconnected. So a watcher without input stays only while clients use at most
+        // half of the port's connections.
         if pipeline.input_ended() && pipeline.is_watching() && self.counts.clients() > self.limits.connections_max / 2 {
             return NextStep::Close(CloseReason::Finished);
         }
@@ -259,7 +270,8 @@ impl OrderedPort {
     }
 }
 
-/// Whether [`OrderedPort::check_client`] may refuse this connection. Its reads must not be answered before that check.
+/// Whether [`OrderedPort::check_client`] may refuse this connection. If so, the loop must not answer the connection's
+/// reads before that check.
 #[inline]
 fn may_be_refused(connection: &OpenConnection) -> bool {
     connection.transport.lacks_certificate() || connection.reserve_deadline.is_some()

@@ -1,9 +1,12 @@
-//! Holds back large pages of changes for watchers while the buffers are full. Each event loop does this for its own
-//! watchers.
+//! Postpones large answers to watchers while the connections' buffers are short of memory. Each event loop does this
+//! for its own watchers.
+//!
+//! A watcher sends a *poll*: a request that waits for changes of keys. The answer is a *page* of changes.
 //!
 //! One put of a large value can wake thousands of watchers, and their pages together would overflow the buffers. So if
-//! the buffers have no space, the loop removes the changes from a large page, and keeps only the empty page. When there
-//! is space again, the watcher gets the empty page, and polls for the same changes once more.
+//! the buffers have no space, the loop removes the changes from a large page, and queues the empty page. When there is
+//! space again, the loop sends the empty page. That page makes the watcher's next poll start at the first removed
+//! change, so no change is lost.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -19,8 +22,8 @@ use crate::connections::ConnectionTable;
 /// Large pages are passed on only while the buffers are less than a sixth full. The margin is needed because the
 /// escapes of the line protocol can multiply the size of a page.
 const PARTS_OF_BUFFERS: usize = 6;
-/// After this time without space, pages may fill the buffers up to high pressure. The loop then closes the clients that
-/// don't read (`memory_budget`).
+/// After this time without space, pages may fill the buffers up to three quarters. If the buffers stay that full, the
+/// loop closes the clients with the largest buffers (see `connections/memory_budget.rs`).
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
@@ -58,8 +61,8 @@ impl Clients {
         }
     }
 
-    /// Passes a large answer of this many `bytes` to its connection. If it is a page of changes and the buffers have no
-    /// space, postpones it instead.
+    /// Passes a large answer to its connection. `bytes` is the answer's size. A page of changes is postponed instead if
+    /// the buffers have no space.
     pub(super) fn pass_or_postpone(
         &mut self,
         table: &mut ConnectionTable,
@@ -72,7 +75,7 @@ impl Clients {
             && let Some(first) = page.changes.first()
             && self.space_for_pages_bytes(table) == 0
         {
-            // The key shares its allocation with the large value. A copy lets that memory go.
+            // The key shares its allocation with the large value. Copying the key lets that allocation be freed.
             let next_key = Bytes::copy_from_slice(&first.key);
             **page = ChangePage::new(Vec::new(), first.revision, next_key);
             return self.postponed.queue.push_back((origin, reply, bytes));
@@ -83,8 +86,8 @@ impl Clients {
         }
     }
 
-    /// Passes on the postponed pages that fit now. The loop calls this in each turn, even without such pages, so that
-    /// `full_since` never stays set from an earlier shortage.
+    /// Passes on the postponed pages that fit now. The event loop calls this in every iteration, even if no page waits.
+    /// Otherwise `full_since` could stay set from an earlier shortage.
     #[inline]
     pub(super) fn resume_pages(&mut self, table: &mut ConnectionTable) {
         let has_space = table.memory().total_bytes() < self.limits.buffered_bytes_max / PARTS_OF_BUFFERS;

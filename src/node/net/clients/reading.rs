@@ -1,7 +1,8 @@
 //! Reads from the sockets of clients, and runs their protocols on the new input.
 //!
-//! This is the first step on the path of a request. The event loop calls it for each client on the ready list. The
-//! requests go on to `delivery`, and `writing` sends the answers later in the turn.
+//! This is the first step on the path of a request. In each *turn* (one pass through the event loop), the loop calls
+//! this code for the clients that may have input. The module `delivery` then passes the requests to consensus. The
+//! module `writing` sends the answers.
 
 use std::io::{self, ErrorKind};
 
@@ -22,7 +23,7 @@ impl Clients {
         self.count_cost(table, id, spent_before);
     }
 
-    /// Reads until the socket is empty, the client must wait, or a limit of the turn is reached.
+    /// Reads until the socket is empty, backpressure pauses the client, or the turn reaches a limit on its work.
     #[inline]
     fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
@@ -50,7 +51,7 @@ impl Clients {
     #[cold]
     fn on_read_error(&mut self, table: &mut ConnectionTable, id: ConnectionId, error: &io::Error) {
         let Some(&OpenConnection { remote, .. }) = table.get(id) else { return };
-        // The TLS layer reports a refused certificate in this way.
+        // The TLS layer reports a refused certificate as `PermissionDenied`.
         if error.kind() == ErrorKind::PermissionDenied {
             self.tls.report(remote, error);
             return self.close(table, id, CloseReason::Unauthenticated);
@@ -95,8 +96,9 @@ impl Clients {
         }
     }
 
-    /// Runs the protocol of a connection: it decodes requests and encodes answers. Returns true if the loop has
-    /// answered a request itself. Another call can then encode that answer, and release the requests behind it.
+    /// Lets the connection's protocol decode requests and encode answers. Returns true if the loop has answered a
+    /// request itself, without consensus. The caller can then call `advance` again, to encode that answer and to start
+    /// the requests that have waited for it.
     pub(super) fn advance(
         &mut self,
         table: &mut ConnectionTable,
@@ -126,7 +128,8 @@ impl Clients {
         false
     }
 
-    /// Ends a client's connection, or hands it over because it has turned out to be a peer's.
+    /// Stops serving a connection as a client. The connection ends, unless another node has sent its first message (the
+    /// *hello*) on it. In that case, the connection waits in `hellos` for the module `peers`.
     #[cold]
     fn interrupt(&mut self, table: &mut ConnectionTable, id: ConnectionId, interruption: Interruption) {
         match interruption {

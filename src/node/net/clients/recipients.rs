@@ -1,7 +1,8 @@
 //! Lets the dispatcher hand answers to the connections in an event loop's table.
 //!
-//! The dispatcher is pure and knows no table, so it calls the trait [`Recipients`]. This implementation also puts each
-//! connection that gets an answer on the write list, so that the same turn writes the answer.
+//! The dispatcher routes requests and answers, but has no access to the connections. So it calls the trait
+//! [`Recipients`], which this file implements. When a connection gets an answer, this code also schedules a write to
+//! its socket.
 
 use raftkv_api::Answer;
 use raftkv_base::Moment;

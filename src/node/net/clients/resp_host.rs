@@ -1,12 +1,13 @@
 //! The state that all connections in Redis's protocol share: the cursors of scans, the loaded scripts, and the figures
 //! for `INFO`.
 //!
-//! The crate `redis` is pure, and reaches this state through the trait [`RespHost`]. All event loops of the node's own
-//! port share one host.
+//! The crate `redis` implements the commands, and reaches this state through the trait [`RespHost`]. A node has one
+//! such *host*, which all event loops with Redis clients share.
 //!
 //! Redis's clients expect the cursor of a `SCAN` to be a number, which is too short to hold a key. A connection pool
 //! may also send the next `SCAN` on another connection. So the node stores the next key of each unfinished scan under
-//! its cursor. Without that entry, a node must search for the key, which may have been deleted meanwhile.
+//! its cursor. If the node has no entry for a cursor, it must search the store for the key. That key may have been
+//! deleted meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +27,7 @@ use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 use crate::clients::bounded_cache::BoundedCache;
 use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 
-/// The parts of its node that a [`RespHost`] uses.
+/// The parts of the node that a [`RespHost`] uses.
 #[derive(Debug, Default)]
 pub struct HostParts {
     pub shared: Arc<SharedState>,
@@ -55,8 +56,8 @@ struct NetHost {
     state: Mutex<HostState>,
 }
 
-/// The vtable of `RespHost` keeps this method in the program. A derived implementation would also keep the `Debug` code
-/// of the whole store.
+/// Written by hand to keep the binary small. The vtable of `RespHost` refers to this method, so the linker can't remove
+/// it. A derived implementation would pull in the `Debug` code of the whole store.
 impl std::fmt::Debug for NetHost {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("NetHost").finish_non_exhaustive()
@@ -69,7 +70,7 @@ struct HostState {
     clients: u64,
     /// The id of the newest connection.
     last_client: i64,
-    /// For each cursor: its key, and the cursor before it in the same scan.
+    /// Maps each cursor to the key at which its scan continues, and to the scan's previous cursor.
     cursors: BoundedCache<Cursor, Cursor>,
     scripts: BoundedCache<Bytes, ()>,
 }
@@ -91,9 +92,9 @@ impl PlanHost for NetHost {
         self.state.lock().cursors.insert(cursor, Bytes::copy_from_slice(key), previous);
     }
 
-    /// Returns the key at which a scan goes on, and forgets the scan's previous cursor. So each scan keeps only two
-    /// cursors. Its client can still repeat the last `SCAN`, and a fast scan does not push a slow scan out of the
-    /// cache.
+    /// Returns the key at which a scan goes on, and forgets the scan's previous cursor. So each scan keeps only its two
+    /// newest cursors, and a fast scan can't push a slow scan out of the cache. Two cursors are enough for a client to
+    /// repeat its last `SCAN`.
     fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes> {
         let cursors = &mut self.state.lock().cursors;
         let (key, previous) = cursors.get(&cursor).map(|(key, previous)| (key.clone(), *previous))?;

@@ -1,10 +1,13 @@
-//! Runs the watch engine of an event loop, and writes its pages of changes to the watchers.
+//! Runs the watch engine of an event loop, and writes the engine's answers to the watchers.
 //!
-//! A turn writes the pages after the answers to all other requests, and with a budget of their own. So a write that
-//! wakes thousands of watchers delays other clients by one budget at most.
+//! A watcher sends a *poll*: a request that waits for changes of keys. The engine answers with a *page* of changes,
+//! which it reads from the store's history.
 //!
-//! The turn reads the pages from the history earlier, before it writes those other answers. So a watcher's event leaves
-//! directly after the acknowledgement of the write that has caused it.
+//! Each turn of the loop has this order: read the pages, write the answers to all other requests, write the pages. The
+//! pages have a separate work budget. So a put that wakes thousands of watchers delays other clients by one budget at
+//! most.
+//!
+//! The loop reads the pages first, so that the event for a put can leave directly after the put's acknowledgement.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -62,12 +65,12 @@ impl LoopWatches {
 }
 
 impl Clients {
-    /// Tells the engine that consensus has applied a change that some watcher waits for.
+    /// Tells the engine that consensus has applied a change to a watched key.
     pub fn on_watch_signal(&mut self) {
         self.watches.engine.on_signal();
     }
 
-    /// Lets the engine read the due pages from the history.
+    /// Lets the engine read pages from the history, for the polls that it can answer now.
     #[inline]
     pub fn read_pages(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
         if self.watches.engine.is_active() {
@@ -96,8 +99,9 @@ impl Clients {
         let mut answers = std::mem::take(&mut self.watches.answers);
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
-            // The turn has passed its write list already. If the page adds its watcher to that list, write to the
-            // watcher now. A watcher that was on the list before keeps its position.
+            // This turn has already served the write list, which holds the connections with output. So if the page adds
+            // the watcher to that list, write to the watcher now. A watcher that was already on the list keeps its
+            // position.
             let earlier = table.to_write_count(QueueKind::Clients);
             self.on_reply(table, origin, reply, Moment::ZERO);
             if let Some(id) = table.take_client_to_write(earlier) {
@@ -107,8 +111,8 @@ impl Clients {
         self.watches.answers = answers;
     }
 
-    /// Answers the waiting polls once more, because consensus has ended. These last pages tell the watchers how far
-    /// they have come. [`Clients::stop`] refuses all polls that remain.
+    /// Answers the waiting polls a last time, because consensus has ended. Each page tells its watcher the revision at
+    /// which to resume. [`Clients::stop`] refuses all polls that remain.
     pub(super) fn write_last_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.watches.engine.stop();
         while self.watches.has_work() {

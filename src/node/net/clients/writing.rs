@@ -1,7 +1,8 @@
 //! Encodes the answers of a client, writes them to its socket, and decides what the connection does next.
 //!
-//! This is the last step on the path of a request. The event loop calls it for each client on the write list, after all
-//! reads of the turn. So one system call writes all answers that a connection has got in this turn.
+//! This is the last step on the path of a request. In each *turn* (one pass through the event loop), the loop first
+//! reads from the clients. It then calls this code for the clients that may have output. So one system call can write
+//! all answers that a connection has got in the turn.
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ErrorCode, Reply};
@@ -24,7 +25,8 @@ impl Clients {
             NextStep::Wait => {}
             NextStep::Continue => table.make_ready(id),
             NextStep::Read => {
-                // The write may have freed memory. Count it before the budget decides whether the client may be read.
+                // The write may have freed memory. Recount the buffers first, because the loop reads from a client only
+                // while the buffer budget has space.
                 table.recount_memory(id);
                 if table.readable_client(id).is_some() {
                     table.make_ready(id);
@@ -37,7 +39,7 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
-    /// Runs the protocol, if it has answers to encode or requests to release.
+    /// Runs the protocol, if it has answers to encode or waiting requests to start.
     #[inline]
     fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
@@ -47,8 +49,8 @@ impl Clients {
         if has_work {
             while self.advance(table, consensus, id) && !self.budget.is_spent() {}
         }
-        // The node stops, so a waiting poll will get no further changes. The refusal tells a watcher of the line
-        // protocol where to resume.
+        // The node stops, so a waiting watch request (a *poll*) will get no further changes. Refuse the poll. In the
+        // line protocol, the refusal tells the watcher where to resume.
         if self.phase == LoopPhase::Stopping
             && let Some(origin) = table.get_mut(id).and_then(|connection| connection.ordered()?.waiting_poll())
         {
@@ -57,7 +59,7 @@ impl Clients {
         }
     }
 
-    /// Writes as much output as the socket and the turn allow.
+    /// Writes output until the socket is full, but at most `turn_connection_bytes_max` bytes.
     #[inline]
     fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
         let port_bytes = table.memory().total_bytes();

@@ -3,6 +3,8 @@
 //! The *role* says who is at the other end, and holds the buffers for that kind of connection. This file also reads and
 //! writes the socket. The code that reacts to the bytes is in [`crate::clients`] and [`crate::peers`]. A connection
 //! belongs to one event loop at a time.
+//!
+//! A *peer* is another node. Its first message on a connection is a *hello*.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,41 +32,42 @@ pub struct OpenConnection {
     pub remote: SocketAddr,
     pub role: ConnectionRole,
     pub pool: ConnectionPool,
-    /// The socket may hold input. The poll is edge-triggered and reports input only once, so the flag stays set until a
-    /// read has emptied the socket.
+    /// The socket may hold input. Socket events are edge-triggered: the kernel reports input only once. So the flag
+    /// stays set until a read has emptied the socket.
     pub readable: bool,
     /// The socket may accept output. An event sets this flag, and a write to a full socket clears it.
     pub writable: bool,
-    /// The poll has reported the end of the input, or an error. No further event will come, so the loop must keep
+    /// A socket event has reported the end of the input, or an error. No further event will come, so the loop must keep
     /// reading until a read shows the end.
     pub input_ended: bool,
-    /// The connection is on the ready list of its work queue.
+    /// The connection is on the *ready list*: it may have input or other work.
     pub(super) is_on_ready_list: bool,
-    /// The connection is on the write list of its work queue.
+    /// The connection is on the *write list*: it may have output.
     pub(super) is_on_write_list: bool,
-    /// The connection is in the fair queue of deferred clients.
+    /// The loop was too busy to serve this client, so the client waits in a fair queue.
     pub(super) is_deferred: bool,
-    /// The estimated cost of serving the connection once, by which that fair queue orders it.
+    /// The estimated cost of serving the connection once. The fair queue orders the deferred clients by this cost.
     pub(super) service_cost: u64,
 
-    /// It is set while the client waits for memory. The loop reads from the client again when the buffers of all
-    /// connections hold less than this.
+    /// `Some` while the client waits for memory. The loop reads from the client again when the buffers of all
+    /// connections hold fewer bytes than this value.
     pub(super) waits_below_bytes: Option<usize>,
-    /// The size of this connection's buffers at their last count, which the buffer budget includes.
+    /// The number of bytes that the buffer budget currently counts for this connection.
     pub(super) counted_bytes: usize,
     /// The time of this connection's earliest entry in the heap of deadlines.
     pub(super) scheduled_check: Option<Instant>,
-    /// It is set if the connection uses the reserve for peers, because clients have taken all other connections. The
-    /// loop closes the connection at this time, unless a peer's hello has come. A client gets `busy` here, unless
-    /// another client has left meanwhile.
+    /// `Some` if the connection is in the *reserve*: the few extra connections that a full port accepts, so that peers
+    /// can still connect. The loop closes the connection at this time, unless a peer's hello has come. A client in the
+    /// reserve gets the error `busy`, unless another client has left meanwhile.
     pub reserve_deadline: Option<Instant>,
 
-    /// The number of the request that has arrived only in part, and the time at which the loop first saw it.
+    /// The sequence number of a partly received request, and the time at which the loop first saw that request.
     pub(super) incomplete_request: Option<(u64, Instant)>,
     pub(super) output_deadline: OutputDeadline,
-    /// The answers in the output whose last stage is not measured yet.
+    /// The answers that wait in the output. The metrics record their delay when the output is written.
     pub unwritten: Unwritten,
-    /// A read whose answer may wait for a slow client, for the log of slow requests.
+    /// A read request whose answer is not written yet. If the client reads slowly, the log of slow requests reports
+    /// this request.
     pub unread: Option<UnreadAnswer>,
 }
 
@@ -80,10 +83,11 @@ pub struct OpenConnection {
 /// A connection that this node has opened is `Dialed` until it closes.
 #[derive(Debug)]
 pub enum ConnectionRole {
-    /// A new connection on its way to a loop for clients. The listener with this index has accepted it at the time
-    /// `since`. Only its TLS handshake may run.
+    /// A new connection on its way to a loop for clients. `listener` is the index of the listener that has accepted the
+    /// connection, and `since` is the time of the accept. Only the TLS handshake may run in this role.
     Arriving { since: Moment, listener: usize },
-    /// A client of the node's own port. A peer starts with this role too, until its first frame has come.
+    /// A client of the node's own port, which speaks the line protocol, the frame protocol or Redis's RESP. A peer
+    /// starts with this role too, until its first frame has come.
     Ordered(Box<OrderedClient>),
     /// A client of the HTTP port.
     Multiplexed(Box<MultiplexedClient>),
@@ -162,8 +166,8 @@ impl OpenConnection {
         Requester::new(caller, self.remote.ip())
     }
 
-    /// The time since which a connection of the HTTP port has been idle. Returns `None` if the port must not close it
-    /// for a new client.
+    /// The time since which a connection of the HTTP port has been idle. A full port closes an idle connection to admit
+    /// a new client. Returns `None` if this connection must stay open.
     pub fn idle_since(&self) -> Option<Moment> {
         match &self.role {
             _ if self.readable => None,
@@ -173,7 +177,7 @@ impl OpenConnection {
         }
     }
 
-    /// Whether the connection counts towards the limit of its pool.
+    /// Whether the connection counts towards the limit on clients' connections.
     pub fn counts_as_client(&self) -> bool {
         !self.is_peer()
     }
@@ -188,7 +192,7 @@ impl OpenConnection {
             }
     }
 
-    /// Whether the connection belongs to the peers' work queue.
+    /// Whether the other side is a peer. A peer with an unchecked hello does not count yet.
     pub fn is_peer(&self) -> bool {
         matches!(self.role, ConnectionRole::Peer(_) | ConnectionRole::Dialed { .. })
     }
@@ -210,8 +214,9 @@ impl OpenConnection {
             }
     }
 
-    /// Whether the node should wait for this connection before it stops. The other side could otherwise lose an answer,
-    /// because output is unwritten, or because a close with unread input resets the connection.
+    /// Whether the node should wait for this connection before it stops. The other side could otherwise lose an answer
+    /// in two ways. The output may not be written yet. Or the socket may have unread input, so that a close would reset
+    /// the connection.
     pub fn delays_stop(&self) -> bool {
         self.has_output() || matches!(self.role, ConnectionRole::Lingering { reason: CloseReason::Stopping, .. })
     }
@@ -231,12 +236,12 @@ impl OpenConnection {
     /// Reads once into `chunk`, and returns the number of bytes. 0 is the end of the input, and `None` means that no
     /// data is available now. With TLS, the connection may stay readable even after `None`.
     ///
-    /// A read that does not fill the chunk has emptied the socket (see epoll(7) on edge-triggered streams). So no
-    /// second read is needed to learn that, and most requests cost only one system call here.
+    /// A read that does not fill the chunk has emptied the socket (see epoll(7) on edge-triggered streams). So the loop
+    /// needs no second read to see `WouldBlock`, and most requests cost only one system call here.
     pub fn read(&mut self, chunk: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
-            // A write fails as blocked during the TLS handshake, and no event reports the end of the handshake. So try
-            // again after this read.
+            // During the TLS handshake, a write fails with `WouldBlock` and clears `writable`. This read may end the
+            // handshake, and no event would report that. So set `writable` again.
             self.writable |= self.transport.is_handshaking();
             match self.transport.read(chunk) {
                 Ok(length) => {
@@ -271,7 +276,8 @@ impl OpenConnection {
     }
 
     /// Writes output until the buffer is empty, the socket is full or `bytes_max` bytes are written. Returns the number
-    /// of written bytes. A dialed connection has no output here, because its link holds the queue.
+    /// of written bytes. A dialed connection has no output here, because the module `peers` queues and writes its
+    /// messages.
     pub fn flush(&mut self, bytes_max: usize) -> io::Result<usize> {
         let output = match &mut self.role {
             ConnectionRole::Ordered(client) => client.pipeline.requests().output(),

@@ -1,12 +1,13 @@
 //! The deadlines that keep a slow or silent client from holding a connection for ever.
 //!
-//! A client must complete each request in time, and must read its answers in time. Handshakes and lingering connections
-//! have deadlines too. The event loop updates a connection's deadlines after each write, and closes the overdue
-//! connections once in each turn.
+//! A client must complete each request in time, and must read its answers in time. TLS handshakes have a deadline too.
+//! So do *lingering* connections, which send their last output and wait for the other side to close. The event loop
+//! updates a connection's deadlines after each write, and closes the overdue connections once in each *turn* (one pass
+//! through the loop).
 //!
-//! The table has a heap with the time of each connection's next check. If a deadline moves later, its entry stays in
-//! the heap. When that entry is due, the check finds nothing overdue, and adds an entry for the new deadline. So a busy
-//! connection does not add an entry in every turn.
+//! The loop's [`ConnectionTable`] has a heap with the time of each connection's next check. If a deadline is extended,
+//! the old entry stays in the heap. When the old entry is due, the check finds nothing overdue, and adds an entry for
+//! the new deadline. So a busy connection does not add an entry in every turn.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -20,11 +21,13 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::pauses::SLEEP_MAX;
 use crate::connections::{ConnectionTable, earliest};
 
-/// How long a connection that begins with `SET` may take to show that it is `redis-cli --pipe`.
+/// How long the node waits for more input when the first bytes of a connection fit two protocols. A first line that
+/// begins with `SET` may belong to the line protocol, or come from `redis-cli --pipe`.
 const DETECTION_WAIT: Duration = Duration::from_millis(200);
 
-/// Checks that the other side reads its answers. All output that is buffered at one moment must be written before a
-/// deadline. Without that rule, a client that reads one byte a minute could hold its answers for ever.
+/// Checks that the other side reads its answers. When a deadline starts, the loop notes the size of the buffered
+/// output. All of these bytes must be written before the deadline. If any progress were enough, a client that reads one
+/// byte a minute could hold its answers for ever.
 #[derive(Debug, Default)]
 pub(super) struct OutputDeadline {
     /// Bytes written since the connection began.
@@ -41,8 +44,9 @@ impl ConnectionTable {
         earliest(of_connections, self.memory.deadline(self.now, &self.limits))
     }
 
-    /// Returns the next connection whose deadline has passed, with the reason for closing it. On the way, schedules a
-    /// step for each multiplexed protocol whose timer has expired.
+    /// Returns the next connection whose deadline has passed, with the reason for closing it. The heap also holds the
+    /// timers of HTTP and gRPC connections. If such a timer has expired, this method schedules the connection's
+    /// protocol to run.
     #[inline]
     pub fn next_overdue(&mut self) -> Option<(ConnectionId, CloseReason)> {
         while let Some(&Reverse((by, id))) = self.deadlines.peek()
@@ -77,7 +81,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Adds the connection's next check to the heap, unless the heap has an earlier one.
+    /// Adds the connection's next check to the heap, unless the heap already has an earlier check for this connection.
     fn schedule_check(&mut self, id: ConnectionId) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         if let Some(by) = connection.next_check(&self.limits)
@@ -88,11 +92,12 @@ impl ConnectionTable {
         }
     }
 
-    /// Moves the deadlines of all connections later by the length of a pause of the process. The entries in the heap
-    /// stay, as for any deadline that moves later.
+    /// Extends the deadlines for requests, for output and for lingering, after the process was stopped for `pause`. The
+    /// old entries stay in the heap, as for any extended deadline.
     #[cold]
     pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
-        // A connection may have outdated entries too. Only its current entry counts, so that it is postponed once.
+        // The heap may have several entries for one connection. Skip the outdated entries, so that each connection's
+        // deadlines are extended only once.
         for Reverse((by, id)) in &self.deadlines {
             if let Some(connection) =
                 self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
@@ -109,8 +114,8 @@ impl OpenConnection {
     #[inline(always)]
     fn note_progress(&mut self, now: Instant, limits: &NetLimits) {
         let (incomplete_request, output_bytes) = match &mut self.role {
-            // A watcher has no deadline for reading. It holds only one page, and must stay connected to learn where to
-            // resume.
+            // A watcher has no deadline for reading. Its output holds only one page of changes, and it must stay
+            // connected to learn where to resume.
             ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
                 (client.pipeline.incomplete_request(), 0)
             }
@@ -152,8 +157,8 @@ impl OpenConnection {
         }
     }
 
-    /// A quick test whether [`OpenConnection::next_check`] can find anything. It is false for the usual connection
-    /// between two requests.
+    /// A quick test whether [`OpenConnection::next_check`] may return `Some`. The test is false in the usual case: a
+    /// client of the node's own port between two requests.
     #[inline]
     fn may_need_check(&self) -> bool {
         matches!(self.role, ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. })

@@ -1,16 +1,18 @@
-//! The budget for the buffers of all connections of a port ([`NetLimits::buffered_bytes_max`]).
+//! Limits the memory for the buffers of all connections of a port. The *budget* is this limit
+//! ([`NetLimits::buffered_bytes_max`]).
 //!
 //! Each event loop counts the buffers of its own connections, and applies backpressure in three steps:
 //!
 //! 1. From three quarters of the budget on, the loop reads only from clients with small buffers.
 //! 2. When the budget is used up, the loop reads from no client.
-//! 3. If the first step lasts for [`NetLimits::jam_deadline`], some clients are blocking the others. The loop then
-//!    closes the clients with the largest buffers.
+//! 3. If the buffers stay above three quarters for [`NetLimits::jam_deadline`], some clients are blocking the others.
+//!    The loop then closes the clients with the largest buffers.
 //!
-//! With several loops, the budget holds for all of them together. Only a loop that holds more than its equal share
-//! closes clients.
+//! A port may have several loops, which share the budget. Each loop publishes a *claim*: the size of its buffers plus a
+//! margin. A loop closes clients only if its buffers exceed an equal share of the limit.
 //!
-//! A shortage of buffers never delays or closes a peer, because the cluster needs its heartbeats.
+//! A shortage of buffers never delays or closes the connection of another node (a *peer*), because the cluster needs
+//! the heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -24,8 +26,8 @@ use crate::{BudgetShare, NetLimits};
 
 /// No event reports that another loop has freed memory. So a loop with waiting clients checks again after this time.
 const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
-/// No event reports that another loop has filled the budget. So a loop with large buffers checks after this time
-/// whether it must close clients.
+/// No event reports that another loop has filled the budget. So a loop with large buffers checks again after this time,
+/// because it may have to close clients.
 const FILLED_MEMORY_RETRY: Duration = Duration::from_millis(100);
 
 /// Counts the buffers of one loop, and lists the clients that wait for memory.
@@ -37,11 +39,12 @@ pub struct MemoryBudget {
     /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     client_loops: usize,
-    /// The clients that wait for memory, by their threshold. The loop reads from a client again when the buffers of the
-    /// port hold less than its threshold ([`NetLimits::not_read_from_bytes`]).
+    /// The clients that wait for memory. The map's key is a threshold in bytes. The loop reads from a client again when
+    /// the total size of the port's buffers falls below that client's threshold ([`NetLimits::not_read_from_bytes`]).
     waiting_clients: BTreeMap<usize, BTreeSet<ConnectionId>>,
 
-    /// The time since which the buffers have been so full that the loop does not read from all clients.
+    /// The time since which the memory pressure has been *high*: the buffers fill at least three quarters of the
+    /// budget.
     high_pressure_since: Option<Instant>,
 }
 
@@ -70,8 +73,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the port holds more than `bytes_max`, and this loop holds more than its equal share of that. Both tests
-    /// leave out `exempt_bytes` of this loop's buffers.
+    /// Whether the port's buffers exceed `bytes_max`, and this loop's buffers exceed `bytes_max / client_loops`. Both
+    /// tests leave out `exempt_bytes` of this loop's buffers.
     #[inline]
     pub fn exceeds(&self, bytes_max: usize, exempt_bytes: usize) -> bool {
         let own_bytes = self.buffered_bytes - exempt_bytes;
@@ -101,8 +104,9 @@ impl MemoryBudget {
         self.exchange_claims();
     }
 
-    /// Whether the buffers are too full to read from this client. If so, the client joins the waiting clients. A
-    /// connection in the reserve for peers never waits: it holds little memory, and has a short deadline.
+    /// Whether the buffers are too full to read from this client. If so, the client joins the waiting clients. A full
+    /// port accepts a few extra connections, as a *reserve* for peers. Such a connection never waits, because it holds
+    /// little memory and has a short deadline.
     pub(super) fn must_client_wait(
         &mut self,
         id: ConnectionId,
@@ -131,7 +135,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the memory pressure has been high for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
+    /// Whether the memory pressure has been high for [`NetLimits::jam_deadline`]. Returning `true` restarts the timer.
     pub(super) fn has_lasting_pressure(&mut self, now: Instant, limits: &NetLimits) -> bool {
         if self.total_bytes() < limits.scarce_from_bytes() {
             self.high_pressure_since = None;
@@ -165,7 +169,7 @@ impl MemoryBudget {
         !self.waiting_clients.is_empty()
     }
 
-    /// Removes the waiting clients for which there is enough memory now.
+    /// Removes and returns the waiting clients from which the loop may read again.
     pub(super) fn take_resumable(&mut self) -> Vec<ConnectionId> {
         self.waiting_clients.split_off(&(self.total_bytes() + 1)).into_values().flatten().collect()
     }

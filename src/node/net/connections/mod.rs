@@ -1,8 +1,8 @@
-//! The table of one event loop's connections, both of clients and of peers.
+//! The table of one event loop's connections, both of clients and of other nodes (*peers*).
 //!
-//! [`ConnectionTable`] owns the sockets and the poll. It knows which connections have work, when their deadlines pass,
-//! and how much memory they hold. It decodes no byte; the modules `clients` and `peers` do. Only the loop's own thread
-//! uses the table.
+//! [`ConnectionTable`] owns the sockets and mio's `Poll`, which reports their events. The table knows which connections
+//! have work, when their deadlines pass, and how much memory they hold. The modules `clients` and `peers` decode the
+//! bytes. Only the loop's own thread uses the table. A *turn* is one pass through the loop.
 //!
 //! | file | content |
 //! |---|---|
@@ -44,7 +44,7 @@ use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
 use crate::{BudgetShare, MemoryPressure, NetLimits};
 
-/// Users' log filters rely on this name.
+/// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
@@ -160,8 +160,8 @@ impl ConnectionTable {
         Ok(self.slots.insert(connection))
     }
 
-    /// Adds an accepted connection, which the caller has already counted as open in this loop. Returns `None` if the
-    /// socket can't be registered; the connection is then closed.
+    /// Adds an accepted connection, and schedules its first read. The caller must already have incremented
+    /// `counters.open`. Returns `None` if the socket can't be registered; the connection is then closed.
     pub fn add_accepted(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
         let registered = connection.transport.socket.register(self.registry(), token_of(self.next_id()));
         let remote = connection.remote;
@@ -195,8 +195,8 @@ impl ConnectionTable {
         Some(moved)
     }
 
-    /// Closes the socket at once. For a connection with a protocol or a link, call `Clients::close` or `Peers::close`,
-    /// which first release that state.
+    /// Closes the socket at once. For an established client or peer, call `Clients::close` or `Peers::close` instead.
+    /// These methods first release the state that the connection has outside this table.
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
         log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
@@ -205,7 +205,7 @@ impl ConnectionTable {
         if connection.pool == ConnectionPool::Monitoring {
             return;
         }
-        // The refusal of a lingering connection was counted when it began to linger.
+        // `linger` has already counted the refusal of a lingering connection.
         if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
             self.counts.count_refusal(reason);
         }
@@ -214,13 +214,13 @@ impl ConnectionTable {
         }
     }
 
-    /// Whether a close has freed a descriptor and memory since the last call.
+    /// Whether a connection has closed since the last call, and so freed a file descriptor and memory.
     pub fn take_has_closed(&mut self) -> bool {
         std::mem::take(&mut self.has_closed)
     }
 
-    /// Turns a connection into a peer's link, after its hello was accepted. It then no longer counts against the limit
-    /// for clients.
+    /// Marks a connection as a peer's, after the node has accepted the peer's first message. The connection then no
+    /// longer counts against the limit for clients.
     pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         connection.role = ConnectionRole::Peer(peer);
@@ -228,21 +228,24 @@ impl ConnectionTable {
         self.counts.remove_client();
     }
 
-    /// Makes the connection write `output`, and then wait until the other side closes too. An immediate close with
-    /// unread input would reset the connection, and the other side could lose that output.
+    /// Makes the connection *linger*: it writes `output`, and then waits until the other side closes too. An immediate
+    /// close with unread input would reset the connection, and the other side could lose that output.
     pub fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
         self.counts.count_refusal(reason);
         let Some(connection) = self.slots.get_mut(id) else { return };
-        // Every lingering connection counts as a client's, and its close will subtract it again.
+        // `close` subtracts every lingering connection from the number of clients. So a peer's connection must be added
+        // to that number here.
         if connection.is_peer() {
             self.counts.add_client();
         }
         let is_in_reserve = connection.reserve_deadline.take().is_some();
         let limits = &self.limits;
         let wait = match reason {
-            // A refused client must not keep a peer out for long.
+            // The port is full, and this client uses one of the connections that are reserved for peers. It must not
+            // block a peer for long.
             _ if is_in_reserve => limits.reserve_hello_deadline,
-            // An evicted watcher reads slowly, and needs time to receive the revision at which it can resume.
+            // The node ends this watcher because it reads too slowly. The watcher needs time to receive the revision at
+            // which it can resume.
             CloseReason::BufferBudgetFull => limits.write_deadline,
             _ => limits.linger_deadline,
         };
@@ -264,7 +267,8 @@ impl ConnectionTable {
         self.limits.memory(self.memory.total_bytes())
     }
 
-    /// Publishes this loop's claim on the buffer budget, and reads the claims of the port's other loops.
+    /// Publishes how much of the buffer budget this loop uses (its *claim*), and reads the claims of the port's other
+    /// loops.
     pub fn exchange_memory_claims(&mut self) {
         self.memory.exchange_claims();
     }

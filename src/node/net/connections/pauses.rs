@@ -3,8 +3,8 @@
 //! During such a pause, the node can neither read requests nor write answers. So the pause must not count against a
 //! client's deadline.
 //!
-//! While any connection has a deadline, its event loop takes a turn at least every [`SLEEP_MAX`]. A much longer gap
-//! between two turns therefore shows a pause. The code is pure.
+//! While any connection has a deadline, its event loop takes a *turn* (one pass through the loop) at least every
+//! [`SLEEP_MAX`]. A much longer gap between two turns therefore shows a pause. The code reads no clock itself.
 
 use std::time::Duration;
 

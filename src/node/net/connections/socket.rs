@@ -21,14 +21,15 @@ use crate::traffic;
 /// system's defaults, a vanished client would keep its connection for more than two hours.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
-/// The kernel sends no keep-alive packets while sent data is not acknowledged. It repeats the data instead, by default for a
-/// quarter of an hour. With this option, it ends the connection after this time without an acknowledgement. Only Linux
-/// has the option.
+/// The kernel sends no keep-alive packets while sent data is not acknowledged. It retransmits the data instead, by
+/// default for a quarter of an hour. The option `TCP_USER_TIMEOUT` ends the connection after this time without an
+/// acknowledgement. Only Linux has the option.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
-/// Most unsent bytes in the kernel's buffer for one peer. A heartbeat can't overtake data in that buffer.
+/// The limit on unsent bytes in the kernel's buffer for one peer (`TCP_NOTSENT_LOWAT`). The limit is small, because a
+/// heartbeat can't overtake data in that buffer.
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
-/// Most unsent bytes in the kernel's buffer for a connection with several streams. By default, a small answer would
+/// The limit on unsent bytes in the kernel's buffer for an HTTP/2 connection. Without this limit, a small answer would
 /// wait behind up to 4 MiB of a large answer.
 #[cfg(target_os = "linux")]
 const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
@@ -39,8 +40,8 @@ pub struct Socket(TcpStream);
 impl Socket {
     /// Sets the options of an accepted connection.
     pub fn accepted(stream: TcpStream) -> io::Result<Socket> {
-        // The socket keeps the system's acknowledgements and congestion control. Other choices change the write rate by
-        // at most 5 %.
+        // The socket keeps the system's defaults for TCP's acknowledgements and congestion control. Other settings
+        // change the store's write throughput by at most 5 %.
         stream.set_nodelay(true)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&KEEPALIVE)?;
@@ -60,7 +61,7 @@ impl Socket {
         Some(self.0.local_addr().ok()?.ip().to_canonical())
     }
 
-    /// Keeps the kernel's send queue short, so that the protocol decides which stream sends next. An error is ignored,
+    /// Keeps the kernel's send queue short, so that HTTP/2 can choose which stream sends next. An error is ignored,
     /// because it costs only latency.
     pub fn prepare_multiplexing(&self) {
         #[cfg(target_os = "linux")]
@@ -75,8 +76,8 @@ impl Socket {
 
     /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
     ///
-    /// The connection breaks when the peer does not acknowledge data within `silence`. Without that limit, TCP could
-    /// wait a minute before it repeats data after a partition, although a new connection would work at once.
+    /// The connection breaks when the peer does not acknowledge data within `silence`. After a network partition, TCP
+    /// could otherwise wait a minute before it retransmits, although a new connection would work at once.
     pub fn connected(&self, silence: Duration) -> io::Result<bool> {
         let Socket(stream) = self;
         if let Some(error) = stream.take_error()? {
@@ -85,7 +86,7 @@ impl Socket {
         match stream.peer_addr() {
             Ok(peer) if stream.local_addr()? == peer => {
                 // If no process listens on a loopback port, TCP can connect a socket to itself. That connection would
-                // occupy the port, and the node that belongs there could not start.
+                // occupy the port, and the peer could then not start on that port.
                 let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
                 Err(io::Error::new(io::ErrorKind::ConnectionRefused, "no process listens there"))
             }

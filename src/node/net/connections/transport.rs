@@ -1,10 +1,16 @@
 //! A socket with or without TLS. The protocols above it read and write plain bytes in both cases.
 //!
-//! A port with certificates may get plain and encrypted connections, so the first byte of each connection decides.
-//! [`TlsStage`] has the states. The connection's event loop runs the handshake as a part of its reads.
+//! A port with certificates may get plain and encrypted connections, so the first byte of each connection decides
+//! whether it uses TLS. [`TlsStage`] lists the stages of that choice. The connection's event loop runs the handshake as
+//! a part of its reads.
 //!
-//! If the port requires a certificate, a new connection is *unauthenticated*. It then has a deadline and a limit on its
-//! input, and its requests get only a refusal. The end of the handshake decides:
+//! A *peer* is another node. Peers may have *separate rules*: certificates and checks that differ from those for
+//! clients. A *peer URL* is an address from etcd's flags for peers. A client that connects to a peer URL with TLS must
+//! pass the peers' rules too.
+//!
+//! If the port requires a certificate, a new connection is *unauthenticated*. An unauthenticated connection has a
+//! deadline and a limit on its input, and the node refuses its requests. The table shows what happens after the
+//! handshake:
 //!
 //! | the other side | result |
 //! |---|---|
@@ -47,7 +53,8 @@ struct Security {
     /// The certificates and the mode for the handshake. It is `None` at an address that serves only peers without TLS.
     tls: Option<NodeTls>,
     stage: TlsStage,
-    /// Counts the connection against the share of its remote address, until the other side has shown a certificate.
+    /// `Some` while the connection is unauthenticated. The slot counts the connection against the limit on
+    /// unauthenticated connections from one IP address.
     unauthenticated: Option<UnauthenticatedSlot>,
     /// The deadline for completing the handshake and showing a certificate.
     until: Option<Instant>,
@@ -96,8 +103,8 @@ impl Transport {
         Transport { socket, security: None }
     }
 
-    /// An accepted connection whose first byte will decide about TLS. It must show a certificate if it has a slot in
-    /// `unauthenticated`. If the other side claims to be a peer, its handshake uses `for_peers` instead of `tls`.
+    /// An accepted connection whose first byte will decide about TLS. If `unauthenticated` is `Some`, the other side
+    /// must show a certificate. If the other side claims to be a peer, its handshake uses `for_peers` instead of `tls`.
     pub fn undecided(
         socket: Socket,
         tls: Option<NodeTls>,
@@ -139,8 +146,8 @@ impl Transport {
         self.session().is_some_and(TlsSession::is_authenticated)
     }
 
-    /// The name in the other side's certificate that may log a user in. Returns `None` without a certificate, and if
-    /// this listener does not take such names as users.
+    /// The common name in the other side's certificate, for use as a user name. Returns `None` if there is no
+    /// certificate, or if this listener does not log users in by their certificates.
     pub fn certificate_name(&self) -> Option<String> {
         match self.security.as_ref()?.counterpart() {
             None => self.session()?.common_name(),
@@ -187,7 +194,8 @@ impl Transport {
         self.session().map_or(0, TlsSession::held_bytes)
     }
 
-    /// Checks that the other side may speak as `peer`, at a port with one set of certificates.
+    /// Checks that the other side may act as the node `peer`. Use this method at a port without separate rules for
+    /// peers.
     pub fn certify(&mut self, peer: NodeId) -> Result<(), String> {
         if self.lacks_certificate() {
             return Err(format!(
@@ -200,8 +208,8 @@ impl Transport {
         self.admit_peer(peer, PeerName::Node(peer))
     }
 
-    /// Checks that the other side's certificate has this `name`, now and in each later recheck. A plain connection
-    /// passes, so the caller must decide whether a peer needs TLS.
+    /// Checks that the other side's certificate has this `name`, now and in each later recheck. A connection without
+    /// TLS passes the check, so the caller must decide whether a peer needs TLS.
     pub fn admit_peer(&mut self, peer: NodeId, name: PeerName) -> Result<(), String> {
         let Some(security) = &mut self.security else { return Ok(()) };
         security.peer = holds(Guard::PeerCertified).then_some(name);
@@ -215,9 +223,9 @@ impl Transport {
         self.security.as_deref().map_or(Ok(()), Security::check)
     }
 
-    /// Whether the connection needs no recheck after a move to another loop. That is so if its handshake is incomplete,
-    /// or if the certificate files have not changed since. A connection that depends on two sets of files always needs
-    /// a recheck.
+    /// Whether the connection can skip the recheck after a move to another loop. Returns true if no handshake has
+    /// completed, or if the certificate files have not changed since the handshake. After the handshake, a client with
+    /// `peer_rules` always needs a recheck, because it depends on two sets of files.
     pub fn is_checked_with_current_files(&self) -> bool {
         let Some(Security { tls: Some(tls), checked_with: Some(checked_with), peer_rules, .. }) =
             self.security.as_deref()
@@ -241,7 +249,7 @@ impl Transport {
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(security) = &mut self.security else { return self.socket.read(into) };
         let read = security.read(&mut self.socket, into);
-        // The client has chosen plain TCP, and may do so. Later reads then go straight to the socket.
+        // The client has connected without TLS, and the port allows that. Later reads then go straight to the socket.
         if matches!(security.stage, TlsStage::Plain { .. }) && security.unauthenticated.is_none() {
             self.security = None;
         }
@@ -268,7 +276,7 @@ impl Transport {
     }
 }
 
-/// Sends the close message of TLS. Without it, clients with OpenSSL report an error.
+/// Sends TLS's `close_notify`. Without that message, clients with OpenSSL report an error.
 impl Drop for Transport {
     fn drop(&mut self) {
         self.end_tls();
@@ -276,7 +284,7 @@ impl Drop for Transport {
 }
 
 impl Security {
-    /// A connection with a slot in `unauthenticated` gets a deadline for its certificate.
+    /// If `unauthenticated` is `Some`, the other side gets a deadline for showing its certificate.
     fn new(tls: Option<NodeTls>, stage: TlsStage, unauthenticated: Option<UnauthenticatedSlot>) -> Security {
         let until = unauthenticated.is_some().then(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
         Security { tls, stage, unauthenticated, until, peer: None, checked_with: None, peer_rules: None, refusal: None }
@@ -290,7 +298,7 @@ impl Security {
         self.tls.as_ref()?.certificates.counterpart()
     }
 
-    /// Ends the limits of an unauthenticated connection.
+    /// Admits the connection. This removes its deadline and the limit on its input.
     fn admit(&mut self) {
         self.unauthenticated = None;
         self.until = None;
@@ -306,7 +314,8 @@ impl Security {
             Some(name) => trust.check_peer(session, Some(name)),
             None => trust.check_client(session),
         }?;
-        // A client that has failed the peers' rules must stay connected until it has got the refusal.
+        // A client that has failed the peers' rules must stay connected until it has received the error message. So
+        // skip these rules for such a client.
         let peer_rules = self.peer_rules.as_ref().filter(|_| self.refusal.is_none());
         peer_rules.map_or(Ok(()), |peers| peers.trust().check_client(session))
     }
@@ -336,7 +345,7 @@ impl Security {
     }
 
     /// Adds advice to an error that the peers' rules have caused. A client whose handshake fails gets no message, so
-    /// the node's log must name the way out.
+    /// the node's log must tell the operator how to fix the problem.
     fn explain(&self, error: io::Error) -> io::Error {
         let is_by_peer_rules = error.kind() == ErrorKind::PermissionDenied
             && self.peer_rules.is_some()
@@ -390,7 +399,7 @@ impl Security {
         let is_for_clients = !current.counterpart().is_some_and(Counterpart::is_peer);
         let is_client = match &self.peer_rules {
             Some(peers) => {
-                // The handshake has already demanded each certificate that `tls` needs.
+                // The handshake has already enforced the rules of `tls`, so only the peers' rules remain to check.
                 self.refusal = peers.trust().check_new_client(session).err().map(about_peer_rules);
                 self.refusal.is_none()
             }
@@ -399,8 +408,8 @@ impl Security {
         if is_client || self.unauthenticated.is_none() {
             self.admit();
         }
-        // If the files were reloaded during the handshake, the recheck of that time found no certificate yet. So check
-        // now, because the certificate may have been revoked.
+        // A reload of the certificate files rechecks all connections, but skips those with an incomplete handshake. So
+        // if the files were reloaded during this handshake, check now. The new files may revoke the certificate.
         self.checked_with = Some(Arc::downgrade(&current));
         if Arc::ptr_eq(&begun_with, &current) { Ok(()) } else { self.check() }
     }

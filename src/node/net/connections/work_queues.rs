@@ -1,18 +1,20 @@
 //! The lists of connections that an event loop must read or write.
 //!
 //! A connection on the *ready list* may have input or other work. A connection on the *write list* may have output, and
-//! needs its deadlines updated. Each read moves a connection from the first list to the second.
+//! needs its deadlines updated. When the loop reads from a connection, it moves the connection from the ready list to
+//! the write list.
 //!
-//! Peers have lists of their own, which go first in every turn. So a heartbeat waits for at most one turn's budget of
-//! client work, however many clients there are.
+//! The connections of other nodes (*peers*) have separate lists. The loop serves these lists first in every *turn* (one
+//! pass through the loop). A budget limits each turn's work for clients. So the delay of a heartbeat is bounded,
+//! however many clients there are.
 //!
-//! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. If a turn can't, the
-//! loop *defers* the remaining clients to a fair queue. All further clients then go through that queue too, until it is
-//! empty.
+//! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. Otherwise the loop
+//! *defers* the remaining clients: it moves them to a fair queue, which orders them by the cost of serving them. All
+//! further clients then go through the fair queue too, until that queue is empty.
 //!
-//! The poll is edge-triggered: it does not report a socket again before the socket was emptied. So a socket with unread
-//! input must stay on the ready list, and the loop does not sleep while that list has an entry. A connection that waits
-//! for memory or credit is on no list here.
+//! Socket events are edge-triggered: the kernel reports new input only once. So a socket with unread input must stay on
+//! the ready list. The loop does not sleep while that list has an entry. The exception is a connection that
+//! backpressure has paused: it is on no list here.
 
 use std::collections::VecDeque;
 
@@ -22,10 +24,11 @@ use raftkv_interthread::fair_queue::{FairQueue, Flow};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 
-/// The fixed cost of serving a connection once: its system calls take as long as copying this many bytes.
+/// The fixed cost of serving a connection once. Costs are counted in bytes: the system calls take as long as copying
+/// this many bytes.
 const SERVICE_COST: u64 = 4096;
-/// The cost of a connection's last service is the estimate for its next one, up to this size. The cap is needed because
-/// the fair queue does not refund an estimate that was too high.
+/// The cap on the estimated cost of serving a connection. The estimate is the cost that the connection caused the last
+/// time. The cap is needed because the fair queue does not refund an estimate that was too high.
 const ESTIMATE_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +133,7 @@ impl ConnectionTable {
         Some(id)
     }
 
-    /// Takes the client at this `index` off the write list, ahead of the clients before it.
+    /// Takes the client at this `index` off the write list, so that the caller can serve it out of order.
     pub fn take_client_to_write(&mut self, index: usize) -> Option<ConnectionId> {
         let id = self.queues.get_mut(QueueKind::Clients).to_write.remove(index)?;
         self.slots.get_mut(id)?.is_on_write_list = false;

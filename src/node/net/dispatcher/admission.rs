@@ -1,8 +1,13 @@
 //! Limits the number of requests that are in progress at a port.
 //!
 //! Each event loop has one [`Admission`], which all its connections share. At the limit, a new request gets `busy`.
-//! Before that, ordered connections get backpressure. The type also carries the present memory pressure, because the
-//! same callers need it. The code is pure.
+//! Before the limit is reached, the loop applies backpressure to ordered connections (lines, frames and RESP).
+//!
+//! If several loops serve one port, they share the limit. Each loop then publishes a *claim*: the part of the limit
+//! that it takes for itself.
+//!
+//! [`Admission`] also stores how full the buffer budget is, because the same callers need this memory pressure. The
+//! code does no I/O and reads no clock.
 
 use raftkv_api::{CapacityLimit, Request};
 use raftkv_interthread::counters::RefusalCounts;
@@ -13,8 +18,8 @@ use crate::{BudgetShare, MemoryPressure};
 /// This many requests may exceed the limit, so that an overloaded node still reports its state, keeps leases alive and
 /// takes logins.
 const RESERVE: usize = 1024;
-/// A connection may always have two open requests, because a client ends the wait of its poll by sending a second
-/// request.
+/// A connection may always have two open requests. A client needs the second request to interrupt a *poll*, a request
+/// of a watch that waits for a change.
 const PIPELINE_DEPTH_MIN: usize = 2;
 
 /// Counts the requests in progress.
@@ -32,8 +37,8 @@ pub struct Admission {
     /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     memory_pressure: MemoryPressure,
-    /// How many of the `requests` are polls that wait for a change. They don't count against the limit, because each
-    /// connection or call has at most one.
+    /// How many of the `requests` are polls that wait for a change. Such polls don't count against the limit, because
+    /// each connection or call has at most one waiting poll.
     waiting_polls: usize,
     refusals: RefusalCounts,
 }
@@ -91,8 +96,8 @@ impl Admission {
         self.memory_pressure
     }
 
-    /// Records how full the buffer budget is. In a group of loops, it also publishes this loop's claim on the limit,
-    /// and reads the claims of the others.
+    /// Records how full the buffer budget is. If the port has several loops, also publishes this loop's claim on the
+    /// limit, and reads the claims of the other loops.
     #[inline]
     pub fn set_memory_pressure(&mut self, memory_pressure: MemoryPressure) {
         self.memory_pressure = memory_pressure;
@@ -108,7 +113,8 @@ impl Admission {
         self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
-    /// An ordered connection with this many open requests decodes no further ones.
+    /// The most open requests that an ordered connection may have. At this number, the connection stops decoding
+    /// requests.
     ///
     /// The number falls as the node gets busier, so deep pipelines get backpressure before any client gets `busy`. The
     /// last quarter of the limit stays free for the first requests of each connection.

@@ -3,7 +3,10 @@
 //! A loop of the HTTP port creates one [`RequestContext`] for each *step*, which is one call of
 //! [`MultiplexedProtocol::advance`](crate::MultiplexedProtocol::advance). The protocol submits its requests to the
 //! context, which passes them to the dispatcher. The context also collects facts about the step, which the loop reads
-//! afterwards. The code is pure.
+//! afterwards. The code does no I/O.
+//!
+//! A multiplexed connection carries independent *calls*, and each call can make several requests. In this file, *lease*
+//! means the leader lease. While this lease is valid, the loop may answer reads without consensus.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -37,15 +40,15 @@ pub struct PortState {
     /// The size of the buffers of all connections of the port.
     pub buffered_bytes: usize,
     /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this number against its limit.
-    /// It is 0 if this connection is long-lived already, because the connection has passed that check before.
+    /// The number is 0 if this connection is long-lived already, because the connection has passed that check before.
     pub long_lived_connections: usize,
     /// The node is about to stop. Clients should send their next requests elsewhere.
     pub is_draining: bool,
 }
 
 impl PortState {
-    /// The start of this turn, on a clock that stands still while the process is paused. Protocols use it for their
-    /// timers, so that a pause causes no timeout. Don't compare the unpaused times of two loops.
+    /// The start of this turn, on a clock that stands still while the process is paused. Protocols use this time for
+    /// their timers, so that a pause causes no timeout. Don't compare the unpaused times of two loops.
     #[inline]
     pub fn unpaused_time(&self) -> Moment {
         self.now - self.paused
@@ -71,7 +74,8 @@ pub struct RequestContext<'a> {
     /// The protocol sets this flag when it has received a token. The loop then logs a warning if the connection lacks
     /// TLS.
     pub has_seen_secret: bool,
-    /// A read by lease whose answer is large. The loop measures how long the client takes to receive it.
+    /// A large answer that the loop has read under the lease. The loop measures how long the client takes to receive
+    /// this answer.
     pub(crate) unread: Option<Box<UnreadAnswer>>,
     /// The caller of the last request in this step. The loop charges the connection's work to this caller.
     pub(crate) caller: Option<Caller>,
@@ -86,8 +90,8 @@ pub struct RequestContext<'a> {
 }
 
 impl<'a> RequestContext<'a> {
-    /// `clock` must read the node's clock anew at each call, because the check of the lease needs a time after the
-    /// read.
+    /// `clock` must read the node's clock anew at each call, because the lease must be checked against a time after the
+    /// state was read.
     pub fn new(
         dispatcher: &'a mut Dispatcher,
         connection: ConnectionId,
@@ -128,7 +132,7 @@ impl<'a> RequestContext<'a> {
         Some(identity)
     }
 
-    /// Describes the connection's certificate, so that an error can explain why it has logged no user in.
+    /// Describes the connection's certificate, so that an error can explain why the certificate matches no user.
     pub fn unmatched_certificate(&self) -> Option<UnmatchedCertificate> {
         Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.shared))
     }
@@ -186,14 +190,16 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// Charges the connection for the keys or versions that the protocol has read itself for `caller`.
+    /// Charges the connection for reads that the protocol has executed itself for `caller`. `visits` is the number of
+    /// keys or versions that the protocol has examined.
     #[inline]
     pub fn count_visits(&mut self, caller: Caller, visits: usize) {
         self.note_caller(caller);
         self.dispatcher.work_bytes += visits * (SCAN_COST_BYTES / SCAN_VISITS_MAX);
     }
 
-    /// A running total of the work for requests and visits. Subtract two totals to get the work between them.
+    /// A running total of the work for requests and for [`RequestContext::count_visits`], in bytes. Subtract two totals
+    /// to get the work between them.
     #[inline]
     pub fn work_bytes(&self) -> usize {
         self.dispatcher.work_bytes
@@ -204,13 +210,14 @@ impl<'a> RequestContext<'a> {
         (self.clock)()
     }
 
-    /// Whether requests of any connection wait in a fair queue. Their memory will become free without the help of a
-    /// client.
+    /// Whether requests of any connection wait in a fair queue. The node will free the memory of these requests by
+    /// itself, even if no client does anything.
     pub fn has_backlog(&self) -> bool {
         self.dispatcher.waiting.count() > 0
     }
 
-    /// Whether the node keeps this client from sending, because its earlier calls wait in a fair queue.
+    /// Whether the node applies backpressure to this connection, because the connection's earlier calls wait in a fair
+    /// queue.
     pub fn is_throttled(&self) -> bool {
         !self.may_receive_large() || self.dispatcher.waiting.is_over_share(self.connection)
     }
@@ -220,7 +227,8 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.waiting.find_call(self.connection, call).is_some()
     }
 
-    /// Removes the requests of this call from the fair queues, and returns their number. They get no answer.
+    /// Removes the requests of this call from the fair queues, and returns their number. The removed requests get no
+    /// answer.
     pub fn withdraw(&mut self, call: u32) -> usize {
         self.dispatcher.withdraw_call(self.connection, call)
     }
@@ -232,7 +240,7 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.waiting.may_receive_large(self.connection)
     }
 
-    /// Makes the node answer the waiting poll of this call now, even if nothing has changed.
+    /// Makes the node answer this call's waiting poll (a request of a watch) now, even if nothing has changed.
     pub fn end_wait(&mut self, call: u32) {
         self.dispatcher.end_wait_of_call(self.connection, call);
     }

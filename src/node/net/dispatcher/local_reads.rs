@@ -1,17 +1,22 @@
-//! Answers short reads on the event loop, from the applied state and without a trip to the consensus thread.
+//! Answers short reads on the event loop, directly from the applied state and without the consensus thread.
 //!
-//! Such a read must not return stale data. Either the leader lease proves that the state is current, or consensus has
-//! confirmed it for a read round (`read_rounds`). The code is pure: the caller samples the clock.
+//! A *short read*, such as a get or a small listing, holds the lock of the state only briefly.
+//!
+//! Such a read must not return stale data. Usually the leader lease proves that the state is current. Without a lease,
+//! consensus can confirm the state once for a group of reads, called a *read round* (see `read_rounds`). The code is
+//! pure: the caller samples the clock.
 //!
 //! A read by lease has three steps. [`SharedState`] explains why they are safe.
 //!
-//! 1. Take the lock of the state, and read. The answers must not leave yet.
+//! 1. Take the lock of the state, and read. Don't send the answers to the client yet.
 //! 2. Sample the clock.
 //! 3. If the lease was still valid at that time, keep the answers. Otherwise withdraw them, and send the requests to
 //!    consensus.
 //!
-//! A multiplexed connection takes these steps for each read. An ordered connection takes them once for a batch of
-//! reads. The batch begins with the connection's oldest open request:
+//! A multiplexed connection (HTTP or gRPC) takes these steps for each read. An ordered connection (lines, frames or
+//! RESP) takes the steps once for a batch of reads. The batch begins with the connection's oldest unanswered request. A
+//! *simple get* reads one key, and is decoded directly from the input buffer. Other requests have a *slot* in the
+//! connection's request queue, and reach this file in the list `pending`.
 //!
 //! | the oldest request | the batch | its answers |
 //! |---|---|---|
@@ -31,7 +36,8 @@ use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 use crate::pipeline::simple_gets::AnsweredGets;
 use crate::{PendingRequest, RequestPipeline};
 
-/// A batch ends after this many keys. It holds the lock of the state, so consensus can't apply entries meanwhile.
+/// A batch ends after this many keys. The batch holds the lock of the state, so consensus can't apply entries
+/// meanwhile.
 pub const BATCH_KEYS_MAX: usize = 64;
 
 /// The answers to a batch of reads, between steps 1 and 3. Only one of the two fields is filled.
@@ -50,12 +56,13 @@ pub struct ConfirmedReads {
     pub gets: usize,
     /// The number of reads whose slots hold an answer now.
     pub replies: usize,
-    /// The cost of the batch for the budget of the turn. The caller adds the size of the output.
+    /// The work of the batch, in bytes. It counts against the work budget of the event loop's turn. The caller adds the
+    /// size of the output.
     pub work_bytes: usize,
 }
 
-/// Step 1: answers the simple gets at the front of the input. Returns `None` if there is none, or if the node has no
-/// lease.
+/// Step 1: answers the simple gets at the front of the input. Returns `None` if the input does not begin with such a
+/// get, or if the node has no lease.
 #[inline]
 pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) -> Option<Unconfirmed<ReadBatch>> {
     let caller = pipeline.caller();
@@ -65,8 +72,8 @@ pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) ->
         .read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &shared.read_samples)?, replies: Vec::new() }))
 }
 
-/// Step 1: answers the short reads at the front of `pending`. Returns `None` if there is none, or if the node has no
-/// lease.
+/// Step 1: answers the short reads at the front of `pending`. Returns `None` if `pending` does not begin with such a
+/// read, or if the node has no lease.
 pub(super) fn read_pending(
     shared: &SharedState,
     caller: Caller,
@@ -104,8 +111,8 @@ pub(super) fn read_one(
     confirm(shared, reply, clock())
 }
 
-/// Answers the first `reads` of a round that has ended, and appends the answers to `replies`, which must be empty. The
-/// list stays empty if consensus must answer the first read.
+/// Answers the first `reads` of a read round, after consensus has sent the round's `confirmation`. Appends the answers
+/// to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
 pub(super) fn read_confirmed<'a>(
     shared: &SharedState,
     caller: Caller,
@@ -156,7 +163,7 @@ fn parts(request: &Request) -> usize {
     request.describe().demands().map_or(1, |demands| demands.parts)
 }
 
-/// The cost of one read for the budget of the turn.
+/// The work of one read, in bytes. It counts against the work budget of the event loop's turn.
 pub(super) fn work_bytes(request: &Request, reply: &Reply) -> usize {
     if request.describe().scans() {
         reply_cost_bytes(reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX)

@@ -3,7 +3,7 @@
 //!
 //! Each event loop owns one [`Dispatcher`], which serves all protocols. The dispatcher is pure: it touches no socket
 //! and reads no clock. Its caller supplies the time and the connections, so the simulator runs the same code. The
-//! comment on [`Dispatcher`] has the order of the calls.
+//! comment on [`Dispatcher`] says in which order to call its methods.
 //!
 //! ```text
 //! ordered connection ------> +- a short read under a lease ------------------> answered at once
@@ -14,10 +14,14 @@
 //! Recipients <-- on_reply <-- consensus
 //! ```
 //!
-//! The requests of an *ordered* connection must take effect in their order. Its
-//! [`RequestPipeline`](crate::RequestPipeline) therefore releases a request only when it can't overtake an earlier one.
-//! The *calls* of a *multiplexed* connection are independent of each other, so the calls of several connections can
-//! share one request to consensus.
+//! The requests of an *ordered* connection must take effect in the order of their arrival. So the connection's
+//! [`RequestPipeline`](crate::RequestPipeline) releases a request only when no earlier request could be overtaken. The
+//! *calls* of a *multiplexed* connection are independent of each other, so the calls of several connections can share
+//! one request to consensus.
+//!
+//! A *short read* takes so little time that the event loop may execute it. A *read round* collects short reads until
+//! consensus has confirmed that this node's state is current. A *run* joins small writes into one request. A *group*
+//! consists of the event loops that serve one port together.
 //!
 //! | file | content |
 //! |---|---|
@@ -27,7 +31,7 @@
 //! | `admission` | counts the requests in progress, and decides whether one more fits |
 //! | `scheduling`, `scheduler` | passes each request through the scheduler; the admission windows and the fair queues |
 //! | `waiting` | the memory of the requests in the fair queues, and the backpressure on their connections |
-//! | `write_pattern` | tells light writers from bulk writers |
+//! | `write_pattern` | classifies a connection: few small writes, or a flood of writes |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until consensus has confirmed the state |
 //! | `runs` | joins small writes into one request, and splits its answer |
@@ -84,31 +88,33 @@ enum HeldReads {
 /// # The order of the calls
 ///
 /// 1. Before the first request, call [`Self::join_group`] if the port has several loops.
-/// 2. Begin each turn with [`Self::begin_turn`]. Steps 3 to 6 may then come in any order, and any number of times.
-/// 3. Serve an **ordered connection** after it has got input or answers. These calls share one list `pending`, which
-///    must hold no request of another connection:
+/// 2. Begin each turn with [`Self::begin_turn`]. A turn is one pass of the event loop. Steps 3 to 6 may then come in
+///    any order, and any number of times.
+/// 3. Serve an **ordered connection** after it has got input or answers. The following calls share the list `pending`.
+///    The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
 ///    2. Call [`Self::read_batch`]. If it returns a batch, sample the clock *afterwards*, and call
-///       [`Self::confirm_batch`]. Between these two calls, neither write the connection's output, nor give it input,
-///       nor advance it. You may repeat this step.
-///    3. Call [`Self::advance`], which adds the released requests to `pending`. Then you may repeat the previous step,
-///       to answer the reads among them.
-///    4. Call [`Self::submit`], even if `pending` is empty. It also ends the wait of a poll that would delay a later
-///       request.
+///       [`Self::confirm_batch`]. Between these two calls, don't write the connection's output, append to its input, or
+///       call `advance`. You may repeat this step.
+///    3. Call [`Self::advance`], which adds the released requests to `pending`. Then you may repeat steps 1 and 2 of
+///       this inner list, to answer the reads in `pending`.
+///    4. Call [`Self::submit`], even if `pending` is empty. A watch may be waiting for a change, and would delay the
+///       answers to later requests. `submit` also ends that wait.
 /// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context
 ///    after the protocol has got its input, because the reads of one context share one check of the lease.
 /// 5. Pass each answer to [`Self::on_reply`], exactly once, and even if its connection has closed. Only the answer
-///    frees the request's share of the limits.
+///    frees the request's share of the limits. Offer each answer to the watch engine first, which keeps the answers to
+///    its own requests.
 /// 6. When a connection ends, call [`Self::close_ordered`] before you drop its [`OrderedClient`](crate::OrderedClient).
 ///    For a multiplexed connection, let its protocol withdraw its calls, and then call [`Self::close_multiplexed`].
 /// 7. After steps 3 to 6, and before the loop sleeps, call [`Self::admit_waiting`], then [`Self::end_batch`], then
-///    [`Self::take_outgoing`]. Pass the events on in their order. You may also call `take_outgoing` alone at any time;
-///    the requests that several connections share then stay behind.
+///    [`Self::take_outgoing`]. Pass the events on in their order. You may also call `take_outgoing` alone at any time.
+///    The requests that several connections can share then stay in the dispatcher until `end_batch`.
 /// 8. If the loop has multiplexed connections, call [`Self::stop`] when consensus has ended.
 ///
 /// Two more calls connect the dispatcher to the budgets of the loop. Call [`Self::set_memory_pressure`] whenever the
-/// size of the buffers has changed, and in each turn of a loop in a group. Call [`Self::take_work_bytes`] after steps 3
-/// and 4, to charge the work to that connection.
+/// size of the buffers has changed. If the port has several loops, also call it in each turn. Call
+/// [`Self::take_work_bytes`] after steps 3 and 4, to charge the work to that connection.
 ///
 /// The simulator and the fuzzer have no turns and no budgets, so they leave out `begin_turn` and `take_work_bytes`.
 pub struct Dispatcher {
@@ -120,9 +126,9 @@ pub struct Dispatcher {
     waiting: WaitingRequests,
     /// The fair queues admit nothing more in this turn, because a connection must first be read again.
     ///
-    /// An ordered connection has only the requests of one socket read in the fair queue. Once they are admitted, it has
-    /// no entry there until the next turn reads its socket. If admission went on meanwhile, a competing client with
-    /// many connections would take all the capacity that a commit has freed.
+    /// The fair queue contains only the requests that an ordered connection has delivered in one socket read. After
+    /// their admission, the connection is absent from the queue until the next turn reads its socket. If admission
+    /// continued meanwhile, a client with many connections would take all the free capacity.
     awaits_input: bool,
     /// See [`Dispatcher::set_work_min`].
     work_bytes_min: usize,
@@ -133,7 +139,7 @@ pub struct Dispatcher {
     uses_read_rounds: bool,
     rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
-    /// For each multiplexed connection, the user that its certificate has logged in last.
+    /// The user that the certificate of each multiplexed connection has logged in most recently.
     certificate_users: BTreeMap<ConnectionId, Caller>,
     outgoing: OutgoingQueue,
     /// Consensus has ended, so all further calls of multiplexed connections are refused.
@@ -166,7 +172,8 @@ impl Dispatcher {
         }
     }
 
-    /// Makes this loop one of several. It then shares the limit on requests with the other loops, and uses read rounds.
+    /// Tells the dispatcher that several event loops serve this port. The dispatcher then shares the limit on requests
+    /// with the other loops, and uses read rounds.
     pub fn join_group(&mut self, requests: BudgetShare) {
         self.admission.share_budget(requests);
         self.uses_read_rounds = true;
@@ -185,8 +192,7 @@ impl Dispatcher {
         &self.admission
     }
 
-    /// Whether all admission windows and fair queues are empty. Tests use it to find a charge that was never given
-    /// back.
+    /// Whether all admission windows and fair queues are empty. Tests use this method to find leaked capacity.
     pub fn is_drained(&self) -> bool {
         self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
     }
@@ -197,23 +203,24 @@ impl Dispatcher {
         self.admission.set_memory_pressure(pressure);
     }
 
-    /// Counts a request in the metrics, and offers it to the sample of reads.
+    /// Counts a request in the metrics, and passes it to the sampler of reads.
     #[inline]
     fn count_request(&self, request: &Request) {
         self.counters.count_request(request);
         self.shared.read_samples.on_request(request);
     }
 
-    /// Counts an answer in the metrics, and frees its share of the limit on requests. The answer to a run ends several
-    /// `requests` of clients, which [`Admission`] has counted as `admitted` requests.
+    /// Counts an answer in the metrics, and frees its share of the limit on requests. `requests` is the number of
+    /// client requests that the answer completes; a run contains several. `admitted` is the number that [`Admission`]
+    /// has counted for them.
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
         self.counters.count_reply(reply, requests);
         self.admission.give_back(admitted as usize);
     }
 
-    /// Moves the requests that several connections share to the outgoing events. These are the joinable get, the
-    /// joinable run, and the confirmation for the open read round.
+    /// Moves the requests that several connections share to the outgoing events, so that no further call can join them.
+    /// These requests are a shared get, a shared run, and the confirmation request of the open read round.
     #[inline(always)]
     pub fn end_batch(&mut self) {
         self.pending_calls.end_batch(&mut self.outgoing);

@@ -1,8 +1,13 @@
 //! Takes the requests of multiplexed connections (HTTP and gRPC), and chooses the route of each request.
 //!
-//! A protocol reaches these methods through its [`RequestContext`](crate::RequestContext), on a loop of the HTTP port.
-//! A request goes out at once, joins a read round, or waits in a fair queue. Once it has started, `pending_calls`
-//! remembers its call until the answer arrives. The code is pure.
+//! A *multiplexed* connection carries independent *calls*, and each call can make several requests. The connection's
+//! protocol reaches these methods through its [`RequestContext`](crate::RequestContext), on an event loop of the HTTP
+//! port.
+//!
+//! A request leaves at once, waits in a read round, or waits in a fair queue. A *read round* collects short reads until
+//! consensus has confirmed that this node's state is current. A request waits in a fair queue while its *admission
+//! window*, the limit on the work in progress, is full. The module `pending_calls` remembers each call until its answer
+//! arrives. The code does no I/O.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
@@ -14,9 +19,10 @@ use super::waiting::{CallRequest, QueuedCall, QueuedWork};
 use super::write_pattern::{StepWrites, WritePattern};
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
 
-/// The way of a request that the lease has not answered.
+/// The route of a request that the loop could not answer under the leader lease.
 enum CallRoute {
-    /// The request goes out at once, because it has bounds of its own. Logins and polls are examples.
+    /// The request bypasses the scheduler, because other limits apply to it. Examples are logins and polls, the
+    /// requests of watches.
     Unscheduled,
     /// The loop answers this short read itself, after consensus has confirmed the state.
     ReadRound,
@@ -25,9 +31,9 @@ enum CallRoute {
 }
 
 impl Dispatcher {
-    /// Sends a request on its route. An error is the request's answer; after `Ok`, the answer comes later. If the
-    /// request is still in the fair queue at its `deadline`, it gets `timeout`. `writes` sums up the writes of this
-    /// step of the protocol.
+    /// Chooses the route of a request, and sends or queues the request. After `Ok`, the answer comes later. After
+    /// `Err`, the error is the answer. If the request is still in the fair queue at its `deadline`, it gets `timeout`.
+    /// Each write is added to the totals in `writes`.
     #[inline]
     pub(super) fn submit_call(
         &mut self,
@@ -86,7 +92,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Removes the requests of a call from the fair queues, and returns their number. They get no answer.
+    /// Removes the requests of a call from the fair queues, and returns their number. The removed requests get no
+    /// answer.
     pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
         let mut withdrawn = 0;
         while let Some(position) = self.waiting.find_call(id, call)
@@ -106,7 +113,7 @@ impl Dispatcher {
         }
     }
 
-    /// Answers a short read from the applied state. Returns `None` if the request is no short read, or if the node
+    /// Answers a short read from the applied state. Returns `None` if the request is not a short read, or if the node
     /// holds no valid lease.
     #[inline]
     pub(super) fn read_by_lease(
@@ -130,7 +137,7 @@ impl Dispatcher {
     pub(super) fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
         let CallRequest { address, requester, request } = call;
         if let Err(error) = self.count_call(&request) {
-            // No answer from consensus will give the charge back.
+            // The request never reaches consensus, so no answer will free its charge. Free the charge here.
             self.scheduler.on_answer(charge, &Err(error.clone()));
             return Err(error);
         }
@@ -152,7 +159,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Counts a request against the limit on requests in progress. The error is `busy`.
+    /// Counts a request against the limit on requests in progress. Returns the error `busy` at the limit.
     #[inline]
     fn count_call(&mut self, request: &Request) -> Result<(), Error> {
         if !self.admission.try_take(request) {
@@ -163,9 +170,9 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// The requester under which a call may share its request with other calls. Only calls with the same requester
-    /// share one. While the cluster has never had a user, the address does not matter, so the calls of all clients can
-    /// share.
+    /// Returns the requester to use for a request that several calls may share. Calls can share a request only if their
+    /// requesters are equal. In a cluster that has never had a user, the client's address does not matter. The result
+    /// then omits the address, so that the calls of all clients can share a request.
     #[inline]
     fn sharing_requester(&self, requester: Requester) -> Requester {
         if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }
@@ -181,8 +188,8 @@ impl Dispatcher {
         self.pending_calls.end_all_waits(connection, &mut self.outgoing);
     }
 
-    /// Notes that a light writer is active, if these `writes` of one step show one. The scheduler then favours latency
-    /// over throughput.
+    /// Checks whether `writes` come from a *light writer*, a client with only a few small writes open. If so, tells the
+    /// scheduler to favour latency over throughput. `writes` covers one call of the protocol's `advance`.
     #[inline]
     pub(crate) fn note_step_writes(&self, id: ConnectionId, pattern: &mut WritePattern, writes: StepWrites) {
         if writes.count > 0

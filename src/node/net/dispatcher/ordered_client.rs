@@ -1,13 +1,18 @@
-//! The state that the dispatcher keeps for one ordered connection: its pipeline, its waiting poll, and the order of its
-//! reads.
+//! The state that the dispatcher keeps for one ordered connection (lines, frames or RESP).
+//!
+//! The state includes the connection's request pipeline, the order of its reads, and its waiting poll. A *poll* is a
+//! request of a watch, and waits for a change.
 //!
 //! The event loop stores an [`OrderedClient`] in its connection table, and lends it to the dispatcher for each call. So
-//! the dispatcher needs no look-up. The code is pure.
+//! the dispatcher needs no look-up. The code does no I/O and reads no clock.
 //!
-//! A later read of a connection must never show an older state than an earlier read. Read rounds could break this rule
-//! in two ways. A later request could overtake a read that waits in a round, so it joins a round too. And consensus
-//! could answer an earlier read after the loop has answered a later one. So once a request of a round has gone to
-//! consensus, all later requests follow it. [`ReadOrder`] tracks both cases.
+//! A later read of a connection must never show an older state than an earlier read. *Read rounds* endanger this rule.
+//! In a read round, reads wait until consensus confirms that this node's state is current. The loop then answers the
+//! reads itself. [`ReadOrder`] prevents two errors:
+//!
+//! - A later request could overtake a read that waits in a round. So the later request joins a round too.
+//! - The loop passes a read to consensus if it can't answer that read at the end of the round. The loop could then
+//!   answer a later read first. So the connection's requests in later rounds go to consensus too.
 
 use std::net::IpAddr;
 
@@ -37,13 +42,14 @@ pub struct OrderedClient {
     read_order: ReadOrder,
 }
 
-/// Where the connection's next reads must go, so that none of them overtakes a read in a read round. The number counts the
-/// connection's batches that are in rounds.
+/// The route of the connection's next reads. No request may overtake a read that waits in a read round. A *batch* is
+/// the list of requests that the connection submits at once. The number in a state counts the connection's batches in
+/// rounds.
 ///
 /// | state | event | next state |
 /// |---|---|---|
-/// | `Direct` | a short read for any node joins a round | `InRounds(1)` |
-/// | `InRounds(n)`, `ViaConsensus(n)` | the connection submits any further requests, which join a round too | the same, with `n + 1` |
+/// | `Direct` | a short read joins a round | `InRounds(1)` |
+/// | `InRounds(n)`, `ViaConsensus(n)` | the connection submits any further requests, which join a round too | the same variant, with `n + 1` |
 /// | `InRounds(n)` | a round ends, and the loop has answered the whole batch | `InRounds(n - 1)` |
 /// | `InRounds(n)` | a round ends, and a request of the batch goes to consensus | `ViaConsensus(n - 1)` |
 /// | `ViaConsensus(n)` | a round ends | `ViaConsensus(n - 1)` |
@@ -115,7 +121,8 @@ impl OrderedClient {
         let description = request.describe();
         self.has_watch_set |= matches!(description.subject, Subject::WatchSet(_));
         let is_first_poll = matches!(description.subject, Subject::Changes(_)) && self.waiting_poll.is_none();
-        // A connection counts as one waiting poll at most, so a new poll only replaces the number of the old one.
+        // `Admission` counts at most one waiting poll for each connection. So a second poll only replaces the stored
+        // sequence number.
         if (is_first_poll || description.wait().is_some()) && self.waiting_poll.replace(sequence).is_none() {
             admission.begin_wait();
         }
@@ -131,8 +138,8 @@ impl OrderedClient {
         self.pipeline.on_reply(sequence, reply, admission);
     }
 
-    /// Reacts to a request that has failed with `code`. A node that can't serve drains the connection, so that the
-    /// client gets its open answers and then tries another node.
+    /// Reacts to a request that has failed with `code`. If this node can't serve, it drains the connection: it sends
+    /// the outstanding answers, and then closes. The client then tries another node.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
         if shared.status.is_stopping() {
@@ -145,8 +152,8 @@ impl OrderedClient {
         }
     }
 
-    /// Ends the wait of the connection's poll if it holds something up. Answers leave in order, so a waiting poll would
-    /// delay all later answers, and also the close of the connection.
+    /// Makes the watch engine answer the connection's poll now, if a later request or the close of the connection waits
+    /// for it. Answers leave in order, so a waiting poll delays all later answers.
     #[inline]
     pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         if self.waiting_poll.is_some_and(|sequence| !self.pipeline.may_wait(sequence)) {
@@ -169,8 +176,8 @@ impl OrderedClient {
         }
     }
 
-    /// Decides whether the batch that begins with `first` waits in a read round, and counts the batch if so. A traced
-    /// read begins no round, because its timeline must show its way through consensus.
+    /// Decides whether a batch must wait in a read round, and if so, counts the batch. `first` is the batch's first
+    /// request. A traced read begins no round, because its trace must show its path through consensus.
     pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
         match &mut self.read_order {
             ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => *batches += 1,
@@ -188,7 +195,8 @@ impl OrderedClient {
         true
     }
 
-    /// How many requests at the front of a held batch the loop may answer itself, now that the round has ended.
+    /// How many requests at the front of a batch the loop may answer itself. Call this method when the batch's round
+    /// has ended.
     pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
         match self.read_order {
             ReadOrder::ViaConsensus(_) => 0,

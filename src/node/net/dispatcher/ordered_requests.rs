@@ -1,8 +1,9 @@
-//! Takes the requests of ordered connections (lines, frames and RESP), and answers their short reads under a lease.
+//! Takes the requests of ordered connections (lines, frames and RESP), and passes them on towards consensus. Under a
+//! leader lease, the event loop answers short reads, such as gets, itself.
 //!
-//! The event loop calls these methods for one connection at a time. The comment on [`Dispatcher`] has their order. The
-//! list `pending` holds the requests that the connection's pipeline has released, and that have not been answered or
-//! submitted yet. The code is pure.
+//! The event loop calls these methods for one connection at a time. The comment on [`Dispatcher`] says in which order.
+//! The connection's pipeline *releases* a request as soon as the request can't overtake an earlier request. A released
+//! request stays in the list `pending` until it is answered or submitted. The code does no I/O.
 
 use raftkv_api::{CloseReason, Reply, Request};
 use raftkv_base::Moment;
@@ -14,8 +15,8 @@ use crate::limits::TURN_READ_COST_BYTES;
 use crate::{ConfirmedReads, MemoryPressure, OrderedClient, OtherSide, PendingRequest, ReadBatch};
 
 impl Dispatcher {
-    /// Updates the connection's user if the cluster's users have changed. Tells consensus if the connection's
-    /// certificate has thereby logged a user in.
+    /// Updates the connection's user if the cluster's users have changed. If the connection's certificate now names a
+    /// different user, reports that login to consensus.
     #[inline(always)]
     pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
         if client.pipeline.refresh_user(&self.shared, certificate_name).is_some() {
@@ -23,8 +24,8 @@ impl Dispatcher {
         }
     }
 
-    /// Decodes the requests in the connection's input, and encodes its ready answers. Appends the requests that the
-    /// connection's order releases to `pending`. After an error, close the connection.
+    /// Decodes the requests in the connection's input, and encodes its ready answers. Appends the released requests to
+    /// `pending`. After an error, close the connection.
     #[inline]
     pub fn advance(
         &mut self,
@@ -35,14 +36,15 @@ impl Dispatcher {
         client.pipeline.advance(&mut self.admission, pending)
     }
 
-    /// Answers the connection's oldest open requests from the applied state, if they are short reads and this node has
-    /// published a lease. The answers are provisional until [`Dispatcher::confirm_batch`].
+    /// Answers the connection's oldest open requests from the applied state, if they are short reads. Returns `None` if
+    /// they are not short reads, or if this node has no leader lease. The answers are provisional until
+    /// [`Dispatcher::confirm_batch`].
     pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
         if !pending.is_empty() {
             local_reads::read_pending(&self.shared, client.pipeline.caller(), pending)
         } else if self.admission.has_capacity() && self.admission.memory_pressure() == MemoryPressure::Low {
-            // Simple gets bypass the limits on requests and answers. So they take this way only while neither limit is
-            // near.
+            // `read_gets` answers gets directly from the input buffer, and bypasses the limits on requests and on
+            // memory. So the loop uses this fast path only while it has capacity under both limits.
             local_reads::read_gets(&self.shared, &mut client.pipeline)
         } else {
             None
@@ -50,7 +52,7 @@ impl Dispatcher {
     }
 
     /// Checks that the lease was still valid at `now`, and then releases the answers of `batch`. Removes the answered
-    /// requests from `pending`, and shows each of them to `on_read`.
+    /// requests from `pending`, and calls `on_read` for each removed request.
     ///
     /// Returns `None` if the lease has expired. The answers are then withdrawn, and their requests stay open.
     pub fn confirm_batch(
@@ -88,7 +90,8 @@ impl Dispatcher {
         client.on_reply(read.sequence, reply, &mut self.admission);
     }
 
-    /// Takes all `pending` requests, and passes them to a read round or to the scheduler.
+    /// Passes all `pending` requests to the scheduler or to a read round. In a read round, reads wait until consensus
+    /// confirms that this node's state is current.
     #[inline]
     pub fn submit(
         &mut self,
@@ -116,7 +119,8 @@ impl Dispatcher {
         client.end_watches(&mut self.admission, &mut self.outgoing);
     }
 
-    /// Drops requests that will never reach consensus, and frees their share of the limit.
+    /// Drops requests that will never reach consensus, and stops counting them against the limit on requests in
+    /// progress.
     pub(super) fn discard(&mut self, pending: &mut Vec<PendingRequest>) {
         self.admission.give_back(pending.drain(..).map(|request| request.admitted as usize).sum());
     }

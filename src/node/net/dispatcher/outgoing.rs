@@ -1,7 +1,8 @@
 //! The queue of events that the dispatcher has for consensus and for the loop's watch engine.
 //!
-//! All requests of a loop's clients leave through this queue, so they keep their order. The event loop empties it with
-//! [`Dispatcher::take_outgoing`](crate::Dispatcher::take_outgoing). The code is pure.
+//! The dispatcher routes the requests of an event loop's clients. All these requests leave through this queue, so they
+//! keep their order. The event loop empties the queue with
+//! [`Dispatcher::take_outgoing`](crate::Dispatcher::take_outgoing). The code does no I/O.
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::Moment;
@@ -14,13 +15,15 @@ pub enum Outgoing {
     /// A request or another event, for consensus or the watch engine.
     Event {
         event: FromNet,
-        /// The connection that has sent the request, or the first of several that share it. It is `None` if the event
-        /// is no request of a client.
+        /// The connection that has sent the request. If several connections share the request, this is the first
+        /// connection. The field is `None` if the event is not a client's request.
         client: Option<ConnectionId>,
-        /// The time since which the request has waited in the fair queue. It is zero if the request has not waited.
+        /// The time at which the request entered the scheduler's fair queue. The time is zero if the request has not
+        /// waited there.
         queued_at: Moment,
     },
-    /// The watch engine must answer the waiting poll with this address now.
+    /// The watch engine must answer the poll with this address now. A poll is a request of a watch, and waits for a
+    /// change.
     EndWait(ReplyAddress),
     /// The connection with this address has closed, so the watch engine must drop its set of watches.
     EndWatchSet(ReplyAddress),
@@ -45,12 +48,12 @@ impl Outgoing {
 #[derive(Debug, Default)]
 pub(super) struct OutgoingQueue {
     events: Vec<Outgoing>,
-    /// The time that [`OutgoingQueue::push_request`] gives to each request.
+    /// [`OutgoingQueue::push_request`] copies this time into the field `queued_at` of each event.
     queued_at: Moment,
 }
 
 impl OutgoingQueue {
-    /// Sets the time since which the following requests have waited in the fair queue. Zero means that they have not
+    /// Sets the time at which the following requests entered the fair queue. Zero means that these requests have not
     /// waited.
     pub fn set_queued_at(&mut self, since: Moment) {
         self.queued_at = since;
@@ -61,8 +64,9 @@ impl OutgoingQueue {
         self.queued_at
     }
 
-    /// Runs `push` with `since` as the start of the wait, and then restores the previous time. A shared request needs
-    /// this, because it leaves later than its first call was admitted.
+    /// Sets `queued_at` to `since` while `push` runs, and then restores the previous value. A request that several
+    /// calls share is pushed late, when `queued_at` may already belong to another call. The shared request must still
+    /// carry the time of its first call.
     #[inline]
     pub fn with_queued_at<T>(&mut self, since: Moment, push: impl FnOnce(&mut OutgoingQueue) -> T) -> T {
         let next = std::mem::replace(&mut self.queued_at, since);
@@ -83,7 +87,7 @@ impl OutgoingQueue {
         self.events.push(Outgoing::Event { event, client: Some(client), queued_at: self.queued_at });
     }
 
-    /// Adds an event that is no request of a client.
+    /// Adds an event that is not a client's request.
     pub fn push(&mut self, event: FromNet) {
         self.events.push(Outgoing::Event { event, client: None, queued_at: Moment::ZERO });
     }

@@ -1,11 +1,13 @@
-//! Remembers which multiplexed calls wait for which answer from consensus.
+//! Remembers which HTTP and gRPC calls wait for which answer from consensus.
 //!
-//! Each request of a multiplexed connection gets a *handle*, which becomes its [`ReplyAddress`]. Consensus keeps an
-//! order only among requests with the same address. So the calls stay independent, and any number of polls of one
-//! connection can wait.
+//! Each request gets its own *handle*, which becomes its [`ReplyAddress`]. Consensus keeps an order only among requests
+//! with the same address. So the calls of a connection stay independent. For example, any number of its *polls* can
+//! wait at the same time. A poll is a request of a watch, and waits for a change.
 //!
-//! Several calls of one batch can share a request: consecutive equal gets, and the writes of a run. The loops of the
-//! HTTP port run this code. It is pure.
+//! Several calls can share one request. Consecutive equal gets share one get, and small writes are joined into one
+//! *run*. A shared request is *joinable* until it is sent, at the latest in `end_batch`.
+//!
+//! The event loops of the HTTP port run this code. The code does no I/O and reads no clock.
 
 use std::collections::BTreeMap;
 
@@ -24,19 +26,20 @@ use crate::{Admission, CallTag, Recipients};
 pub(super) type CallAddress = (ConnectionId, CallTag);
 type Calls = SmallVec<[CallAddress; 1]>;
 
-/// A request that has left, and the calls that wait for its answer.
+/// A request that has been sent, and the calls that wait for its answer.
 struct SentRequest {
     calls: Calls,
     kind: RequestKind,
 }
 
-/// A get or a run that has not left yet, so that further calls of this batch may join it.
+/// A get or a run that has not been sent yet, so further calls may join it.
 struct JoinableRequest<R> {
     request: R,
     calls: Calls,
-    /// The sum of the charges of all calls.
+    /// The sum of the calls' charges. A charge is the capacity that a call occupies in the scheduler's admission
+    /// window.
     charge: Charge,
-    /// The time since which the first call has waited in the fair queue. It is zero if that call has not waited.
+    /// The time at which the first call entered the fair queue. The time is zero if that call has not waited.
     queued_at: Moment,
 }
 
@@ -69,7 +72,8 @@ pub(super) struct PendingCalls {
     polls: BTreeMap<(ConnectionId, u32), RequestHandle>,
     get: Option<JoinableRequest<Request>>,
     run: Option<JoinableRequest<Box<WriteRun>>>,
-    /// The client behind `get` and `run`. A request has one requester, so only calls of the same client may join them.
+    /// The client behind `get` and `run`. A request has one requester, so only calls of the same client may join these
+    /// two requests.
     requester: Requester,
 }
 
@@ -85,8 +89,8 @@ impl PendingCalls {
         }
     }
 
-    /// Names the client of the following calls. If the client changes, the joinable requests of the previous client
-    /// leave.
+    /// Sets the client of the following calls. If the client changes, sends the joinable requests of the previous
+    /// client.
     #[inline]
     pub fn set_requester(&mut self, requester: Requester, outgoing: &mut OutgoingQueue) {
         if requester != self.requester {
@@ -95,8 +99,8 @@ impl PendingCalls {
         }
     }
 
-    /// Adds a write to the joinable run, or sends it alone if no run may hold it. `level` is the feature level that all
-    /// members can read.
+    /// Adds a write to the joinable run, or sends the write alone if it can't be part of a run. `level` is the feature
+    /// level that all members can read.
     #[inline]
     pub fn add_write(
         &mut self,
@@ -120,8 +124,8 @@ impl PendingCalls {
         }
     }
 
-    /// Adds a get, which shares the previous get's request if both are equal. That request has not left yet, so its
-    /// answer is new enough for each of its calls.
+    /// Adds a get. If the get equals the joinable get, the two calls share one request. The shared request has not been
+    /// sent yet, so its answer is new enough for both calls.
     pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
             Some(open) if open.request == get => open.add_call(call, charge),
@@ -143,7 +147,7 @@ impl PendingCalls {
         self.polls.insert((connection, tag.call), handle);
     }
 
-    /// Makes the watch engine answer the waiting poll of this call now, if the call has one.
+    /// If this call has a waiting poll, makes the watch engine answer the poll now.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
         if let Some(handle) = self.polls.remove(&(connection, call)) {
             outgoing.end_wait(ReplyAddress::Multiplexed(self.loop_id, handle));
@@ -199,7 +203,7 @@ impl PendingCalls {
         handle
     }
 
-    /// The calls that wait for the answer to this request. Returns `None` if they have been answered already.
+    /// The calls that wait for the answer to this request. Returns `None` if the request has been answered already.
     pub fn calls(&self, handle: RequestHandle) -> Option<&[CallAddress]> {
         self.sent.get(handle).map(|sent| &sent.calls[..])
     }
@@ -234,7 +238,7 @@ impl PendingCalls {
         let (last_id, last_tag) = calls.pop().expect("each request has at least one call");
         if kind == RequestKind::Poll {
             admission.end_wait();
-            // The call may have begun a new poll since its wait was ended.
+            // After `end_wait`, the call may have begun a new poll. The entry of that new poll must stay.
             if self.polls.get(&(last_id, last_tag.call)) == Some(&handle) {
                 self.polls.remove(&(last_id, last_tag.call));
             }

@@ -1,13 +1,13 @@
-//! Lets an event loop answer short reads itself although the node has no lease, as on a follower.
+//! Lets an event loop answer short reads, such as gets, on a node without a leader lease. A follower is such a node.
 //!
-//! The loop collects the reads of one batch in a *read round*. It then sends consensus a single linearizable read for
-//! all of them, the *confirmation*. The answer names a revision that includes every write that was acknowledged before
-//! the round. The loop then executes the reads itself.
+//! The loop collects the reads that arrive together in a *read round*. The loop then sends consensus one linearizable
+//! read for the whole round, the *confirmation request*. The answer, a [`Confirmation`], names a revision. This
+//! revision includes every write that was acknowledged before the round. The loop then executes the reads itself.
 //!
 //! The state normally only moves forward, but a snapshot can replace it. So `local_reads` checks that the state still
 //! includes the confirmed revision.
 //!
-//! Only the loops of a port with several loops use read rounds. The code is pure.
+//! A port uses read rounds only if several event loops serve it. The code does no I/O and reads no clock.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,8 @@ use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requeste
 pub enum Confirmation {
     /// A state with at least this revision may answer the reads.
     Given { revision: Revision, leader: Option<Leader> },
-    /// The confirmation has failed. Each read gets this error, because consensus would have refused it in the same way.
+    /// The confirmation request has failed. Each read gets this error, because consensus would have refused the read
+    /// with the same error.
     Failed(Reply),
     /// This node's state can't serve reads. The reads go to consensus, which forwards them.
     Declined,
@@ -36,27 +37,29 @@ impl Confirmation {
     }
 }
 
-/// The bug for [`Guard::RoundConfirmed`]: a failed confirmation counts as given.
+/// A test build without [`Guard::RoundConfirmed`] treats a failed confirmation request as a success.
 #[cfg(feature = "mutants")]
 fn forged_confirmation() -> Confirmation {
     Confirmation::Given { revision: Revision::ZERO, leader: None }
 }
 
-/// The rounds of one loop. `Held` is the type of the reads in a round.
+/// The read rounds of one event loop. `Reads` is the type of a round's entries. Each entry contains reads of one
+/// connection.
 #[derive(Debug)]
-pub struct ReadRounds<Held> {
+pub struct ReadRounds<Reads> {
     address: ReplyAddress,
     /// The round that new reads join.
-    open: Vec<Held>,
-    /// The rounds whose confirmation was sent, oldest first, each with its answer once that has arrived. They end in
-    /// this order, so that the reads of a connection keep their order.
-    closed: VecDeque<(Vec<Held>, Option<Confirmation>)>,
-    /// The number of the first closed round. A confirmation carries the number of its round as its sequence number.
+    open: Vec<Reads>,
+    /// The rounds whose confirmation request has been sent, oldest first. Each round stores its answer when the answer
+    /// arrives. The rounds end in this order, so that the reads of a connection keep their order.
+    closed: VecDeque<(Vec<Reads>, Option<Confirmation>)>,
+    /// The number of the first closed round. A confirmation request carries the number of its round as its sequence
+    /// number.
     first_number: u64,
 }
 
-impl<Held> ReadRounds<Held> {
-    pub fn new(loop_id: LoopId) -> ReadRounds<Held> {
+impl<Reads> ReadRounds<Reads> {
+    pub fn new(loop_id: LoopId) -> ReadRounds<Reads> {
         ReadRounds {
             address: ReplyAddress::Confirmation(loop_id),
             open: Vec::new(),
@@ -65,11 +68,11 @@ impl<Held> ReadRounds<Held> {
         }
     }
 
-    pub fn add(&mut self, held: Held) {
+    pub fn add(&mut self, held: Reads) {
         self.open.push(held);
     }
 
-    /// Closes the open round, and returns its confirmation for consensus. Returns `None` if the round is empty.
+    /// Closes the open round, and returns its confirmation request for consensus. Returns `None` if the round is empty.
     #[inline]
     pub fn close_round(&mut self) -> Option<FromNet> {
         if self.open.is_empty() {
@@ -85,7 +88,7 @@ impl<Held> ReadRounds<Held> {
         })
     }
 
-    /// Stores the answer to a confirmation with its round.
+    /// Stores the answer to a confirmation request in the request's round.
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
         let confirmation = match &reply.result {
             Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
@@ -100,15 +103,15 @@ impl<Held> ReadRounds<Held> {
         }
     }
 
-    /// Removes the oldest round, if its confirmation has been answered.
-    pub fn take_answered(&mut self) -> Option<(Vec<Held>, Confirmation)> {
+    /// Removes the oldest round, if consensus has answered its confirmation request.
+    pub fn take_answered(&mut self) -> Option<(Vec<Reads>, Confirmation)> {
         let confirmation = self.closed.front_mut()?.1.take()?;
         self.first_number += 1;
         self.closed.pop_front().map(|(held, _)| (held, confirmation))
     }
 
     /// Removes the reads of all closed rounds, because the node stops. Later answers for these rounds are ignored.
-    pub fn take_all(&mut self) -> Vec<Held> {
+    pub fn take_all(&mut self) -> Vec<Reads> {
         self.first_number += self.closed.len() as u64;
         self.closed.drain(..).flat_map(|(held, _)| held).collect()
     }

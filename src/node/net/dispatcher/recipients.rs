@@ -1,7 +1,10 @@
 //! The interface through which the dispatcher hands answers to connections.
 //!
-//! The dispatcher is pure and owns no connection, so its caller passes in a [`Recipients`]. The event loop implements
-//! the trait with its connection table (`clients/recipients.rs`). The simulator has an implementation of its own.
+//! The dispatcher routes the requests of an event loop's clients, but owns no connection. So its caller passes in a
+//! [`Recipients`]. The event loop implements the trait with its connection table (`clients/recipients.rs`). The
+//! simulator has its own implementation.
+//!
+//! Connections are of two kinds: *ordered* (lines, frames or RESP) and *multiplexed* (HTTP or gRPC).
 
 use raftkv_api::Answer;
 use raftkv_interthread::events::ConnectionId;
@@ -21,7 +24,8 @@ pub trait Recipients {
         None
     }
 
-    /// An ordered connection has got the answers to this many requests from consensus, and must write them.
+    /// Reports that consensus has answered `requests` requests of an ordered connection. The loop must write these
+    /// answers to the socket.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
     /// Whether the socket of an ordered connection holds further input that the next turn will read.
@@ -32,8 +36,8 @@ pub trait Recipients {
     /// The scheduler has admitted all waiting requests of an ordered connection, so the loop may read from it again.
     fn on_resumed(&mut self, _id: ConnectionId) {}
 
-    /// A read round has answered this many reads of an ordered connection. `large` describes the first answer that may
-    /// fill the socket.
+    /// Reports that the loop has answered `reads` reads of an ordered connection itself, after a confirmation from
+    /// consensus (see `read_rounds`). `large` describes the first answer that is large enough to fill the socket.
     ///
     /// Returns the memory pressure after these answers, or `None` if the caller has no buffer budget.
     fn on_round_ended(

@@ -1,8 +1,13 @@
 //! Passes each answer from consensus to the connections that wait for it.
 //!
-//! The address of the answer names an ordered connection, a group of multiplexed calls, or a read round. The answer for
-//! a read round makes the loop execute the reads of that round. The event loop calls this code while it empties its
-//! inbox. The code is pure.
+//! The address of an answer names one of three receivers:
+//!
+//! - An *ordered* connection (lines, frames or RESP), which has sent the request.
+//! - The calls of *multiplexed* connections (HTTP or gRPC) that share the request.
+//! - A *read round*: reads that wait until consensus confirms that this node's state is current. The loop executes
+//!   these reads itself when the confirmation arrives.
+//!
+//! The event loop calls this code while it empties its inbox. The code does no I/O and reads no clock.
 
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::Moment;
@@ -16,14 +21,15 @@ use crate::dispatcher::waiting::CallRequest;
 use crate::{PendingRequest, Recipients, UnreadAnswer};
 
 impl Dispatcher {
-    /// The connection that waits for the answer with this `address`, or the first of several that share it.
+    /// The connection that waits for the answer with this `address`. If several connections share the request, returns
+    /// the first connection.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
         let ReplyAddress::Multiplexed(_, handle) = address else { return address.connection() };
         self.pending_calls.calls(handle)?.first().map(|(connection, _)| *connection)
     }
 
-    /// Frees the request's part of its admission window, and passes the answer to all its receivers. The answer to a
-    /// confirmation may add outgoing requests.
+    /// Frees the request's part of its admission window, and passes the answer to all its receivers. The end of a read
+    /// round may add outgoing requests.
     #[inline]
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.scheduler.on_answer(origin.charge, &reply.result);
@@ -71,7 +77,8 @@ impl Dispatcher {
         self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);
     }
 
-    /// Takes the answer to a confirmation, and ends all rounds that can end now.
+    /// Takes the answer to a read round's confirmation request. Then ends the oldest rounds, as far as they have their
+    /// answers.
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.rounds.on_reply(origin, reply);
@@ -80,7 +87,8 @@ impl Dispatcher {
         }
     }
 
-    /// Answers the reads of a round. A read that the state of this node can't answer goes to consensus.
+    /// Answers the reads of a round. If the loop can't answer a read from this node's state, the read goes to
+    /// consensus.
     fn end_round(&mut self, round: Vec<HeldReads>, confirmation: &Confirmation, recipients: &mut impl Recipients) {
         let mut replies = Vec::new();
         for held in round {
@@ -91,7 +99,7 @@ impl Dispatcher {
         }
     }
 
-    /// Answers one multiplexed read of a round, or sends it to consensus. `replies` is an empty list for reuse.
+    /// Answers one multiplexed read of a round, or sends the read to consensus. `replies` is an empty scratch buffer.
     fn end_held_call(
         &mut self,
         call: CallRequest,
@@ -110,8 +118,8 @@ impl Dispatcher {
         }
     }
 
-    /// Answers the reads at the front of an ordered connection's batch, and submits the other requests to the
-    /// scheduler. `replies` is an empty list for reuse.
+    /// Ends the wait of the requests (`batch`) that an ordered connection has in a round. Answers the reads at the
+    /// front of `batch`, and submits the other requests to the scheduler. `replies` is an empty scratch buffer.
     fn end_held_batch(
         &mut self,
         id: ConnectionId,
@@ -153,8 +161,9 @@ impl Dispatcher {
         }
     }
 
-    /// Answers all open calls of multiplexed connections, because consensus has ended, and refuses further calls. A
-    /// write that has left the fair queue may have been applied, so it gets `outcome_unknown`.
+    /// Answers all open calls of multiplexed connections with an error, and refuses further calls. Call this method
+    /// when consensus has ended. A write that has left the fair queue may have been applied, so it gets
+    /// `outcome_unknown`.
     pub fn stop(&mut self, recipients: &mut impl Recipients) {
         self.end_batch();
         self.outgoing.drain();

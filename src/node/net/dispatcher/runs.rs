@@ -1,45 +1,48 @@
 //! Joins small writes into a *run*, and splits the answer to a run into one answer for each write.
 //!
-//! A run ([`WriteRun`]) passes consensus as one request, which saves most of the work for each write. The *open run* is
-//! the run that the next write may still join. There are two owners of open runs:
+//! A run ([`WriteRun`]) goes through consensus as one request, which saves most of the work for each write. The *open
+//! run* is the run that the next write may still join. There are two owners of open runs:
 //!
-//! - An ordered connection keeps its open run in its last slot, because the run may have to wait for earlier reads.
-//! - All multiplexed connections of a loop share one open run, which leaves at the end of the batch.
+//! - An ordered connection (lines, frames or RESP) keeps its open run at the end of its own request queue. The run may
+//!   have to wait there for earlier reads.
+//! - All multiplexed connections (HTTP and gRPC) of an event loop share one open run. The loop sends this run at the
+//!   latest in `Dispatcher::end_batch`.
 //!
-//! The event loops run this code. It is pure.
+//! The event loops run this code. The code does no I/O and reads no clock.
 
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{Answer, Error, Operation, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, SimpleWrite, WriteRun};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 
-/// Ordered connections make runs from this feature level on.
+/// Ordered connections make runs only if all members of the cluster support this feature level.
 pub const ORDERED_LEVEL: u32 = RUNS_LEVEL;
-/// Multiplexed connections make runs from this feature level on. An older leader can't read a run that holds their
-/// commands.
+/// Multiplexed connections make runs only if all members support this feature level. An older leader can't decode a run
+/// that contains the commands of these connections.
 pub const MULTIPLEXED_LEVEL: u32 = ETCD_LEVEL;
 
 /// Says which run has taken a write.
 pub enum Joined {
     /// The open run has taken the write, and its memory has grown by `added_bytes`.
     Open { added_bytes: usize },
-    /// The write begins a new run, because no run was open or the open run was full. The caller makes it the open run.
+    /// The write begins a new run, because no run was open or the open run was full. The caller must keep the new run
+    /// as the open run.
     New(Box<WriteRun>),
 }
 
-/// Adds a write to the `open` run, or begins a new run with it. Gives the request back if no run may hold it, for
-/// example because it is large or a read.
+/// Adds a write to the `open` run, or begins a new run with it. Returns the request as the error if it can't be part of
+/// a run. Examples are reads and large writes.
 #[inline(always)]
 pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined, Request> {
     let description = request.describe();
     if !description.is_write() || description.memory_bytes() > SIMPLE_BYTES_MAX {
         return Err(request);
     }
-    // `join_simple` encodes a put in the same way, and needs only half of the instructions.
+    // For a put, `join_simple` produces the same bytes as the code below, with half of the CPU instructions.
     if let Request::Write(Operation::Put { key, value }) = &request {
         return Ok(join_simple(open, &SimpleWrite::Put { key, value }, || 0));
     }
-    // Revoking a lease deletes its keys in several log entries. Later writes must wait for that, which they can't do
-    // within a run.
+    // Revoking a lease deletes its keys in several log entries. Later writes must wait for the last of these entries,
+    // but the writes within a run can't wait.
     if request.revokes_lease() {
         return Err(request);
     }
@@ -77,8 +80,8 @@ pub fn join_simple(
     Joined::New(Box::new(run))
 }
 
-/// Takes the results of the single writes out of the `answer` to a run with this many `writes`. Returns `None` if the
-/// run has failed as a whole. `answer` is then the error that each write gets.
+/// Splits the `answer` to a run into one result for each write. `writes` is the number of writes in the run. Returns
+/// `None` if the run has failed as a whole. `answer` then contains the error for every write.
 #[inline]
 pub fn split(answer: &mut Answer, writes: usize) -> Option<Vec<Answer>> {
     match answer {

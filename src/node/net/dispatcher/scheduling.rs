@@ -1,9 +1,12 @@
 //! Passes the requests of clients through the scheduler.
 //!
-//! A request goes to consensus at once if its admission window has capacity. Otherwise it waits in a fair queue, until
-//! answers have freed capacity and [`Dispatcher::admit_waiting`] takes it out. The module `scheduler` holds the windows
-//! and queues; this file connects them to the connections and the outgoing events. The event loops run this code. It is
-//! pure.
+//! An *admission window* limits the total cost of the requests in progress. A request goes to consensus at once if its
+//! window has capacity. The request then occupies a part of the window, its *charge*. Otherwise the request waits in a
+//! fair queue. [`Dispatcher::admit_waiting`] admits waiting requests after answers have freed capacity.
+//!
+//! The module `scheduler` contains the windows and the queues. This file connects the scheduler to the connections,
+//! which are *ordered* (lines, frames or RESP) or *multiplexed* (HTTP or gRPC). The event loops run this code. The code
+//! does no I/O.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -30,20 +33,21 @@ impl Dispatcher {
         self.scheduler.window_of(class)
     }
 
-    /// Updates the scheduler's metrics. They change only in turns in which the scheduler ticks, so the other turns skip
-    /// this call.
+    /// Updates the scheduler's metrics. The metrics change only in turns of the event loop that call `Scheduler::tick`.
+    /// So the other turns skip this method.
     pub(crate) fn publish_gauges(&self) {
         self.counters.waiting_requests.store(self.waiting.count(), Relaxed);
         self.counters.read_window_bytes.store(self.window_of(RequestClass::Reads) as usize, Relaxed);
         self.counters.write_window_bytes.store(self.window_of(RequestClass::Writes) as usize, Relaxed);
     }
 
-    /// The user, address and connection under which a fair queue files this client's work.
+    /// Returns the client's user, address and connection. A fair queue shares the capacity by these three keys.
     pub fn flow_of(&mut self, requester: Requester, id: ConnectionId) -> Flow {
         self.waiting.flow_of(&self.shared, requester, id)
     }
 
-    /// Lets each request count as at least this much work, so that the few requests of a test fill the windows.
+    /// Sets a minimum for the estimated work of each request. Tests use the minimum to fill the windows with few
+    /// requests.
     pub fn set_work_min(&mut self, bytes: usize) {
         self.work_bytes_min = bytes;
     }
@@ -64,21 +68,22 @@ impl Dispatcher {
         Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
     }
 
-    /// Tells all loops that a light writer is active, so that they favour latency over throughput for a while.
+    /// Tells all loops that a light writer is active, so that they favour latency over throughput for a while. A *light
+    /// writer* is a client with only a few small writes open.
     #[inline]
     pub(super) fn note_light_write(&self) {
         self.shared.light_writers.note_own(self.shared.status.cluster_second());
     }
 
-    /// Returns the request's charge if it may go now, or `None` if it must wait. A request without a demand may always
-    /// go.
+    /// Returns the request's charge if the request may go to consensus now, or `None` if it must wait. A `demand` of
+    /// `None` means that the request bypasses the scheduler, and may always go.
     #[inline]
     fn try_admit(&mut self, demand: Option<Demand>) -> Option<Charge> {
         demand.map_or(Some(Charge::NONE), |demand| self.scheduler.try_admit(demand))
     }
 
-    /// Sends the `pending` requests of an ordered connection on. Once one of them must wait, all later ones wait behind
-    /// it, so that the connection keeps its order.
+    /// Sends or queues the `pending` requests of an ordered connection. If a request must wait, all later requests wait
+    /// behind it, so that the connection keeps its order.
     pub(super) fn send(
         &mut self,
         client: &mut OrderedClient,
@@ -116,14 +121,15 @@ impl Dispatcher {
         client.pipeline.pause_input();
     }
 
-    /// Lets the fair queues admit requests again, if the last turn has stopped them to wait for a connection's input.
+    /// Begins a turn of the event loop. The previous turn may have suspended admission until a connection's socket is
+    /// read again (see `awaits_input`). This method resumes admission.
     #[inline]
     pub fn begin_turn(&mut self) {
         self.awaits_input = false;
     }
 
     /// Admits requests from the fair queues, as far as the windows have capacity. Reads the `clock` only if a request
-    /// waits or is being timed.
+    /// waits, or if a window is measuring the delay of a request.
     #[inline]
     pub fn admit_waiting(&mut self, clock: impl FnOnce() -> Moment, recipients: &mut impl Recipients) {
         if self.scheduler.needs_tick() {
@@ -164,8 +170,8 @@ impl Dispatcher {
         self.scheduler.tick(now, second, objective);
     }
 
-    /// Admits the first `requests` that wait at an ordered connection. Returns true if no request is left, so that the
-    /// loop reads from the connection again.
+    /// Admits the first `requests` that wait at an ordered connection. Returns true if no request waits any more. The
+    /// loop then reads from the connection again.
     fn admit_ordered(
         &mut self,
         id: ConnectionId,
@@ -209,7 +215,7 @@ impl Dispatcher {
     }
 
     /// Answers all requests in the fair queues with `shutting_down`, because the node stops. Consensus would refuse
-    /// them too, but it may have ended already.
+    /// these requests too, but the consensus thread may have ended already.
     #[cold]
     pub(super) fn refuse_waiting(&mut self, recipients: &mut impl Recipients) {
         let refusal = || Reply::refused(ErrorCode::ShuttingDown, STOPPED, None);

@@ -1,14 +1,16 @@
-//! Accounts for the memory of the requests that wait for admission, and applies backpressure so that they stay few.
+//! Tracks the memory of the requests that wait for the scheduler's admission, and limits this memory by backpressure.
 //!
-//! The event loop asks [`WaitingRequests`] whether it may read from a connection, and how much. The code is pure.
+//! The event loop asks [`WaitingRequests`] whether it may read from a connection, and how much. An *ordered* connection
+//! (lines, frames or RESP) keeps its requests in order. A *multiplexed* connection (HTTP or gRPC) carries independent
+//! *calls*. The code does no I/O and reads no clock.
 //!
 //! | connection | where its requests wait | when the loop stops reading from it |
 //! |---|---|---|
-//! | ordered | in its own [`OrderedQueue`]; the fair queue has one entry for the first few | while any of its requests waits |
-//! | multiplexed | each in a fair queue, so that a small call or a keep-alive can overtake | while its waiting calls exceed its share of the weight |
+//! | ordered | in its own [`OrderedQueue`]; one entry in the fair queue stands for the oldest requests | while any of its requests waits |
+//! | multiplexed | each in a fair queue, so that a small call or a keep-alive can overtake | while its waiting calls weigh more than its share of `SHARED_WEIGHT` |
 //!
-//! The *weight* of a request is its memory, capped at [`WEIGHT_MAX`]. The cap exists because smaller socket reads help
-//! little against large requests.
+//! The *weight* of a request is its memory, capped at [`WEIGHT_MAX`]. As the total weight grows, the loop reads fewer
+//! bytes from each socket. Smaller reads help little against large requests, so the weight has a cap.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,7 +28,8 @@ use crate::dispatcher::scheduler::{Scheduler, SchedulerPosition};
 
 /// One entry in the fair queue covers the first requests of an ordered connection, up to this cost.
 const QUANTUM: u64 = 32 * 1024;
-/// A multiplexed connection whose waiting calls weigh more than this is no light writer.
+/// A multiplexed connection has a backlog if its waiting calls weigh more than this. The scheduler then does not treat
+/// the connection as a light writer, a client with few writes that needs low latency.
 const BACKLOG_WEIGHT: usize = 32 * 1024;
 /// The memory that the protocol holds for a waiting call, beside the request.
 const CALL_OVERHEAD_BYTES: usize = 2048;
@@ -40,10 +43,10 @@ const READ_BYTES_MIN: usize = 2048;
 /// While the waiting requests hold this much memory, a connection with waiting calls may not begin another large
 /// message.
 const LARGE_MESSAGES_BYTES: usize = 8 * 1024 * 1024;
-/// The hard limit for the memory of the waiting requests. It is needed because backpressure can't stop a client that
-/// abandons its calls. At the limit, further calls get `busy`, unless they fit the reserve.
+/// The hard limit for the memory of the waiting requests. The limit is needed because backpressure can't stop a client
+/// that abandons its calls. At the limit, further calls get `busy`, unless they fit into [`RESERVE_BYTES`].
 const CALLS_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Small calls may exceed [`CALLS_BYTES_MAX`] by this much.
+/// The *reserve*: small calls may exceed [`CALLS_BYTES_MAX`] by this much.
 const RESERVE_BYTES: usize = 16 * 1024 * 1024;
 /// A client may use the reserve only while its waiting small calls hold less than this.
 const CLIENT_RESERVE_BYTES: usize = 1024 * 1024;
@@ -68,7 +71,7 @@ pub(super) struct CallRequest {
     pub request: Request,
 }
 
-/// A request of a multiplexed connection that has waited in the fair queue `since` this time.
+/// A request of a multiplexed connection in the fair queue. `since` is the start of its wait.
 pub(super) struct QueuedCall {
     pub call: CallRequest,
     pub demand: Demand,
@@ -82,12 +85,12 @@ impl QueuedCall {
     }
 }
 
-/// A request of an ordered connection that has waited for admission `since` this time.
+/// A request of an ordered connection that waits for admission. `since` is the start of its wait.
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub pending: PendingRequest,
-    /// It is `None` for a request that needs no part of a window. Such a request waits only for the earlier requests of
-    /// its connection.
+    /// The class and the cost of the request, or `None` if the request needs no capacity in an admission window. Such a
+    /// request waits only for the earlier requests of its connection.
     pub demand: Option<Demand>,
     pub since: Moment,
 }
@@ -106,7 +109,7 @@ impl OrderedQueue {
         self.requests.is_empty()
     }
 
-    /// A planted bug: the newest request overtakes the waiting requests.
+    /// A deliberate bug for test builds: the newest request overtakes the waiting requests.
     #[cfg(feature = "mutants")]
     fn mutant_overtake(&mut self) {
         use raftkv_base::guard::{Guard, holds};
@@ -116,8 +119,8 @@ impl OrderedQueue {
         }
     }
 
-    /// Adds an entry for the first requests to the fair queue, unless the connection has one already. The entry covers
-    /// requests of one class, up to [`QUANTUM`].
+    /// Adds an entry for the oldest requests to the fair queue, unless the connection already has an entry. The entry
+    /// covers requests of one class, up to a total cost of [`QUANTUM`].
     pub fn schedule(&mut self, id: ConnectionId, flow: Flow, scheduler: &mut Scheduler<QueuedWork>) {
         let Some(first) = self.requests.front().filter(|_| self.position.is_none()) else { return };
         let first = first.demand.expect("a request without a demand leaves with the one before it");
@@ -140,15 +143,15 @@ pub struct WaitingRequests {
     count: usize,
     bytes: usize,
     weight: usize,
-    /// The position of each waiting multiplexed request, by its connection, call and part.
+    /// The position of each waiting multiplexed request, by its connection, its call, and its number within the call.
     calls: BTreeMap<(ConnectionId, u32, u16), SchedulerPosition>,
     /// The weight of the waiting calls of each multiplexed connection that has any.
     connection_weights: BTreeMap<ConnectionId, usize>,
-    /// The memory of each client's waiting small calls. It is counted by client, because a client could otherwise get
-    /// more of the reserve by opening more connections.
+    /// The memory of each client's waiting small calls. The totals are kept for each client, not for each connection,
+    /// because a client could otherwise get more of the reserve by opening more connections.
     small_call_bytes: BTreeMap<Requester, usize>,
-    /// Caches the user of each caller, because the look-up needs the lock of the state. The fair queue needs the user,
-    /// since one user may have many credentials.
+    /// Caches the user of each caller (a password, token or certificate), because the look-up needs the lock of the
+    /// state. The fair queue needs the user, since one user may have many credentials.
     users: BTreeMap<Caller, UserId>,
 }
 
@@ -198,15 +201,15 @@ impl WaitingRequests {
         queue.mutant_overtake();
     }
 
-    /// Removes the first `requests` of a connection whose entry has left the fair queue. Also removes the requests
-    /// directly behind them that need no part of a window.
+    /// Removes the first `requests` of a connection whose entry has left the fair queue. Also removes the directly
+    /// following requests, as far as they need no capacity in an admission window.
     pub(super) fn take_ordered(&mut self, queue: &mut OrderedQueue, requests: usize) -> VecDeque<QueuedRequest> {
         queue.position = None;
-        let unmetered = queue.requests.iter().skip(requests).take_while(|next| next.demand.is_none()).count();
-        let taken = if requests + unmetered >= queue.requests.len() {
+        let unscheduled = queue.requests.iter().skip(requests).take_while(|next| next.demand.is_none()).count();
+        let taken = if requests + unscheduled >= queue.requests.len() {
             std::mem::take(&mut queue.requests)
         } else {
-            queue.requests.drain(..requests + unmetered).collect()
+            queue.requests.drain(..requests + unscheduled).collect()
         };
         for request in &taken {
             self.subtract(request.pending.requests, request.demand.map_or(0, |demand| demand.memory_bytes));
@@ -230,8 +233,9 @@ impl WaitingRequests {
 
     /// Whether the memory limit lets this call wait.
     ///
-    /// The clean-up request of a failed call is always accepted, because no client would repeat it. Each clean-up
-    /// follows an admitted request of an open call, so their number is bounded.
+    /// A failed call may send a clean-up request, for example to leave the queue of a lock. Such a request is always
+    /// accepted, because no client would repeat it. Each clean-up follows an admitted request of an open call, so the
+    /// number of clean-ups is bounded.
     pub(super) fn accepts(&self, queued: &QueuedCall) -> bool {
         let (_, tag) = queued.call.address;
         self.bytes < CALLS_BYTES_MAX || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
@@ -268,7 +272,7 @@ impl WaitingRequests {
         }
     }
 
-    /// The position of one waiting request of this call, if it has any.
+    /// The position of a waiting request of this call. Returns `None` if no request of the call waits.
     pub(super) fn find_call(&self, id: ConnectionId, call: u32) -> Option<SchedulerPosition> {
         self.calls.range((id, call, 0)..=(id, call, u16::MAX)).next().map(|(_, position)| *position)
     }

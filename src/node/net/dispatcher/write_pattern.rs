@@ -1,19 +1,20 @@
-//! Decides whether a multiplexed connection is a light writer or a bulk writer.
+//! Decides whether an HTTP or gRPC connection is a light writer or a bulk writer.
 //!
-//! A *light writer* has only a few small writes open, and cares about latency. While one is active, the scheduler keeps
-//! the queues short (see [`raftkv_interthread::light_writers`]). A *bulk writer* floods the node, and cares about
-//! throughput.
+//! A *light writer* has only a few small writes open, and cares about latency. While a light writer is active, the
+//! scheduler admits less work at a time, so that the queues in consensus stay short (see
+//! [`raftkv_interthread::light_writers`]). A *bulk writer* floods the node, and cares about throughput.
 //!
-//! A single call does not show how many writes its client has open, but the writes of one step of the protocol usually
-//! do. Even a flood sometimes brings only a few calls in a step. So a connection counts as a bulk writer for a while
-//! after each large step.
+//! A single call does not show how many writes its client has open. So this file looks at all writes of a *step*, in
+//! which the event loop lets the connection's protocol process its input once. Even a flood sometimes brings only a few
+//! calls in a step. So a connection counts as a bulk writer for a while after each large step.
 //!
-//! The loops of the HTTP port run this code. It is pure.
+//! The event loops of the HTTP port run this code. The code does no I/O and reads no clock.
 
-/// A light writer has at most this many bytes of writes open, or brings at most this many in one step.
+/// The most bytes of writes that a light writer may have open. For HTTP and gRPC, the limit applies to the writes of
+/// one step.
 pub(super) const LIGHT_BYTES_MAX: usize = 16 * 1024;
-/// A step needs this many writes to mark a bulk writer. So a service that sometimes writes one large value stays a
-/// light writer.
+/// A connection becomes a bulk writer only after a step with at least this many writes. So a service that sometimes
+/// writes one large value stays a light writer.
 const BULK_WRITES_MIN: usize = 4;
 /// How long a connection counts as a bulk writer after a large step.
 const BULK_SECONDS: u64 = 2;
@@ -32,7 +33,8 @@ pub(crate) struct WritePattern {
 }
 
 impl WritePattern {
-    /// Notes the writes of a step at this `second` of the cluster time. Returns whether they come from a light writer.
+    /// Records the writes of one step, and returns whether they come from a light writer. `second` is the current
+    /// cluster time.
     pub fn on_step(&mut self, writes: StepWrites, second: u64) -> bool {
         let is_small = writes.cost_bytes <= LIGHT_BYTES_MAX;
         if !is_small && writes.count >= BULK_WRITES_MIN {

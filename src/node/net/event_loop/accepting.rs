@@ -3,8 +3,9 @@
 //! Only the first loop of a port has listeners. If the port has several loops, connections travel between them as
 //! [`GroupMessage`]s, which this file handles too.
 //!
-//! The two ports behave differently when they are full. The node's own port has a few more connections as a reserve for
-//! peers, and answers `busy` to a client there. The HTTP port closes its longest idle connection instead.
+//! A node has up to two ports, which behave differently when they are full. The node's own port serves peers and
+//! clients. It accepts a few extra connections as a *reserve* for peers. A client on a reserve connection gets the
+//! answer `busy`. The HTTP port has no reserve, and closes its longest idle connection instead.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -32,11 +33,12 @@ impl Net {
     /// Whether the port may accept another connection.
     ///
     /// The reserve of the node's own port ensures that clients never keep a cluster from forming. Each peer may need
-    /// two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too, because
+    /// two connections: an abandoned connection and its replacement. A node without peers keeps a reserve too, because
     /// it must accept a client to answer `busy`.
     ///
-    /// A full HTTP port accepts a connection only if it can close an idle one. With several loops, the first loop can't
-    /// see the idle connections. So it accepts one connection too many, and then asks the other loops.
+    /// A full HTTP port accepts a connection only if it can close an idle connection. With several loops, the first
+    /// loop can't see the idle connections. So it accepts one connection above the limit, and then asks the other loops
+    /// to close an idle connection.
     fn may_take_another(&self) -> bool {
         let reserve = match (self.port.kind, &self.group) {
             (PortKind::Ordered, _) => 2 * self.peers.count().max(1),
@@ -53,8 +55,8 @@ impl Net {
         pool == ConnectionPool::Monitoring || self.may_take_another()
     }
 
-    /// Notes that a connection waits at a listener. If the port is full, this counts as a refusal, because the client
-    /// can't tell its wait from one.
+    /// Notes that a connection waits at a listener. If the port is full, the wait counts as a refusal, because the
+    /// client can't distinguish the two.
     pub(super) fn on_listener_event(&mut self, listener: usize) {
         self.listeners.on_ready(listener);
         if !self.has_capacity(self.listeners.get(listener).pool) {
@@ -62,7 +64,7 @@ impl Net {
         }
     }
 
-    /// Whether a connection may wait that the loop can accept now. The loop must not sleep then.
+    /// Whether a listener may have a pending connection, and the loop can accept it now. The loop must not sleep then.
     #[inline]
     pub(super) fn may_accept(&self) -> bool {
         self.listeners.is_any_ready() && self.next_listener().is_some()
@@ -110,8 +112,9 @@ impl Net {
         }
     }
 
-    /// Adds a connection of the monitoring pool, which stays in this loop. If the pool is full, the oldest idle
-    /// connection closes, or else the oldest connection. So silent connections can't block a health probe.
+    /// Adds a connection to the monitoring pool, a small pool for health probes and metrics. The connection stays in
+    /// this loop. If the pool is full, the oldest idle connection closes. If no connection is idle, the oldest
+    /// connection closes. So silent connections can't block a health probe.
     fn take_monitoring(&mut self, connection: OpenConnection) {
         self.monitoring.retain(|id| self.table.get(*id).is_some());
         if self.monitoring.len() >= MONITORING_CONNECTIONS_MAX {
@@ -150,7 +153,7 @@ impl Net {
     }
 
     fn report_full(&mut self) {
-        if !self.full_warnings.allows(self.table.now()) {
+        if !self.port_full_warnings.allows(self.table.now()) {
             return;
         }
         let slots = self.port.limits.connections_max;
@@ -187,8 +190,8 @@ impl Net {
         }
     }
 
-    /// The time at which the first loop repeats its search for an idle connection. It does so while the HTTP port is
-    /// overfull and a new connection waits, because the last search may have found none.
+    /// The time at which the first loop repeats its search for an idle connection, because the last search may have
+    /// failed. The loop repeats the search while the HTTP port is above its limit and a new connection waits.
     #[inline]
     pub(super) fn next_idle_search(&self) -> Option<Instant> {
         let group = self.group.as_ref()?;
@@ -258,7 +261,8 @@ impl Net {
         }
     }
 
-    /// Passes a connection that has sent a peer's hello to the peers' code, which runs on the first loop.
+    /// Handles a connection that has sent a hello, the first message of a peer. Passes the connection to `Peers`, which
+    /// runs on the first loop.
     #[cold]
     pub(super) fn on_hello(&mut self, id: ConnectionId, hello: Box<Hello>) {
         let Some(group) = &self.group else {

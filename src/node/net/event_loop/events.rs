@@ -1,4 +1,5 @@
-//! Takes the events at the start of a turn, and passes each event to the component that handles it.
+//! Takes the events at the start of a *turn*, which is one pass through the event loop. Passes each event to the
+//! component that handles it.
 //!
 //! An event loop has two sources of events. The poll reports sockets that have become readable or writable. The inbox
 //! holds the messages from other threads: answers for clients, messages for peers, and connections from other loops.
@@ -16,7 +17,7 @@ use crate::peers::ForwardedRequest;
 impl Net {
     /// Notes the events of the poll. Later steps of the turn read and write the sockets.
     pub(super) fn note_events(&mut self) {
-        // The list is moved out for the loop, because the handlers borrow all of `self`.
+        // Move the list out of `self` while iterating, because the handlers borrow all of `self`.
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         for event in &events {
             self.saturation.counts.events += 1;
@@ -33,8 +34,8 @@ impl Net {
     /// if another connection uses its slot now.
     fn note_event(&mut self, id: ConnectionId, event: &Event) {
         let Some(connection) = self.table.get_mut(id) else { return };
-        // The loop neither reads nor writes a watcher that has ended its input and gets no changes. So only this event
-        // shows that its connection has broken.
+        // A client that watches keys may have closed its sending side. While its keys don't change, the loop neither
+        // reads nor writes its socket. So only this error event shows that the connection has broken.
         if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }

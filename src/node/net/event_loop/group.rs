@@ -1,4 +1,5 @@
-//! Connects the event loops of one port, if the operator has asked for several. Such loops form a *group*.
+//! Passes connections and messages between the event loops of one port. If the operator has asked for several loops,
+//! they form a *group*.
 //!
 //! By default, a port has one loop, which does all the work, and no group. In a group, each loop has its own thread and
 //! one role:
@@ -6,8 +7,8 @@
 //! | role | work |
 //! |---|---|
 //! | first | accepts connections, and keeps the links to peers |
-//! | handshakes (only with TLS) | does the TLS handshakes at a low priority, so that a burst of them delays no client |
-//! | clients | serves clients; a new connection goes to the loop that has the fewest |
+//! | handshakes (only with TLS) | does the TLS handshakes at a low priority, so that a burst delays no client |
+//! | clients | serves clients; a new connection goes to the loop that has the fewest connections |
 //!
 //! A connection moves between the loops in this order:
 //!
@@ -15,8 +16,9 @@
 //! first --> (handshakes) --> clients --> first, if the first frame is a peer's hello
 //! ```
 //!
-//! It moves only while it has no open request. Each loop is a [`Net`](crate::Net). The loops share the limit on
-//! connections, and the budgets for requests and buffers (`shared_budget`).
+//! A *hello* is the first message of a peer. A connection moves only while it has no open request. Each loop is a
+//! [`Net`](crate::Net). The loops share the limit on connections, and the budgets for requests and buffers
+//! (`shared_budget`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,8 +53,8 @@ pub struct LoopGroup {
     members: Arc<[GroupMember]>,
     own_index: usize,
 
-    /// This loop's own read lock on the applied state, until its thread starts. With separate locks, the loops don't
-    /// contend when they read.
+    /// The key to this loop's own read lock on the applied state. `prepare_thread` moves the key to the loop's thread.
+    /// With separate locks, the loops don't contend when they read.
     shard: Option<ShardKey>,
     /// The first loop begins no further search for an idle connection before this time.
     next_search: Instant,
@@ -67,8 +69,9 @@ pub enum GroupMessage {
     Peer(Box<OpenConnection>, Box<Hello>),
     /// The port was full, and a connection has closed. This message wakes the first loop, so that it accepts again.
     ConnectionFreed,
-    /// The search for the longest idle connection, which passes from each loop to the next. It carries the best result
-    /// so far: the time since which that connection has been idle, and the index of its loop.
+    /// A full HTTP port searches for the connection that has been idle longest, in order to close it. This message
+    /// passes from each loop to the next. It carries the best candidate so far: the time at which the connection became
+    /// idle, and the index of its loop.
     FindIdle(Option<(Moment, usize)>),
     /// Ends the search: the receiver has the longest idle connection, and must close it.
     CloseIdle,
@@ -98,8 +101,8 @@ impl LoopGroup {
         }
     }
 
-    /// Sends a connection to the loop with this `role` that has the fewest connections. The connection counts there at
-    /// once, so that a burst of connections spreads over all loops.
+    /// Sends a connection to a loop with this `role`, and chooses the loop with the fewest connections. That loop's
+    /// count grows at once, so that a burst of connections spreads over all loops.
     pub fn send_client(&self, role: LoopRole, connection: OpenConnection) {
         let candidates = self.members.iter().enumerate().filter(|(_, member)| member.role == role);
         let load = |(_, member): &(usize, &GroupMember)| member.counters.open.load(Ordering::Relaxed);
@@ -108,9 +111,9 @@ impl LoopGroup {
         self.send(index, GroupMessage::Client(Box::new(connection)));
     }
 
-    /// Sends on a connection that the first loop has just accepted. Only a connection with a deadline for its handshake
-    /// goes to the loop for handshakes. While TLS is optional, a client may stay silent for any time. So its connection
-    /// goes straight to a loop for clients, which can do a handshake too.
+    /// Passes a newly accepted connection from the first loop to another loop. Only a connection with a deadline for
+    /// its handshake goes to the loop for handshakes. While TLS is optional, a client has no such deadline and may stay
+    /// silent. Its connection then goes straight to a loop for clients, which can do a handshake too.
     pub fn send_accepted(&self, connection: OpenConnection) {
         let needs_handshake = connection.transport.deadline().is_some();
         self.send_client(if needs_handshake { LoopRole::Handshakes } else { LoopRole::Clients }, connection);
@@ -132,8 +135,8 @@ impl LoopGroup {
         self.send(1, GroupMessage::FindIdle(None));
     }
 
-    /// Adds this loop's result to the search, and passes the search on. `own` is the time since which this loop's
-    /// longest idle connection has been idle. The last loop tells the winner to close its connection.
+    /// Adds this loop's candidate to the search, and passes the search to the next loop. `own` is the time at which
+    /// this loop's candidate became idle. The last loop sends `CloseIdle` to the loop that has the best candidate.
     pub fn continue_idle_search(&self, longest: Option<(Moment, usize)>, own: Option<Moment>) {
         let longest = longest.into_iter().chain(own.map(|since| (since, self.own_index))).min();
         if self.own_index + 1 < self.members.len() {

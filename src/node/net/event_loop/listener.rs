@@ -1,7 +1,7 @@
-//! The listening sockets of a port, on its first event loop.
+//! Accepts connections on the listening sockets of a port. The port's first event loop runs this code.
 //!
-//! This file calls `accept`, and pauses when the process has no free file descriptor. Without a descriptor, `accept`
-//! fails at once and the connection stays in the backlog, so a loop that tried again at once would spin.
+//! The listeners pause when the process has no free file descriptor. Without a descriptor, `accept` fails at once and
+//! the connection stays in the backlog. So without a pause, the loop would spin.
 //!
 //! The pause lasts until this loop closes a connection. It also ends after a short time, because another thread may
 //! have closed a file. The poll reports a waiting connection only once, so the listener remembers that event during the
@@ -35,10 +35,10 @@ pub struct Listener {
 pub struct Listeners {
     /// Empty after the loop has stopped.
     all: Vec<Listener>,
-    /// The listeners at which connections may wait, in round-robin order. An event adds a listener, and it stays until `accept`
-    /// returns `WouldBlock`.
+    /// The listeners that may have pending connections, in round-robin order. An event of the poll adds a listener. The
+    /// listener stays until `accept` returns `WouldBlock`.
     ready: VecDeque<usize>,
-    /// It is set after `accept` has found no free descriptor. The listeners try again at this time.
+    /// The end of the pause that began when `accept` found no free descriptor. The listeners try again at this time.
     paused_until: Option<Instant>,
     /// The log has a warning about the present shortage of descriptors. The next successful `accept` resets this flag.
     has_logged_shortage: bool,
@@ -78,8 +78,8 @@ impl Listeners {
         }
     }
 
-    /// Forgets the ready listeners, and makes the poll report each one again if a connection waits there. A full port
-    /// needs this, because it can't call `accept` to find out.
+    /// Clears the ready list, and makes the poll report each of its listeners again if a connection is pending there. A
+    /// full port must not call `accept`, so it has no other way to learn of pending connections.
     pub fn rearm(&mut self, registry: &Registry) {
         self.ready.retain(|index| {
             let descriptor = self.all[*index].socket.as_fd().as_raw_fd();
@@ -102,8 +102,8 @@ impl Listeners {
         !self.ready.is_empty()
     }
 
-    /// The next listener at which a connection may be waiting, and whose pool has capacity. Returns `None` during a
-    /// pause.
+    /// Returns the next listener that may have a pending connection and has capacity in its connection pool. Returns
+    /// `None` during a pause.
     pub fn next_ready(&self, now: Instant, has_capacity: impl Fn(ConnectionPool) -> bool) -> Option<usize> {
         if self.paused_until.is_some_and(|until| now < until) {
             return None;

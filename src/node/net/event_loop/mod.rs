@@ -4,6 +4,10 @@
 //! disk, a name server or another thread. A *turn* is one pass through the loop. Each step of a turn does a limited
 //! amount of work, and leaves the rest to the next turn.
 //!
+//! In the list below, to *deliver* means to pass a request or message to the consensus thread. *Subscribers* are
+//! clients of Redis's channels. *Watchers* are clients that watch keys, and they get the changes in *pages*. *Credit*
+//! limits the bytes of peers' messages that wait for consensus.
+//!
 //! ```text
 //! one turn:  poll without sleeping for a short time, if the load is light
 //!            sleep in the poll until an event or the next deadline, unless work is left
@@ -17,15 +21,16 @@
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            watchers: read their pages from the history                       bounded
-//!            clients: encode answers and write; deliver released requests      bounded for all clients together
+//!            clients: encode answers and write; deliver unblocked requests     bounded for all clients together
 //!            watchers: write their pages
-//!            close the largest clients, if the buffers were nearly full for too long
+//!            close the clients with the largest buffers, if the buffers were nearly full for too long
 //!            wake consensus, if anything was delivered since
 //!            resume the connections that wait for memory or credit, if there is enough now
 //! ```
 //!
-//! The order matters little for the write rate. Answers before requests, appends between two clients, or a wake of
-//! consensus after each 16 KiB of requests gain at most 5 %.
+//! The order of the steps matters little for the write rate. Each of these alternatives gains at most 5 %: writing
+//! answers before reading requests; handling appends between two clients; waking consensus after each 16 KiB of
+//! requests.
 //!
 //! | file | content |
 //! |---|---|
@@ -79,8 +84,8 @@ const WAKER: Token = Token(usize::MAX);
 const FIRST_LISTENER: usize = WAKER.0 - LISTENERS_MAX;
 /// The loop checks for saturation only once in this many turns.
 const TURNS_PER_SAMPLE: u64 = 256;
-/// A turn that serves deferred clients gets only a quarter of the budgets. A write request passes about four turns, so
-/// shorter turns keep its latency low under overload.
+/// Under overload, clients wait in a fair queue. A turn that serves this queue gets only a quarter of the usual
+/// budgets. A write request passes about four turns, so shorter turns keep its latency low.
 pub(crate) const DEFERRED_TURN_PARTS: usize = 4;
 
 /// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
@@ -103,7 +108,7 @@ pub struct Net {
     listeners: Listeners,
     /// The connections of the monitoring pool, oldest first. Some of them may have closed.
     monitoring: Vec<ConnectionId>,
-    full_warnings: WarningLimit,
+    port_full_warnings: WarningLimit,
     certificate_checks: CertificateChecks,
     counters: Arc<NetCounters>,
     saturation: Saturation,
@@ -168,8 +173,8 @@ impl Net {
         if self.table.has_lasting_pressure() {
             self.clients.evict_largest(&mut self.table);
         }
-        // `write_clients` has released the requests that waited for the answers of this turn. They must leave before
-        // the loop sleeps.
+        // Some requests had to wait for the answers of this turn, and `write_clients` has unblocked them. They must
+        // reach consensus before the loop sleeps.
         self.end_batch();
         self.end_turn();
         Ok(())
@@ -192,7 +197,8 @@ impl Net {
         self.clients.begin_turn(now);
     }
 
-    /// Passes on the hellos and requests that the connections have brought, and wakes consensus if it has got anything.
+    /// Passes the received handshakes of peers (hellos) to `Peers`, and the received requests to consensus. Wakes
+    /// consensus if anything was delivered.
     #[inline(always)]
     fn end_batch(&mut self) {
         while let Some((id, hello)) = self.clients.take_hello() {
@@ -220,8 +226,8 @@ impl Net {
         self.counters.set_buffered(self.table.memory().buffered_bytes());
     }
 
-    /// Publishes this loop's claims on the budgets for buffers and requests, and reads the claims of the port's other
-    /// loops.
+    /// Publishes how much this loop has reserved of the port's budgets for buffers and requests. Also reads the
+    /// reservations of the port's other loops.
     #[inline(never)]
     fn exchange_budget_claims(&mut self) {
         self.table.exchange_memory_claims();
@@ -260,8 +266,8 @@ impl Net {
         }
     }
 
-    /// Closes a connection at once. While the loop runs, don't use it for a dialed link: only [`Peers::lose_link`]
-    /// tells consensus and connects again.
+    /// Closes a connection at once. While the loop runs, don't use this function for a connection that this node has
+    /// opened to a peer. Use [`Peers::lose_link`], which also tells consensus and connects again.
     fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         if self.table.get(id).is_some_and(OpenConnection::is_peer) {
             self.peers.close(&mut self.table, &mut *self.consensus, id, reason);

@@ -1,10 +1,13 @@
 //! Warns the operator when an event loop is saturated while the machine has a free core, so that a further loop would
 //! help.
 //!
-//! Each loop that serves clients samples its own thread. High processor time alone proves nothing, because a loop also
-//! spins while it waits for a single client's next request. So the loop must also have a backlog. Either it finds
-//! several sockets ready in each turn, or most turns end with work left. The second test is needed because deep
-//! pipelines cause few events.
+//! Each loop that serves clients samples the processor time of its own thread. High processor time alone proves
+//! nothing, because a loop also spins while it waits for a single client's next request. So a loop counts as saturated
+//! only if it also has a backlog.
+//!
+//! A *turn* is one pass through the loop. The loop has a backlog if an average turn finds several sockets ready, or if
+//! at least half of the turns end with work left. The second condition is needed because a client that pipelines many
+//! requests causes few socket events.
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
@@ -26,9 +29,9 @@ const FREE_CORES_MIN: f64 = 0.75;
 /// The signs of a backlog, counted since the start of the loop.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogCounts {
-    /// The events of sockets.
+    /// The number of events that the poll has reported.
     pub events: u64,
-    /// The turns that ended before their work did.
+    /// The number of turns that ended with work left.
     pub turns_with_work_left: u64,
 }
 
@@ -72,7 +75,7 @@ impl Saturation {
         }
     }
 
-    /// Ends a window, and returns the advice for the operator if the loop was saturated in it.
+    /// Ends a measuring window. Returns the advice for the operator if the loop was saturated during that window.
     fn assess(&mut self, now: Usage) -> Option<String> {
         self.sample_at = now.at + WINDOW;
         let before = self.before.replace(now)?;

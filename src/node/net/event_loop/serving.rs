@@ -1,8 +1,10 @@
-//! Chooses which connections an event loop reads and writes in a turn, within the budgets of the turn.
+//! Chooses which connections an event loop reads and writes in a *turn*, which is one pass through the loop. Budgets
+//! limit the work of each turn. Clients that exceed the budgets are *deferred*: they wait in a fair queue for a later
+//! turn.
 //!
-//! The connections with work are on the lists of `connections::work_queues`. Each step handles only the connections
-//! that are on its list when the step begins. A connection that joins the list later waits for the next turn. The role
-//! of a connection decides whether `clients` or `peers` does the work.
+//! A connection with work is on the *ready list* for reading, or on the *write list* (`connections::work_queues`). Each
+//! step handles only the connections that are on its list when the step begins. A connection that joins the list later
+//! waits for the next turn. The role of a connection decides whether `clients` or `peers` does the work.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::ConnectionId;
@@ -25,7 +27,7 @@ impl Net {
         }
     }
 
-    /// Reads from the clients on the ready list. The clients for which no budget is left go to the fair queue.
+    /// Reads from the clients on the ready list. When the budget is spent, the remaining clients go to the fair queue.
     pub(super) fn read_clients(&mut self) {
         if self.table.has_deferred() {
             return self.serve_deferred();
@@ -39,7 +41,7 @@ impl Net {
         }
     }
 
-    /// Writes to the clients on the write list. The clients for which no budget is left go to the fair queue.
+    /// Writes to the clients on the write list. When the budget is spent, the remaining clients go to the fair queue.
     pub(super) fn write_clients(&mut self) {
         self.clients.budget().renew();
         for finished in 0..self.table.to_write_count(QueueKind::Clients) {
@@ -51,8 +53,8 @@ impl Net {
         }
     }
 
-    /// Serves the clients in the order of the fair queue, because they have more work than one turn can do. Each client
-    /// is read and then written at once.
+    /// Serves the clients in the order of the fair queue, because they have more work than one turn can do. The loop
+    /// writes to each client right after reading from it.
     #[inline(never)]
     fn serve_deferred(&mut self) {
         self.table.defer_all(&mut |id, connection| self.clients.flow_of(id, connection));

@@ -1,8 +1,8 @@
 //! Builds the event loops of a port.
 //!
-//! The thread that starts the node runs this code, before any loop has its own thread. [`Net::new`] and
-//! [`Net::multiplexed`] build the first loop of the two ports. [`Net::add_loops`] then adds further loops, if the
-//! operator has asked for them.
+//! The thread that starts the node runs this code, before any loop has its own thread. [`Net::new`] builds the first
+//! loop of the node's own port, which serves peers and clients. [`Net::multiplexed`] builds the first loop of the HTTP
+//! port. [`Net::add_loops`] then adds further loops to a port, if the operator has asked for them.
 
 use std::io;
 use std::sync::Arc;
@@ -63,12 +63,13 @@ impl Net {
         Ok((net, mailbox))
     }
 
-    /// Builds the first loop of the HTTP port. `config` must name no peers and no listeners. Each loop of the port
-    /// calls `after_drain` once when it has drained, and the last of these calls must make the node stop.
+    /// Builds the first loop of the HTTP port. `config` must name no peers and no listeners. At shutdown, each loop of
+    /// the port drains its connections and then calls `after_drain` once. The last of these calls must make the node
+    /// stop.
     pub fn multiplexed(
         config: NetConfig,
         listeners: Vec<ListenerSettings>,
-        open: ProtocolFactory,
+        protocol_factory: ProtocolFactory,
         (roster, counters): (SharedRoster, Arc<NetCounters>),
         consensus: Box<dyn Deliver>,
         after_drain: Arc<dyn Fn() + Send + Sync>,
@@ -78,14 +79,15 @@ impl Net {
         let listener = |ListenerSettings { socket, tls, pool }| {
             let tls = match pool {
                 ConnectionPool::Clients => port.tls.for_listener(tls),
-                // With a policy of its own, this listener does not use up an address's share of the clients'
-                // connections.
+                // A `TlsPolicy` also limits the unauthenticated connections of each IP address. The monitoring listener
+                // gets a separate policy, so its connections don't count against that limit on the listeners for
+                // clients.
                 ConnectionPool::Monitoring => TlsPolicy::new(tls),
             };
             Listener { socket, tls, pool }
         };
         let listeners = listeners.into_iter().map(listener).collect();
-        let clients = ClientPort::Multiplexed(MultiplexedPort::new(&port, open, after_drain));
+        let clients = ClientPort::Multiplexed(MultiplexedPort::new(&port, protocol_factory, after_drain));
         let peer_credit = PeerCredit::default();
         let settings =
             LoopSettings { id: LoopId::FIRST_OF_HTTP, me, listeners, spin, seed, counters, clients, peer_credit };
@@ -113,7 +115,7 @@ impl Net {
             spin,
             listeners,
             monitoring: Vec::new(),
-            full_warnings: WarningLimit::default(),
+            port_full_warnings: WarningLimit::default(),
             certificate_checks: CertificateChecks::default(),
             counters,
             saturation,
@@ -122,8 +124,8 @@ impl Net {
         Ok((net, mailbox))
     }
 
-    /// Makes this the first loop of a group with `client_loops` loops for clients. Returns the further loops, in the order of their
-    /// ids. With one loop for clients, this loop serves them itself, and there are no further loops.
+    /// Creates `client_loops` loops for clients, and one loop for handshakes if TLS is on. Returns the new loops in the
+    /// order of their ids. If `client_loops` is 1, creates nothing: this loop then serves the clients itself.
     pub fn add_loops(
         &mut self,
         client_loops: usize,

@@ -1,7 +1,8 @@
-//! The wait of an event loop between two turns. The loop blocks nowhere else.
+//! Makes an event loop wait between two turns. A *turn* is one pass through the loop. The loop blocks nowhere else.
 //!
-//! Under light load, the loop first spins for a short time, because waking a sleeping thread is slow. Then it sleeps in
-//! the poll until a socket or the inbox has an event, or until the next deadline.
+//! If the loop has only a few requests and messages, it first busy-polls (spins) for a short time, because waking a
+//! sleeping thread is slow. Then it sleeps in the poll until a socket or the inbox has an event, or until the next
+//! deadline.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -33,8 +34,8 @@ impl Net {
     }
 
     /// Under light load, polls for the next event for a short time instead of sleeping. Returns whether an event came.
-    /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
-    /// sleeps at once if the last turn had no events, only a deadline.
+    /// Under heavy load, the thread does not spin, so that events gather and one turn handles them together. The thread
+    /// does not spin either if the last turn had no event and handled only a deadline.
     fn spin(&mut self) -> io::Result<bool> {
         let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX
             && self.messages_taken <= SPIN_EVENTS_MAX

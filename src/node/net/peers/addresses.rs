@@ -1,18 +1,20 @@
 //! The known addresses of one peer, and the choice of the address that this node dials next. The first event loop runs
 //! this code. It is pure.
 //!
-//! The log names an address for each member. After a member has moved, the operator may name its new address in the options
-//! of the other nodes. The member itself announces its address when it connects to this node. If this node has moved too, the
-//! member can't do that. So all nodes pass on the addresses at which they reach their peers.
+//! The log names an address for each member: the *listed* address. After a member has moved, the other nodes can learn
+//! its new address in three more ways. The operator may name the address in their options. The member *announces* its
+//! address when it connects to a node. And each node *passes on* the addresses at which it reaches its peers. A
+//! passed-on address helps if both the member and this node have moved, so that neither can connect to the other.
 //!
 //! | event | the next attempt goes to |
 //! |---|---|
 //! | this node starts | the address in the options |
-//! | an attempt fails | the next of these: in the options, in the log, announced, passed on |
+//! | an attempt fails | the next address in this order: from the options, listed, announced, passed on |
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
 //!
-//! SAFETY: an announced or passed-on address is used only while no process answers at the other addresses. An old copy
-//! of a data directory announces itself in the same way, and its votes could cost acknowledged writes.
+//! SAFETY: this node uses an announced or passed-on address only while no process answers at the other addresses. A
+//! process on an old copy of the peer's data directory announces its address too. Its votes could make the cluster lose
+//! acknowledged writes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{is_dialable, is_same_address};
 
-/// A longer text is no host name with a port.
+/// A valid `HOST:PORT` is never longer than this.
 const ADDRESS_BYTES_MAX: usize = 300;
 
 #[derive(Clone, Debug)]
@@ -32,7 +34,7 @@ pub struct PeerAddresses {
     further: Vec<Arc<str>>,
     /// The address in the options.
     given: Option<Arc<str>>,
-    /// The address that the peer has named for itself in its hello.
+    /// The address that the peer has announced in its handshake.
     announced: Option<Arc<str>>,
     /// The address at which another node has reached the peer last.
     passed_on: Option<Arc<str>>,
@@ -54,9 +56,10 @@ impl PeerAddresses {
         self.listed = listed;
     }
 
-    /// Returns the addresses after the log has named a new address, which also replaces the address from the options.
-    /// The peer may have moved again since that entry, so the announced and passed-on addresses stay. `dialed` is the
-    /// address of the last attempt.
+    /// Returns the peer's addresses after the log has named the new address `listed`. The new address also replaces the
+    /// address from the options. The peer may have moved again since that log entry, so the announced and passed-on
+    /// addresses stay. `dialed` is the address of the last attempt. It takes the place of the announced address if the
+    /// peer has announced nothing.
     pub fn relisted(&self, listed: Arc<str>, dialed: &Arc<str>) -> PeerAddresses {
         let announced = self.announced.clone().or_else(|| Some(Arc::clone(dialed)));
         PeerAddresses { announced, passed_on: self.passed_on.clone(), ..PeerAddresses::new(listed) }
@@ -83,14 +86,14 @@ impl PeerAddresses {
         self.given = Some(address).filter(|address| !is_same_address(address, &self.listed));
     }
 
-    /// The peer says that it runs at this address.
+    /// Notes the address that the peer has announced for itself.
     pub fn announce(&mut self, address: &Arc<str>) {
         if is_dialable(address) {
             self.announced = Some(Arc::clone(address));
         }
     }
 
-    /// Another node reaches the peer at this address.
+    /// Notes the address at which another node reaches the peer.
     pub fn pass_on(&mut self, address: Arc<str>) {
         if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && holds(Guard::AddressesPassedOn) {
             self.passed_on = Some(address);
@@ -101,7 +104,8 @@ impl PeerAddresses {
         self.failures += 1;
     }
 
-    /// Returns to the operator's choice, because two processes run as this peer.
+    /// Forgets the announced and passed-on addresses, so that the next attempt goes to the address that the operator
+    /// has named. Call this when two processes run under the peer's id.
     pub fn reset(&mut self) {
         self.failures = 0;
         self.announced = None;

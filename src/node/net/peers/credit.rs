@@ -1,7 +1,8 @@
 //! The backpressure on peers, which keeps their messages from filling the inbox of consensus.
 //!
-//! The first event loop takes *credit* for each message that it delivers, and consensus gives the credit back when it
-//! handles the message. While [`crate::NetLimits::peer_credit_bytes_max`] is taken, the loop reads from no peer.
+//! *Credit* is a budget in bytes for the peers' messages that wait for consensus. The first event loop takes credit for
+//! each message that it passes to consensus. Consensus gives the credit back when it handles the message. While the
+//! taken credit is at least [`crate::NetLimits::peer_credit_bytes_max`], the loop reads from no peer.
 
 use std::time::Instant;
 
@@ -15,7 +16,7 @@ pub struct InboundCredit {
     bytes_max: usize,
     /// The connections that wait for credit before the loop reads from them again.
     waiting: Vec<ConnectionId>,
-    /// The size of the messages since the start of the last turn.
+    /// The bytes of the messages that the loop has passed to consensus in its latest turn (one pass through the loop).
     turn_bytes: usize,
 }
 
@@ -32,7 +33,7 @@ impl InboundCredit {
         self.turn_bytes
     }
 
-    /// Counts a peer's message. Consensus gives the credit back.
+    /// Takes credit for a peer's message. Consensus gives the credit back.
     pub fn take(&mut self, bytes: usize) {
         self.turn_bytes += bytes;
         self.credit.take(bytes);
@@ -62,7 +63,8 @@ impl InboundCredit {
         }
     }
 
-    /// No event reports that consensus has given credit back, so the loop looks again at this time.
+    /// The time at which the loop must check the credit again, if a connection waits for it. No event reports that
+    /// consensus has given credit back.
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         (!self.waiting.is_empty()).then(|| now + PEER_CREDIT_RETRY)

@@ -1,8 +1,8 @@
 //! The pauses between attempts to connect to a peer, and the look-up of the peer's host name. The first event loop uses
 //! both.
 //!
-//! [`Backoff`] is pure. [`resolve`] starts a short-lived thread for each look-up. So a name server that does not answer
-//! delays the connection to one peer, but neither the loop nor the other peers.
+//! [`Backoff`] only computes the pauses. [`resolve`] starts a short-lived thread for each look-up. So an unresponsive
+//! name server delays only the connection to one peer. The event loop and the other peers don't wait.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,14 +14,14 @@ use raftkv_base::{NodeId, Random};
 
 use crate::{LoopMessage, Mailbox};
 
-/// The mean pause while no process answers at a peer's address. That process may come back without its data. It must
-/// then hear of its cluster soon, before it begins to serve a cluster of its own: see `PEERS_AWAITED` in
-/// `replica/cluster/wrong_cluster.rs`.
+/// The mean pause while no process answers at a peer's address. The pause is short because the peer may restart without
+/// its data. This node must then reach the peer before the peer begins to serve a new cluster of its own. See
+/// `PEERS_AWAITED` in `replica/cluster/wrong_cluster.rs`.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause before the next attempt to connect. It doubles each time, from `min` to `max`. The real pause is a random
-/// time between half and one and a half of this value. Otherwise, nodes that lost each other at the same moment would
-/// always try again at the same moment.
+/// Exponential backoff for the attempts to connect. The nominal pause doubles each time, from `min` to `max`. The real
+/// pause is a random time between 0.5 and 1.5 times the nominal pause. Without this jitter, nodes that lost each other
+/// at the same moment would always try again at the same moment.
 #[derive(Debug)]
 pub struct Backoff {
     min: Duration,
@@ -41,7 +41,7 @@ impl Backoff {
         random.between(pause / 2, pause * 3 / 2)
     }
 
-    /// Like [`Backoff::pause`], but about [`SHORT_PAUSE`] at most.
+    /// Like [`Backoff::pause`], but limits the pause to about [`SHORT_PAUSE`].
     pub(crate) fn short_pause(&mut self, random: &mut Random) -> Duration {
         self.pause(random).min(random.between(SHORT_PAUSE / 2, SHORT_PAUSE * 3 / 2))
     }
@@ -56,9 +56,10 @@ impl Backoff {
 #[derive(Debug)]
 pub struct Resolved {
     pub peer: NodeId,
-    /// The number of the attempt that asked. A result for an earlier attempt is ignored.
+    /// The number of the connection attempt that started this look-up. The loop ignores the result for an earlier
+    /// attempt.
     pub dial: u64,
-    /// At least one address, or the reason why there is none.
+    /// At least one address, or the reason why the look-up failed.
     pub addresses: Result<Vec<SocketAddr>, LookUpError>,
 }
 

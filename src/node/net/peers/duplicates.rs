@@ -1,21 +1,25 @@
-//! Detects two processes that run under one node id, and chooses the process to which this node listens. The first
-//! event loop runs this code. It is pure.
+//! Detects two processes that run under one peer's node id, and chooses the process to which this node listens. The
+//! first event loop runs this code. It is pure: it does no I/O.
 //!
-//! A node may restart or move while its old connection still looks open to the peer. So a new link replaces the older
-//! link of the same node. One replacement does not prove that there are two processes, because the old process may have
-//! ended. But only a living process takes its link *back*. After [`RIVAL_RETURNS_MIN`] returns within
-//! [`RIVAL_RETURNS_TIME`], the peer knows that two processes run under one id. Their directories may be copies of each
-//! other, and no peer can tell which directory the cluster needs. So no message asks for a directory to be removed.
+//! A peer sends to this node on one connection, its *link*. The peer may restart or move while its old link still looks
+//! open here. So a new link replaces the older link of the same peer. One replacement does not prove that there are two
+//! processes, because the old process may have ended. But if the displaced process connects again, it must be alive.
+//! Such a reconnection is a *return*. After [`RIVAL_RETURNS_MIN`] returns within [`RIVAL_RETURNS_TIME`], this node
+//! knows that two processes run under one id.
 //!
-//! From then on, the peer listens to one process. It refuses the handshake of the other process, and gives the reason.
-//! To choose, it compares both with the process that it reaches itself at the node's address:
+//! The data directories of the two processes may be copies of each other. No node can tell which directory the cluster
+//! needs. So the warnings never advise the operator to remove a directory.
 //!
-//! | comparison | the peer listens to |
+//! After the detection, this node listens to only one process. It refuses the handshake of the other process, and gives
+//! the reason. This node also dials the peer's address itself, and reaches a process there. To choose, it compares both
+//! candidates with that process:
+//!
+//! | comparison | this node listens to |
 //! |---|---|
-//! | one process matches better | this process, since only this one gets the peer's messages |
+//! | one candidate matches better | that candidate, since only that candidate gets this node's messages |
 //! | both match equally well | the process that has the link, until it is silent for [`RIVAL_SILENCE_MAX`] |
 //!
-//! If the process with the link closes its connection, the next process that asks gets the link.
+//! If the process with the link closes its connection, the next process that connects gets the link.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -27,11 +31,11 @@ use raftkv_base::{InstanceId, NodeId};
 
 use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
 
-/// The beginning of every message about two processes. A refused node recognizes the reason by it.
+/// The beginning of every message about two processes. A refused node recognizes such a message by this prefix.
 const OPENING: &str = "two processes run as node ";
 
-/// The properties by which peers distinguish processes: the data directory, the address that the process gives for
-/// itself, and the host at the other end of its connection.
+/// The properties that distinguish two processes: the data directory, the address that the process announces, and the
+/// host at the other end of its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessIdentity {
     pub instance: InstanceId,
@@ -39,7 +43,7 @@ pub struct ProcessIdentity {
     pub host: IpAddr,
 }
 
-/// How well a process matches the process that a peer reaches at the node's address. Later variants match better.
+/// How well a candidate matches the process that this node reaches at the peer's address. Later variants match better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
     None,
@@ -61,7 +65,7 @@ impl ProcessIdentity {
     }
 }
 
-/// The process that has the link of a node.
+/// The process that currently has the link of a peer.
 #[derive(Debug)]
 pub struct Holder {
     pub process: ProcessIdentity,
@@ -78,7 +82,7 @@ pub enum LinkOwner {
     Holder,
 }
 
-/// A peer's record of the processes that have asked for the link of one node.
+/// This node's record of the processes that have asked for the link of one peer.
 #[derive(Debug, Default)]
 pub struct DuplicateDetector {
     /// The process that lost the link last, or did not get it.
@@ -127,7 +131,8 @@ impl DuplicateDetector {
         self.returns >= RIVAL_RETURNS_MIN
     }
 
-    /// Counts a request for the link. `is_return` says that the process which lost the link last asks again.
+    /// Counts a request for the link. `is_return` is true if the request comes from the process that was displaced
+    /// last.
     fn count(&mut self, now: Instant, is_return: bool) {
         let is_in_time = self.counted_since.is_some_and(|since| now < since + RIVAL_RETURNS_TIME);
         if is_return && is_in_time {
@@ -161,7 +166,8 @@ pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> S
     )
 }
 
-/// If a peer's reason for a refusal describes two processes, returns its first sentence, which leaves out the advice.
+/// Checks whether the `reason` for a refusal reports two processes with one id. If so, returns the first sentence,
+/// which describes the processes without the advice for the operator.
 pub fn fact(reason: &str) -> Option<&str> {
     reason.starts_with(OPENING).then(|| reason.split(". ").next().unwrap_or(reason))
 }

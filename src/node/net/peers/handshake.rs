@@ -1,9 +1,11 @@
-//! The rules that a handshake between two nodes must pass. The dialing node and the accepting node check the same
-//! rules, each on its first event loop. The code is pure.
+//! The rules that a handshake between two nodes must pass. The dialing node sends a *hello* with its identity, and the
+//! accepting node replies with its own identity. Both nodes check the same rules, each on its first event loop. The
+//! code is pure: it does no I/O.
 //!
-//! A link is only for two nodes of the same cluster, and each must expect the other. Both sides check this before the
-//! first message, so that no message can reach another cluster, another node or an incompatible version. The refused
-//! node logs the reason. So each reason names the mistake and the node that made it.
+//! A *link*, the connection between two nodes, requires that both belong to the same cluster and expect each other.
+//! Both sides check this before the first message. So no message can reach another cluster, another node or an
+//! incompatible version. The refused node logs the reason for the refusal. So each reason names the mistake and the
+//! node that made it.
 //!
 //! A *guest* is a member that this node does not know yet, because this node's log lacks the latest members. A guest
 //! gets a link too.
@@ -35,10 +37,10 @@ pub struct Me {
     pub cluster: Option<ClusterId>,
     /// The address at which other nodes reach this node, as `HOST:PORT`.
     pub advertise: Arc<str>,
-    /// The amount of data for which the node has memory, in bytes. 0: it does not say.
+    /// The amount of data for which the node has memory, in bytes. The value 0 means that the amount is not stated.
     pub data_bytes_max: u64,
     pub known: KnownMembers,
-    /// The URL of the node's HTTP port. Empty: it has none.
+    /// The URL of the node's HTTP port. It is empty if the node has no HTTP port.
     pub http_url: String,
 }
 
@@ -48,18 +50,19 @@ impl Me {
         self.known.members.all().filter(|member| member.id != self.id)
     }
 
-    /// The peer URLs of a member. The list is empty for a node without a profile, and for a guest.
+    /// The peer URLs of a member. The list is empty for a guest, and for a member whose name and URLs (its *profile*)
+    /// are not recorded.
     pub fn peer_urls(&self, id: NodeId) -> &[Url] {
         self.known.members.peer_urls(id)
     }
 
-    /// Whether this node is a member with a name and URLs, as under etcd's flags. Such a node has computed its id from
-    /// its options, or has got it from the cluster.
+    /// Whether this node has a recorded name and URLs, as with etcd's flags. Such a node has computed its id from its
+    /// options, or has received the id from the cluster.
     fn has_profile(&self) -> bool {
         self.known.members.profiles.contains_key(&self.id)
     }
 
-    /// The lowest feature level that can read the known members.
+    /// The lowest feature level that a peer needs in order to read this node's member list.
     fn level_min(&self) -> u32 {
         if self.known.members.profiles.is_empty() { PEER_PROTOCOL_LEVEL_MIN } else { PROFILES_LEVEL }
     }
@@ -111,13 +114,13 @@ impl Me {
         founders
     }
 
-    /// Whether this node waits until a cluster takes it in.
+    /// Whether this node is waiting to be added to a cluster.
     fn is_joining(&self) -> bool {
         self.cluster.is_none() && self.known.index == LogIndex::ZERO && self.known.members.voters.is_empty()
     }
 
-    /// The committed log entry since which `other` is no longer a member of this cluster. Returns `None` if it is a
-    /// member, or may become one.
+    /// If `other` was removed from this cluster, returns the index of a committed member list that lacks `other`.
+    /// Returns `None` if `other` is a member, or may become a member.
     fn removed_at(&self, other: &Identity) -> Option<LogIndex> {
         let is_known =
             self.known.members.all().any(|member| (member.id, member.instance) == (other.id, Some(other.instance)));
@@ -128,14 +131,15 @@ impl Me {
             .then_some(committed)
     }
 
-    /// Whether `other` is a member according to a later log entry than this node knows. This node must listen to it,
-    /// because it may be the only node that can lead.
+    /// Whether `other` is a guest: a log entry that this node does not know yet lists `other` as a member. This node
+    /// must accept a guest, because the guest may be the only node that can lead.
     fn is_guest(&self, other: &Identity) -> bool {
-        // A new node records its cluster id only when its log names it as a member. Until then, the id in the log
-        // counts.
+        // A new node records its cluster id only when its log names it as a member. Until then, compare with the
+        // cluster id in the log.
         let in_log = (self.known.index > LogIndex::ZERO).then_some(self.known.members.cluster);
         let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
-        // A removed node could claim any index. But its certificate fixes its id, so a retired id can be refused.
+        // A removed node could pose as a guest by claiming a high `members_index`. But its certificate fixes its node
+        // id, so this node can refuse the ids of removed members (`retired`).
         let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
         is_same && other.members_index > self.known.committed && !is_retired
     }
@@ -162,7 +166,7 @@ impl Me {
         }
     }
 
-    /// The accepting node checks the hello of the node that connects. The error is written for the log of that node.
+    /// Checks a hello on the accepting node. The error text is meant for the log of the dialing node.
     pub fn check_hello(&self, hello: &Hello, peers: &[NodeId], names: OptionNames) -> Result<(), String> {
         let (me, from) = (self.id, hello.from.id);
         if !holds(Guard::HelloChecked) {
@@ -200,20 +204,21 @@ impl Me {
         self.check_common(&hello.from)
     }
 
-    /// Detects a node that has lost its data. Returns a report if this node is alone in its cluster, while a member of
-    /// another cluster dials it as a peer.
+    /// Detects that this node may have lost its data. Returns a report if this node is alone in its cluster, and a
+    /// member of another cluster dials it as a peer.
     pub fn other_cluster(&self, hello: &Hello) -> Option<OtherCluster> {
         let from = &hello.from;
         let cluster = from.cluster.filter(|cluster| Some(*cluster) != self.cluster)?;
         let is_alone = self.peers().next().is_none() && !self.is_joining();
         let names_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
-        // A member with a profile loses its id and its cluster's name together with its directory. So the other node
-        // can recognize it only by its address.
+        // When a member with a profile loses its data directory, it also loses its id and its cluster's name. So the
+        // other node can recognize that member only by its address.
         let means_this_node = names_this_node || (self.has_profile() && hello.expects_directory);
         if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
             return None;
         }
-        // This is the own cluster after all: the directory records the cluster id a moment later than the log does.
+        // The hello comes from this node's own cluster. `self.cluster` is only late: the data directory records the
+        // cluster id a moment after the log.
         if self.known.index > LogIndex::ZERO && self.known.members.cluster == cluster {
             return None;
         }
@@ -228,7 +233,7 @@ impl Me {
         member.is_some_and(|member| member.instance.is_some() && self.known.members.lists_at(member, address))
     }
 
-    /// The node that connects to `peer` checks the answer.
+    /// Checks the reply of `peer` on the dialing node.
     pub fn check_reply(&self, reply: &HelloReply, peer: NodeId) -> Result<(), String> {
         if let Some(why) = reason(reply) {
             return Err(format!("{}: {why}", PeerStatus::REFUSES));
@@ -295,9 +300,9 @@ impl Me {
         Ok(())
     }
 
-    /// Detects an old copy of a moved node. Returns the node's new address, if `other` runs at the old address and does
-    /// not know of the move. Its directory may lack entries that the node has acknowledged at the new address, so its
-    /// vote could lose them.
+    /// Detects a process that runs on an old copy of a moved node's data directory. Returns the node's new address if
+    /// `other` runs at the old address and does not know of the move. The old copy may lack entries that the node has
+    /// acknowledged at the new address. So a vote of that process could make the cluster lose those entries.
     fn new_address_of(&self, other: &Identity) -> Option<&str> {
         let members = &self.known.members;
         let moved = members.moved.iter().find(|moved| moved.id == other.id)?;
@@ -306,8 +311,8 @@ impl Me {
         (is_same_address(&moved.from, &other.address) && is_unaware && other.cluster == self.cluster).then_some(address)
     }
 
-    /// The reason why a node of cluster `theirs` is not in this node's cluster, if both ids are known. A node that does
-    /// not know its id yet is not refused for it.
+    /// Returns the reason for a refusal if the cluster id `theirs` differs from this node's cluster id. Returns `None`
+    /// if either node does not know its cluster id yet.
     pub fn another_cluster(&self, id: NodeId, theirs: Option<ClusterId>) -> Option<String> {
         let (ours, theirs) = (self.cluster?, theirs?);
         let sentence = || {
@@ -320,8 +325,8 @@ impl Me {
     }
 }
 
-/// The reason for which the peer refuses the link. This node's log shows it, so it is shortened and control characters
-/// are replaced. Any program may have written it.
+/// Returns the peer's reason for refusing the link, in a form that is safe to log. Any program may have sent the text,
+/// so this function shortens it and replaces control characters.
 pub fn reason(reply: &HelloReply) -> Option<String> {
     let why = reply.refusal.as_ref()?;
     Some(why.chars().take(REASON_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect())

@@ -1,9 +1,9 @@
 //! Accepts the connections that peers open to this node, and passes their messages to consensus. The first event loop
 //! runs this code.
 //!
-//! A peer sends on a connection that it has opened to this node. The loop treats each accepted connection as a client's
-//! until its first frame is a peer's hello. This node sends on connections of its own: see
-//! [`crate::peers::links`].
+//! A peer sends on a connection that it has opened to this node: its inbound *link*. The first frame on a link is a
+//! *hello*, which identifies the peer. Until a hello arrives, the loop treats an accepted connection as a client. This
+//! node sends on separate connections, which it opens itself: see [`crate::peers::links`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::peers::links::Link;
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::peers";
 
-/// Most different refusals that the log reports. Without this limit, any program could fill the log.
+/// The maximum number of different refusals that the log reports. Without this limit, any program could fill the log.
 const REFUSALS_LOGGED_MAX: usize = 64;
 
 impl Peers {
@@ -68,8 +68,8 @@ impl Peers {
             self.log_refusal_once(remote, &why);
             return self.refuse_hello(table, id, &self.me.refusal_of(hello, why));
         }
-        // This refusal comes after the report of another cluster, because a single member waits for such reports before
-        // it leads.
+        // The check above must come before this refusal, because it tells consensus about a hello from another cluster.
+        // A single member waits for such reports before it leads.
         if let Some(why) = too_early {
             return self.refuse_hello(table, id, &self.me.refusal(why));
         }
@@ -85,7 +85,8 @@ impl Peers {
         }
     }
 
-    /// Makes the connection the peer's inbound link, unless another connection of the same peer has the better claim.
+    /// Makes the connection the peer's inbound link. Refuses the hello instead if `arbitrate` prefers an older
+    /// connection of the same peer.
     fn accept_hello(
         &mut self,
         table: &mut ConnectionTable,
@@ -119,8 +120,8 @@ impl Peers {
         self.note_process(hello);
         self.redis.change_channels(&self.shared.subscribers, |channels| channels.peers_mut().forget(from));
         consensus.deliver(FromNet::InboundUp { peer: from });
-        // The older connection ends before the first message of the new one is delivered. So no older message can
-        // follow a newer one.
+        // End the older connection before delivering the first message of the new connection. So no older message can
+        // follow a newer message.
         if let Some((older, why)) = older {
             self.supersede(table, older, why);
         }
@@ -128,7 +129,7 @@ impl Peers {
         self.take_peer_frames(table, consensus, id);
     }
 
-    /// Records a restart of the peer if its hello comes from another process than the last one.
+    /// Records a restart of the peer if this hello and the previous hello come from different processes.
     fn note_process(&mut self, hello: &Hello) {
         if let Some(attempt) = hello.attempt
             && self.links.contains_key(&hello.from.id)
@@ -138,8 +139,8 @@ impl Peers {
         }
     }
 
-    /// Notes the address that a peer names in its hello. A guest has no link yet, and gets one, so that this node can
-    /// answer it.
+    /// Notes the address that a peer names in its hello. The peer may be a member that this node's log does not list
+    /// yet. This node then opens a link to that address, so that it can answer the peer.
     fn note_address(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, from: &Identity) {
         let now = table.now();
         if let Some(link) = self.links.get_mut(&from.id) {
@@ -164,9 +165,9 @@ impl Peers {
         table.linger(id, output, CloseReason::HelloRefused);
     }
 
-    /// Decides between a new `hello` and an older connection of the same peer that is still open. If the hello wins,
-    /// returns the older connection, if any, with the reason for ending it. The error is the reason for refusing the
-    /// hello.
+    /// Decides between a new `hello` and an older, still open connection of the same peer. If the hello wins, returns
+    /// the older connection and the reason for ending it. Returns `Ok(None)` if the peer has no older connection. If
+    /// the older connection wins, the error is the reason for refusing the hello.
     fn arbitrate(
         &mut self,
         table: &mut ConnectionTable,
@@ -187,8 +188,8 @@ impl Peers {
         }
         let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
         let owner = self.choose_owner(table, consensus, from, &holder, process);
-        // The delayed hello of a process that has ended can have the same identity as its successor. That is no reason
-        // to report two processes, unless it happens repeatedly.
+        // A hello from an ended process may arrive late, and can have the same identity as the restarted process. So
+        // equal identities count as two processes only if the conflict repeats.
         let has_duplicate =
             holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
         let why = if has_duplicate { duplicates::describe(from, &holder.process, process) } else { replaced };
@@ -198,7 +199,7 @@ impl Peers {
         }
     }
 
-    /// Decides whether `newcomer` gets the link of `peer` that `holder` has.
+    /// Decides which of two processes gets the link of `peer`. `holder` has the link now, and `newcomer` asks for it.
     fn choose_owner(
         &mut self,
         table: &mut ConnectionTable,
@@ -227,8 +228,8 @@ impl Peers {
         owner
     }
 
-    /// Ends the older link of a peer that has a newer one, and sends `why` as the reason. The reason matters only if
-    /// the older link belongs to another process.
+    /// Ends a peer's older link after a newer link has replaced it, and sends `why` as the reason. The reason matters
+    /// only if the older link belongs to another process.
     fn supersede(&mut self, table: &mut ConnectionTable, older: ConnectionId, why: String) {
         let Some(connection) = table.get_mut(older) else { return };
         let ConnectionRole::Peer(peer) = &mut connection.role else { return };
@@ -238,7 +239,7 @@ impl Peers {
         table.linger(older, output, CloseReason::Superseded);
     }
 
-    /// Reads a peer's messages and delivers them, within the peer's budget for this turn.
+    /// Reads a peer's messages and passes them to consensus, up to the limit for one pass of the event loop.
     pub fn read_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let now = table.now();
         let mut read_bytes = 0;
@@ -318,8 +319,9 @@ impl Peers {
         consensus.deliver(event);
     }
 
-    /// Measures the round trip to a peer by the echo in its fitness report. A peer sends only a few reports a second,
-    /// so no request pays for this reading of the clock.
+    /// Measures the round-trip time to a peer. The peer's *fitness report*, which carries measurements for leader
+    /// placement, echoes a timestamp of this node. A peer sends only a few reports a second, so reading the clock here
+    /// slows down no request.
     fn measure_round_trip(&self, from: NodeId, note: &PeerNote) {
         if let PeerNote::FitnessReport(report) = note
             && let Some(echo) = report.echo

@@ -1,9 +1,10 @@
 //! The queue of encoded messages that wait to be sent to one peer. The first event loop fills it and writes it to the
 //! socket.
 //!
-//! Control messages (votes, heartbeats, acknowledgements) overtake data (entries, forwarded requests). So a heartbeat
-//! waits for at most two chunks of data, never for a whole window of entries. Messages of the same kind keep their
-//! order. Raft permits this, since any message may be lost or late.
+//! Control messages (votes, heartbeats, acknowledgements) overtake data (entries, forwarded requests). The queue
+//! gathers data in *chunks* of about 64 KiB. A heartbeat waits for at most two chunks, never for all queued entries.
+//! Raft permits this reordering, since any message may be lost or late. Control messages keep their order among
+//! themselves, and so do data messages.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -14,7 +15,7 @@ use raftkv_raft::{Body, Message};
 
 /// Approximate size of the chunks into which frames are gathered. Control messages overtake whole chunks only.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Most chunks that one write offers to the socket.
+/// The maximum number of chunks that one write offers to the socket.
 const CHUNKS_AT_ONCE: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +61,8 @@ impl LinkQueue {
         self.bytes == 0
     }
 
-    /// Queues the frames that `encode` appends. After `QueueFull`, the caller must close the link, so that consensus
-    /// learns that messages are lost.
+    /// Queues the frames that `encode` appends. After `QueueFull`, the caller must close the connection to the peer, so
+    /// that consensus learns that messages are lost.
     pub fn push(&mut self, urgency: Urgency, encode: impl FnOnce(&mut BytesMut)) -> Result<(), QueueFull> {
         let chunk = match urgency {
             Urgency::Control if holds(Guard::HeartbeatFirst) => &mut self.control,

@@ -1,14 +1,17 @@
 //! This node's connections to and from its peers, which carry the messages of consensus and the forwarded requests.
 //!
-//! [`Peers`] runs on the first event loop of the node's own port. The other loops have no peers. This file keeps the
-//! links in step with the members and the cluster id that consensus reports.
+//! A *link* is a connection between two nodes. It begins with a handshake, in which the connecting node identifies
+//! itself with a *hello*.
+//!
+//! [`Peers`] runs on the first event loop of the node's own port. The other loops have no peers. This file updates the
+//! links when consensus reports new members or the cluster id.
 //!
 //! | file | content |
 //! |---|---|
-//! | `inbound`, `credit` | the connections on which peers send; the backpressure on them |
+//! | `inbound`, `credit` | the connections on which peers send; the backpressure on these connections |
 //! | `links`, `link_queue` | the connections on which this node sends; their queues |
 //! | `handshake` | the checks of a hello, and of its answer |
-//! | `own_view` | the peer URLs while this node joins; its own address after an update |
+//! | `own_view` | the peer URLs to use while this node joins; this node's address after a change of its URL |
 //! | `query`, `report` | the hello that asks for the members; its answer |
 //! | `addresses`, `dial` | the addresses of a peer; their look-up, and the pauses between attempts |
 //! | `duplicates` | the choice between two processes with one node id |
@@ -75,15 +78,16 @@ pub struct Peers {
     /// The buffer for one read. All peers share it.
     chunk: Vec<u8>,
     links: BTreeMap<NodeId, Link>,
-    /// Identifies the last hello that this node has sent, by this process and a running number.
+    /// Identifies the last hello that this node has sent. It consists of a random id of this process and a counter.
     attempt: HelloId,
     /// The newest accepted connection of each peer.
     inbound: BTreeMap<NodeId, ConnectionId>,
-    /// The process behind the last accepted hello of each peer. Another process means a restart.
+    /// The process id in the last accepted hello of each peer. A different id means that the peer has restarted.
     processes: BTreeMap<NodeId, NonZeroU64>,
     /// The reasons for refused handshakes that have been logged already.
     refusals: BTreeSet<String>,
-    /// For each peer that connected again while its older connection was open: the processes that may run under its id.
+    /// Detects two processes that run under one peer's id. A peer gets a detector when it connects again while its
+    /// older connection is still open.
     duplicates: BTreeMap<NodeId, DuplicateDetector>,
     duplicate_warnings: WarningLimit,
     flap_warnings: WarningLimit,
@@ -123,8 +127,8 @@ impl Peers {
         peers
     }
 
-    /// Adds the counters of the links to the roster. It removes none, because the loops without peers share the roster
-    /// and call this too.
+    /// Adds the counters of the links to the roster, the member list that other threads read. Keeps the existing
+    /// counters, because the loops without peers share the roster and call this function too.
     fn publish_counters(&self) {
         let counters = self.links.iter().map(|(id, link)| (*id, Arc::clone(&link.counters)));
         self.roster.change(|roster| roster.peer_counters.extend(counters));
@@ -156,7 +160,7 @@ impl Peers {
         self.links.values().any(Link::has_output)
     }
 
-    /// The next time at which the peers need a turn without an event.
+    /// The next time at which the loop must serve the peers, even if no event arrives.
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         earliest(self.links.values().filter_map(|link| link.deadline(&self.limits)).min(), self.credit.deadline(now))
@@ -169,7 +173,9 @@ impl Peers {
         self.roster.change(|roster| roster.known = known.clone());
         let before = self.me.set_known(known);
         if (before.index, &before.members) == (self.me.known.index, &self.me.known.members) {
-            return; // the links to nodes that know later members stay, too
+            // The members are unchanged, so all links stay. This includes the links to members that this node's
+            // log does not list yet.
+            return;
         }
         let peers: Vec<Member> = self.me.peers().cloned().collect();
         let former_peers = self.links.keys().filter(|id| peers.iter().all(|peer| peer.id != **id));
@@ -197,8 +203,8 @@ impl Peers {
         self.publish_counters();
     }
 
-    /// Ends the links to nodes that have named another cluster id. Links to nodes that named none stay, because these
-    /// nodes will learn their id from the log.
+    /// Sets this node's cluster id, and ends the links to nodes that have named another id. A node that has named no id
+    /// keeps its link, because it will learn the id from the log.
     pub fn on_set_cluster_id(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, cluster: ClusterId) {
         self.me.cluster = Some(cluster);
         for id in table.ids() {

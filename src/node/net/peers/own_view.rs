@@ -1,12 +1,13 @@
-//! Corrects the members from the log for two special cases, before the links use them. The first event loop runs this
-//! code. It is pure.
+//! Corrects the member list from the log in two special cases, before this node connects to its peers. The first event
+//! loop runs this code. It is pure: it does no I/O.
 //!
-//! A joining member replays the log from its start, and so meets peer URLs that an update has replaced since. With
-//! those URLs, it would dial a dead address, or demand the wrong scheme or the wrong host in a certificate. It would
-//! then never receive the update. So it keeps the URLs that the cluster has told it at its start. The log takes over
-//! once it names this node's data directory, because that entry is newer.
+//! The first case is a joining node. It replays the log from the start, so it may read peer URLs that a later entry has
+//! replaced. With those old URLs, the node would dial a dead address, or demand the wrong scheme or the wrong host in a
+//! certificate. It would then never receive the later entry. So the node keeps the URLs that the cluster gave it at its
+//! start. It switches to the URLs in the log once an entry names its own data directory, because that entry is newer.
 //!
-//! The second case is an update of this node's own peer URL. The node then announces the new address in its hellos.
+//! The second case is an update of this node's own peer URL. The node then announces the new address in its *hello*,
+//! the first message on each connection to a peer.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -26,7 +27,8 @@ impl Me {
         self.cluster.is_none() && !is_named && !members.is_voter(self.id)
     }
 
-    /// Replaces the profiles of the known members by `newer` ones, and updates the members' addresses to match.
+    /// Replaces the profiles (names and URLs) of the known members by the profiles in `newer`. Updates the members'
+    /// addresses to match.
     pub fn prefer_profiles(&mut self, newer: &BTreeMap<NodeId, MemberProfile>) {
         let Members { voters, outgoing, learners, profiles, .. } = Arc::make_mut(&mut self.known.members);
         for member in voters.iter_mut().chain(outgoing).chain(learners) {
@@ -37,15 +39,15 @@ impl Me {
         profiles.extend(newer.clone());
     }
 
-    /// Takes the members of the log, and returns the former ones.
+    /// Stores the member list from the log, and returns the previous list.
     pub(super) fn set_known(&mut self, known: KnownMembers) -> KnownMembers {
         let was_catching_up = self.is_catching_up();
         let before = std::mem::replace(&mut self.known, known);
         if was_catching_up && self.is_catching_up() && before.members.profiles.contains_key(&self.id) {
             self.prefer_profiles(&before.members.profiles);
         }
-        // A peer that lacks the update can reach this node only at the address in its hello. So that address follows
-        // the update, unless the options have named another address.
+        // A peer that has not applied the update of the URL can reach this node only at the address in this node's
+        // hello. So the hello must name the new address, unless the node's options have set another address.
         if let Some(url) = self.peer_urls(self.id).first()
             && before.members.get(self.id).is_some_and(|own| own.address == self.advertise)
         {

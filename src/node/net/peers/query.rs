@@ -1,7 +1,8 @@
 //! Asks another node for the members of its cluster, for example before this node joins.
 //!
-//! The query is a special hello. So it needs no login, but must pass the TLS rules for peers. The file `report` gives
-//! the answer. These functions block, so no event loop may call them.
+//! The query is a special form of the *hello*, the message that begins a handshake between peers. So the query needs no
+//! login, but must pass the TLS rules for peers. The file `report` has the answering side. The functions of this file
+//! block, so no event loop may call them.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -24,9 +25,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The asking node.
 #[derive(Clone, Debug)]
 pub struct MemberQuery {
-    /// The cluster need not know this id.
+    /// The id of the asking node. The cluster need not know this id.
     pub id: NodeId,
-    /// The own `HOST:PORT`. With TLS, the certificate needs this host.
+    /// The `HOST:PORT` of the asking node. With TLS, the node's certificate must name this host.
     pub address: Arc<str>,
     pub certificates: Option<Certificates>,
 }
@@ -59,7 +60,8 @@ impl MemberQuery {
         answer.map_err(QueryError::Unanswered)
     }
 
-    /// Asks at all `urls` at once, so that silent addresses don't add up. The answers have the order of the URLs.
+    /// Asks at all `urls` in parallel, so that the timeouts of silent addresses don't add up. The answers have the
+    /// order of the URLs.
     pub fn ask_all(&self, urls: &[Url]) -> Vec<Result<QueryAnswer, QueryError>> {
         std::thread::scope(|scope| {
             let threads: Vec<_> = urls.iter().map(|url| scope.spawn(move || self.ask(url))).collect();
@@ -67,8 +69,8 @@ impl MemberQuery {
         })
     }
 
-    /// The hello that asks for the members. It names the same id as sender and receiver, so that a version without this
-    /// query refuses it.
+    /// Builds the hello that asks for the members. The hello names the same id as sender and receiver. So an older
+    /// version of raftkv, which does not know this query, refuses the hello.
     fn hello(&self) -> Hello {
         let me = Me {
             id: self.id,
@@ -125,7 +127,7 @@ fn not_raftkv(why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("it does not answer like raftkv ({why}), and raftkv can't join members of etcd"))
 }
 
-/// A socket whose reads all share one deadline. Writes need none, because the few bytes fit the socket's buffer.
+/// A socket whose reads all share one deadline. Writes need no deadline, because the few bytes fit the socket's buffer.
 struct TimedSocket {
     socket: TcpStream,
     deadline: Instant,

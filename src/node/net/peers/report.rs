@@ -1,6 +1,8 @@
-//! Answers a hello that only asks for the members of the cluster (see `query`). The first event loop runs this code.
+//! Answers a query for the members of the cluster. The first event loop runs this code, and the file `query` has the
+//! asking side.
 //!
-//! The asking process has passed the TLS checks for peers. It gets the report and no link, and its connection then
+//! The query is a special form of the *hello*, the message that begins a handshake between peers. The asking process
+//! has already passed the TLS checks for peers. It gets the report, but does not become a peer: its connection then
 //! closes.
 
 use std::sync::Arc;

@@ -1,14 +1,16 @@
-//! Decodes the requests in a connection's input, and gives each request a slot in the request queue.
+//! Decodes the requests in a connection's input, and gives each request a *slot*: an entry in the connection's request
+//! queue, which keeps the requests and answers in order.
 //!
 //! A protocol has three parsers, which this file tries in order:
 //!
 //! 1. `Protocol::simple` reads the most frequent requests, such as a get or a small put. It borrows the key and the
 //!    value from the input.
-//! 2. `Protocol::compound` reads small transactions and writes in a session, and borrows too.
+//! 2. `Protocol::compound` reads small transactions and writes in a session. It also borrows from the input.
 //! 3. `Protocol::next` reads all other requests, and allocates them.
 //!
-//! Consecutive small writes join a run, which has one slot, if all members can read runs. Every other request gets a
-//! slot of its own. The connection's event loop runs this code. It is pure.
+//! Consecutive small writes are joined into one request, a *run*, which takes one slot. Runs are used only if all
+//! members of the cluster can decode them. Every other request gets its own slot. The connection's event loop runs this
+//! code. The code does no I/O and reads no clock.
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
@@ -19,8 +21,8 @@ use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{Admission, RequestPipeline};
 
 impl RequestPipeline {
-    /// Decodes requests until the input is incomplete or no slot is free. Returns the hello if the other side turns out
-    /// to be a peer.
+    /// Decodes requests until the input is incomplete or no slot is free. If the other side turns out to be another
+    /// node, returns that node's hello message.
     pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
         while !self.phase.is_closing() && self.may_decode() {
             if !self.input.is_empty() {
@@ -52,7 +54,7 @@ impl RequestPipeline {
                     self.requests.pacing = protocol.pacing();
                     self.protocol = protocol;
                     self.protocol.on_user_state(self.requests.user.state());
-                    // Only Redis's protocol closes at a stop, so this test finds its clients.
+                    // `closes_at_stop` is true only for Redis's protocol, so this condition detects Redis's clients.
                     if !self.admits_redis && self.closes_at_stop() {
                         self.refuse_as_removed();
                     }
@@ -96,8 +98,9 @@ impl RequestPipeline {
         self.take_simple_with(admission, |action, whole_key| home.enter_simple(action, whole_key));
     }
 
-    /// `enter` prefixes the request's key with the user's home, and gets a buffer for the longer key. It is a closure
-    /// so that the compiler makes a separate loop for users without a home.
+    /// Queues the simple requests at the front of the input. `enter` adds the user's key prefix (the user's *home*) to
+    /// a request's key. Its second argument is a buffer for the longer key. `enter` is a closure, so that the compiler
+    /// makes a separate loop for users without a home.
     #[inline(always)]
     fn take_simple_with(
         &mut self,
@@ -125,8 +128,9 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len());
     }
 
-    /// Joins the compound writes at the front of the input to a run, and returns whether there were any. Such a write
-    /// joins with its keys unchanged, so the writes of a user with a home go through `Protocol::next` instead.
+    /// Adds the writes that `Protocol::compound` finds at the front of the input to a run. Returns whether it has found
+    /// such a write. This path can't add a prefix to the keys. So the writes of a user with a home go through
+    /// `Protocol::next` instead.
     #[inline(never)]
     fn take_compound_writes(&mut self, admission: &mut Admission) -> bool {
         if !self.joins_writes || !self.requests.user.home().is_none() {
@@ -145,8 +149,8 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len())
     }
 
-    /// Removes the decoded requests from the input, so that only the last `rest_bytes` stay. Returns whether it has
-    /// removed any.
+    /// Removes the decoded requests from the input, so that only the last `rest_bytes` stay. Returns whether any bytes
+    /// were removed.
     #[inline]
     fn finish_borrowing(&mut self, rest_bytes: usize) -> bool {
         let taken_bytes = self.input.len() - rest_bytes;
@@ -157,8 +161,8 @@ impl RequestPipeline {
         taken_bytes > 0
     }
 
-    /// Joins a small write to a run. Gives the request back if it needs a slot of its own. A keep-alive does, because
-    /// in a run it would lose its request class, and wait behind other writes.
+    /// Adds a small write to a run. Returns the request as the error if it needs its own slot. A keep-alive always
+    /// needs its own slot: in a run, it would lose its request class and wait behind other writes.
     #[inline]
     fn join_if_small(
         &mut self,

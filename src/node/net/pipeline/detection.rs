@@ -1,19 +1,19 @@
-//! Finds out which protocol a new connection speaks, because one port serves them all.
+//! Finds out which protocol a new connection speaks, because one port serves frames, lines and Redis's RESP.
 //!
-//! [`Detection`] is the first [`Protocol`] of each pipeline. It inspects the first byte, or the byte-order mark that
-//! begins with it, and then replaces itself with the real protocol. All bytes stay in the input for that protocol. The
-//! connection's event loop runs this code. It is pure.
+//! [`Detection`] is the first [`Protocol`] of each pipeline. It inspects the first bytes of the input, and then
+//! replaces itself with the real protocol. All bytes stay in the input for that protocol. The connection's event loop
+//! runs this code. The code does no I/O and reads no clock.
 //!
-//! | first byte | protocol |
+//! | start of the input | protocol |
 //! |---|---|
-//! | `00`, `01` | frames: the high byte of a length |
+//! | `00`, `01` | frames; the byte is the high byte of the first frame's length |
 //! | printable, CR, LF | lines |
-//! | `SET `, also after a byte-order mark | RESP if it is `redis-cli --pipe`: see `resp::inline`; lines after a short wait |
+//! | `SET `, also after a byte-order mark | RESP if the input comes from `redis-cli --pipe` (see `resp::inline`); otherwise lines |
 //! | byte-order mark of UTF-8 | lines |
-//! | byte-order mark of UTF-16 or UTF-32 | none; the client gets the cause |
+//! | byte-order mark of UTF-16 or UTF-32 | refused, with an error that names the cause |
 //! | `*` | Redis's protocol, RESP |
-//! | `16` | none; a node with certificates has taken TLS off before |
-//! | others | none |
+//! | `16` | refused; this byte begins a TLS handshake, which a node with certificates handles before this code runs |
+//! | any other byte | refused |
 
 use std::sync::Arc;
 
@@ -33,24 +33,25 @@ pub struct Detection {
     wait: PipeWait,
 }
 
-/// The wait for the bytes that tell `redis-cli --pipe` from a client of the line protocol. Both may begin with `SET `.
+/// Both `redis-cli --pipe` and a client of the line protocol may begin with `SET `. The detection then waits briefly
+/// for further bytes that show the difference. This enum is the state of that wait.
 ///
 /// | state | event | next state |
 /// |---|---|---|
-/// | `Unbegun` | the input fits both protocols | `Running` |
+/// | `NotStarted` | the input fits both protocols | `Running` |
 /// | `Running` | the loop's short deadline passes | `Over`; the connection speaks lines |
 #[derive(Debug, PartialEq, Eq)]
 enum PipeWait {
-    Unbegun,
+    NotStarted,
     Running,
     Over,
 }
 
 impl Detection {
-    /// `answering` is the id of this node, and `page_keys` the most keys in one page of a listing. For `connection`,
-    /// see [`Resp::new`].
+    /// `answering` is the id of this node, and `page_keys` is the largest number of keys in one page of a listing. For
+    /// `connection`, see [`Resp::new`].
     pub fn new(answering: NodeId, page_keys: usize, resp_host: Arc<dyn RespHost>, connection: u64) -> Detection {
-        Detection { answering, page_keys, resp_host, connection, wait: PipeWait::Unbegun }
+        Detection { answering, page_keys, resp_host, connection, wait: PipeWait::NotStarted }
     }
 
     fn resp(&self) -> Next {
@@ -70,7 +71,7 @@ impl Detection {
     }
 
     /// Chooses the protocol for input that may begin with a byte-order mark. Waits for the rest of an incomplete mark.
-    fn by_mark(&mut self, input: &[u8], is_whole: bool) -> Next {
+    fn detect_by_byte_order_mark(&mut self, input: &[u8], is_whole: bool) -> Next {
         if input.starts_with(BYTE_ORDER_MARK) {
             return match input.get(BYTE_ORDER_MARK.len()) {
                 Some(0x00 | 0x01) => {
@@ -92,7 +93,7 @@ impl Protocol for Detection {
         match input.first() {
             None => Next::Incomplete,
             Some(0x00 | 0x01) => Next::Speak(Box::new(Frames::new(self.answering))),
-            Some(0xef | 0xfe | 0xff) => self.by_mark(input, is_whole),
+            Some(0xef | 0xfe | 0xff) => self.detect_by_byte_order_mark(input, is_whole),
             Some(b'*') => self.resp(),
             Some(0x16) => Next::Close(CloseReason::ReservedProtocol),
             Some(b' '..=b'~' | b'\r' | b'\n') => self.text(input, is_whole),
@@ -100,7 +101,8 @@ impl Protocol for Detection {
         }
     }
 
-    /// The detection yields no request, so it is never asked for an answer. It has no encoding for one either.
+    /// The detection decodes no request, so the pipeline never calls this method. Without a protocol, no answer could
+    /// be encoded anyway.
     fn answer(&mut self, _: &Reply, _: &mut BytesMut) -> AnswerRemainder {
         AnswerRemainder::Close
     }

@@ -2,14 +2,15 @@
 //! bytes.
 //!
 //! An *ordered* connection speaks the line protocol, frames or Redis's RESP. Its client may send many requests without
-//! waiting. They must take effect in that order, and their answers must leave in that order.
+//! waiting. The requests must take effect in the order of their arrival, and the answers must leave in that order too.
 //!
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
 //! which keeps the order. While all slots are taken, the input stays undecoded, and the loop stops reading
-//! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each released request goes.
+//! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes after the
+//! queue has *released* it. The queue releases a request as soon as it can't overtake an earlier request.
 //!
-//! The connection's event loop runs the pipeline, and does all reads and writes of the socket. The pipeline itself is
-//! pure, so the simulator runs it too.
+//! The connection's event loop runs the pipeline, and does all reads and writes of the socket. The pipeline itself does
+//! no I/O and reads no clock, so the simulator can run it too.
 //!
 //! | file | content |
 //! |---|---|
@@ -50,8 +51,8 @@ use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
 pub enum OtherSide {
     /// A client, or a program that has not shown its kind yet.
     Client,
-    /// A peer, which has sent this hello. The pipeline has no further use. [`RequestPipeline::take_rest`] returns the
-    /// bytes after the hello.
+    /// Another node, which has sent this hello message. The connection no longer needs the pipeline.
+    /// [`RequestPipeline::take_rest`] returns the bytes after the hello.
     Peer(Box<Hello>),
 }
 
@@ -66,21 +67,23 @@ pub struct RequestPipeline {
     requests: RequestQueue,
     input_state: InputState,
     phase: Phase,
-    /// It is false on a removed node, which refuses the clients of Redis.
+    /// Whether the connection may speak Redis's protocol. A node that was removed from the cluster refuses Redis's
+    /// clients.
     admits_redis: bool,
-    /// All members can read runs, so consecutive small writes are joined into a run.
+    /// Whether consecutive small writes are joined into one request, a *run*. This requires that all members of the
+    /// cluster can decode runs.
     joins_writes: bool,
-    /// The offset in the output at which the answers of an unconfirmed batch of reads begin. They must not leave until
-    /// the lease is checked.
+    /// The offset of the first provisional answer in the output. The loop has read these answers from the state, but
+    /// has not checked the leader lease yet. The answers must not be sent before that check.
     unconfirmed_from: Option<usize>,
 
-    /// A reusable buffer for a key with the prefix of the user's home.
+    /// A scratch buffer for a key together with the user's key prefix (the user's *home*).
     whole_key: Vec<u8>,
 }
 
 impl RequestPipeline {
-    /// `answering` is the id of this node, which answers in frames contain. `connection` is the number under which the
-    /// connection subscribes to Redis's channels.
+    /// `answering` is the id of this node. The frame protocol includes this id in its answers. `connection` is the
+    /// number under which the connection subscribes to Redis's channels.
     pub fn new(
         answering: NodeId,
         limits: Arc<NetLimits>,
@@ -190,7 +193,8 @@ impl RequestPipeline {
         self.protocol.awaits_detection()
     }
 
-    /// Ends that wait. The next [`RequestPipeline::advance`] chooses the protocol by the input that is there.
+    /// Stops waiting for more input to detect the protocol. The next [`RequestPipeline::advance`] chooses the protocol
+    /// from the input received so far.
     pub fn decide(&mut self) {
         self.protocol.decide();
     }
@@ -217,8 +221,9 @@ impl RequestPipeline {
         self.protocol.closes_at_stop()
     }
 
-    /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call it
-    /// after new input, and whenever [`RequestQueue::has_work`]. After an error, close the connection at once.
+    /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call this
+    /// method after new input, and whenever [`RequestQueue::has_work`] returns true. After an error, close the
+    /// connection at once.
     pub fn advance(
         &mut self,
         admission: &mut Admission,
@@ -252,7 +257,8 @@ impl RequestPipeline {
     /// Whether the caller should read more input now.
     pub fn wants_input(&self) -> bool {
         let bytes_max = self.limits.connection_buffered_bytes_max;
-        // A single frame may be larger than the bound. If no answer is open, waiting would never free any space for it.
+        // A single frame may be larger than `bytes_max`. So a connection without open requests or unsent output may
+        // always read: waiting would not free any space.
         let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
         // A client of Redis may write its whole pipeline before it reads an answer. If the node stopped reading because
         // of unread answers, each side would wait for the other.
@@ -279,7 +285,8 @@ impl RequestPipeline {
         self.input_state.resume();
     }
 
-    /// Whether a slot is free, and the protocol needs no open answer before it decodes the next request.
+    /// Whether the pipeline may decode the next request. A slot must be free, and the protocol must not be waiting for
+    /// the answer to an earlier request.
     fn may_decode(&self) -> bool {
         self.requests.has_capacity_for_request() && !self.protocol.is_paused()
     }
@@ -308,14 +315,14 @@ impl RequestPipeline {
         self.protocol.is_watching()
     }
 
-    /// Returns a short last output for a watcher that must be closed: see [`Protocol::cut_watch`]. After `Some`, don't
-    /// use the pipeline any more.
+    /// Returns a short final output for a watcher that reads too slowly and must be closed. See
+    /// [`Protocol::cut_watch`]. After `Some`, don't use the pipeline any more.
     pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
         self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
     }
 
-    /// Whether the poll with this `sequence` may go on waiting for a change. It may not if it would delay the answer to
-    /// a later request, or the close of the connection.
+    /// Whether the poll (a request of a watch) with this `sequence` may keep waiting for a change. A poll must not
+    /// delay the answer to a later request, or the close of the connection.
     pub fn may_wait(&self, sequence: u64) -> bool {
         self.requests.is_last(sequence) && (!self.phase.is_closing() || self.is_watching())
     }
@@ -333,7 +340,8 @@ impl RequestPipeline {
         self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
     }
 
-    /// Returns the reason to close the connection, once it has written its last answer. The module `state` has the rules.
+    /// Returns the reason to close the connection, or `None` if the connection must stay open. A connection stays open
+    /// until it has written its last answer. The module `state` has the rules.
     pub fn finished(&self) -> Option<CloseReason> {
         let is_between_requests = || self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused();
         match self.phase {
@@ -346,13 +354,14 @@ impl RequestPipeline {
         }
     }
 
-    /// The number of requests that [`Admission`] counts, but that the queue has not released yet.
+    /// The number of admitted requests that the queue has not released yet. [`Admission`] already counts these
+    /// requests.
     pub fn undispatched(&self) -> usize {
         self.requests.undispatched()
     }
 
-    /// Returns the last output for a client that the node does not serve. None of the client's requests may have
-    /// reached consensus.
+    /// Returns the last output for a client that the node does not serve. Call this method only if no request of the
+    /// client has reached consensus.
     pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
         let refusal = Reply::refused(code, message, None);
         match self.protocol.refuse(&refusal) {
@@ -365,8 +374,8 @@ impl RequestPipeline {
         self.input_state == InputState::Ended
     }
 
-    /// Returns an explanation for a client that did not complete its first request in time, if the input shows the
-    /// cause.
+    /// Returns an error message for a client that did not complete its first request in time. Returns `None` if the
+    /// input does not show the cause.
     pub fn why_too_slow(&self) -> Option<BytesMut> {
         self.protocol.why_incomplete(&self.input)
     }

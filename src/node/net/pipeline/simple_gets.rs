@@ -1,11 +1,14 @@
-//! The fast path for reads by lease: decodes the simple gets at the front of the input, and encodes their answers, in
-//! one pass.
+//! The fast path for gets under a leader lease. It decodes the gets at the front of a connection's input, and encodes
+//! their answers, in one pass.
 //!
-//! These gets need no slot and no allocation. The dispatcher (`local_reads`) supplies the state, and checks the lease
-//! afterwards. Until that check, the gets stay in the input, and their answers must not be written to the socket. If
-//! the lease has expired, the answers are cut off again, and the gets take the ordinary way.
+//! A *simple get* reads one key, and is decoded directly from the input buffer. It needs no allocation, and no slot in
+//! the connection's request queue.
 //!
-//! The connection's event loop runs this code. It is pure.
+//! The dispatcher (`local_reads`) supplies the state, and checks the lease afterwards. Until that check, the gets stay
+//! in the input, and their answers must not be written to the socket. If the lease has expired, the pipeline removes
+//! the answers from the output. The gets then go through the request queue like other requests.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
 use raftkv_api::access::Home;
@@ -21,7 +24,7 @@ use crate::dispatcher::local_reads::BATCH_KEYS_MAX;
 #[derive(Debug, Default)]
 pub struct AnsweredGets {
     pub count: usize,
-    /// Their length in the input.
+    /// The total length of these gets in the input.
     input_bytes: usize,
 }
 
@@ -33,7 +36,8 @@ pub struct SimpleGets<'a> {
     unconfirmed_from: &'a mut Option<usize>,
 }
 
-/// Reads gets from `input`, beginning with `first`, and writes their answers until `out` holds `bytes_target`.
+/// Decodes gets from `input`, beginning with `first`. Writes their answers to `out`, until `out` contains
+/// `bytes_target` bytes.
 struct GetCodec<'a> {
     protocol: &'a mut dyn Protocol,
     input: &'a [u8],
@@ -49,7 +53,8 @@ impl RequestPipeline {
         !self.input.is_empty() && self.requests.is_idle()
     }
 
-    /// Returns `None` unless the connection's oldest open request is a simple get that is still in the input.
+    /// Prepares to answer the simple gets at the front of the input. Returns `None` if an earlier request is still
+    /// open, or if the input does not begin with a simple get.
     #[inline(always)]
     pub(crate) fn simple_gets(&mut self) -> Option<SimpleGets<'_>> {
         if self.phase.is_closing() || !self.requests.is_idle() {
@@ -63,7 +68,7 @@ impl RequestPipeline {
         Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
     }
 
-    /// Removes the gets from the input, because the lease has covered them. Their answers may now be written.
+    /// Removes the gets from the input, after the check of the lease has succeeded. Their answers may now be written.
     #[inline]
     pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
         self.unconfirmed_from = None;
@@ -81,15 +86,15 @@ impl RequestPipeline {
 }
 
 impl SimpleGets<'_> {
-    /// Answers as many gets as fit one batch. Returns `None` if the first get must take the ordinary way.
+    /// Answers as many gets as fit one batch. Returns `None` if the first get must go through the request queue.
     #[inline(always)]
     pub fn answer(self, view: &CallerView<'_>, samples: &ReadSamples) -> Option<AnsweredGets> {
         let SimpleGets { codec, home, whole_key, unconfirmed_from } = self;
         let output_start = codec.out.len();
         let is_sampled = samples.are_wanted();
         let is_plain = home.is_none() && !is_sampled;
-        // The three cases are: no checks at all; a check of the caller's rights; and also a home or the sampling of
-        // keys.
+        // The first arm checks nothing. The second arm checks the caller's rights. The third arm also adds the user's
+        // key prefix (`home`), and samples the keys if samples are wanted.
         let answered = match view.unguarded().filter(|_| is_plain) {
             Some(whole) => codec.answer(view, |key| Some(whole.get(key))),
             None if is_plain => codec.answer(

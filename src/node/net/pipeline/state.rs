@@ -1,6 +1,10 @@
-//! The two state machines of a [`RequestPipeline`](crate::RequestPipeline). Pure; the connection's event loop runs them.
+//! The two state machines of a [`RequestPipeline`](crate::RequestPipeline), which decodes the requests of one client
+//! connection and encodes the answers.
 //!
-//! They are independent: a client can end its input in any phase, and still gets its answers.
+//! `InputState` says whether the event loop may read from the client. `Phase` says how near the connection is to its
+//! close. The two machines are independent: a client can end its input in any phase, and still gets its answers.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use raftkv_api::CloseReason;
 
@@ -35,15 +39,16 @@ impl InputState {
 
 /// How far the connection is on the way to its close.
 ///
-/// The node begins a *drain* when it can't serve, for example after its removal. A *close* begins after the last request: `QUIT`,
-/// a fatal error of the protocol, or the end of the input.
+/// A connection can end in two ways. The node begins a *drain* when it can't serve, for example after its removal from
+/// the cluster. A *close* begins when no further request can follow: after `QUIT`, a fatal protocol error, or the end
+/// of the input.
 ///
 /// | phase | decodes requests | after a drain begins | after a close begins | the connection is finished |
 /// |---|---|---|---|---|
 /// | `Serving` | yes | `Draining` | `Closing` | never |
-/// | `Draining` | yes | the same | `DrainingAndClosing` | as soon as it is between two requests |
-/// | `Closing` | no | `DrainingAndClosing` | the same | after its last answer |
-/// | `DrainingAndClosing` | no | the same | the same | by either rule; if both apply, the drain gives the reason |
+/// | `Draining` | yes | no change | `DrainingAndClosing` | as soon as it is between two requests |
+/// | `Closing` | no | `DrainingAndClosing` | no change | after its last answer |
+/// | `DrainingAndClosing` | no | no change | no change | as in `Draining` (checked first), or as in `Closing` |
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Phase {
     Serving,

@@ -1,19 +1,21 @@
-//! Tracks the user as which an ordered connection's requests run.
+//! Tracks which user is logged in on an ordered connection (lines, frames or RESP). The connection's requests run with
+//! the rights of this user.
 //!
-//! A login or the client's certificate sets the user, and a login counts more:
+//! A login or the client's certificate sets the user. A login takes precedence over the certificate:
 //!
 //! | present user | event | next user |
 //! |---|---|---|
 //! | any | a login succeeds | the user of the login |
-//! | any | a login is empty, or has no effect | the user of the certificate, or none |
-//! | none | a login fails | [`Caller::FAILED`] |
-//! | from the certificate, or none | the cluster's users change | the user that the certificate names now |
+//! | any | a login succeeds but names no user, as an empty login does | the certificate's user, or else anonymous |
+//! | anonymous | a login fails in a cluster with users | [`Caller::FAILED`] |
+//! | not from a login | the cluster's users change | the user that the certificate names now |
 //!
 //! The user changes only while no other request is open. So a login waits until all earlier requests have their
 //! answers, and the connection decodes no later request until the login is answered.
 //!
-//! A user may have a *home*: a prefix that the node adds to all its keys, and removes from the keys in its answers. The
-//! connection's event loop runs this code. It is pure.
+//! A user may have a *home*: a key prefix. The node adds the prefix to each key in the user's requests, and removes the
+//! prefix from the keys in the answers. The connection's event loop runs this code. The code does no I/O and reads no
+//! clock.
 
 use std::sync::Arc;
 
@@ -22,8 +24,8 @@ use raftkv_api::{Answer, Error, Outcome, Reply, Request};
 use raftkv_interthread::SharedState;
 use raftkv_wire::protocol::UserState;
 
-/// Whether `request` carries a password or a token. An empty login carries none, because it only logs the connection
-/// out.
+/// Whether `request` carries a password or a token. An empty login carries no secret, because it only logs the
+/// connection out.
 #[inline]
 pub fn has_secret(request: &Request) -> bool {
     match request {
@@ -36,11 +38,11 @@ pub fn has_secret(request: &Request) -> bool {
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
     state: UserState,
-    /// `state` has changed since the protocol was told last.
+    /// `state` has changed since the last call of `take_change`, which passes the state to the protocol.
     has_changed: bool,
-    /// The user that the client's certificate names. It is anonymous if there is no such user.
+    /// The user that the client's certificate names. The identity is anonymous if the cluster has no such user.
     certificate_user: Arc<Identity>,
-    /// The number of changes to the cluster's users that `certificate_user` reflects.
+    /// The cluster counts the changes of its users. This is the count at the last update of `certificate_user`.
     seen_access_changes: u64,
     /// The present user comes from a login, not from the certificate.
     has_login: bool,
@@ -67,7 +69,8 @@ impl ConnectionUser {
         std::mem::take(&mut self.has_changed).then_some(&self.state)
     }
 
-    /// Prefixes the keys of a request with the user's home. Each request must pass this before it gets a slot.
+    /// Prefixes the keys of a request with the user's home. Call this method for each request before it enters the
+    /// request queue.
     #[inline]
     pub fn enter_home(&self, request: Request) -> Result<Request, Error> {
         if self.home().is_none() { Ok(request) } else { self.home().enter(request) }
@@ -87,8 +90,8 @@ impl ConnectionUser {
         self.seen_access_changes != shared.served.access_changes()
     }
 
-    /// Applies a change of the cluster's users. The connection's user must not change while the connection
-    /// `has_requests`. In that case, the state stays outdated, and a later call completes the change.
+    /// Applies a change of the cluster's users. The connection's user must not change while requests are open
+    /// (`has_requests`). Such a change is postponed: `is_outdated` stays true, and a later call completes the change.
     pub fn refresh(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
         let changes = shared.served.access_changes();
         self.state.has_users = changes > 0;

@@ -1,8 +1,10 @@
-//! Counts the keys of a range at any readable revision, in slices. Runs on an event loop of the HTTP port.
+//! Counts the keys of a range for etcd's method Range, at any revision that the history still has. The count runs in
+//! short *slices*, and releases the state's lock between them. A *visit* is the unit of work that limits a slice: the
+//! look at one key or one version. Runs on an event loop of the HTTP port.
 //!
-//! Each page of a Kubernetes list needs this count, so it must not cost a walk through all remaining keys. The store's
-//! tree knows the current count at once. For an older revision, this file starts from the current count, and undoes
-//! each later creation and deletion. Only if the range has fewer keys than there are later revisions does it walk
+//! Each page of a Kubernetes list needs this count, so counting must not need a walk through all remaining keys. The
+//! store's tree knows the current count at once. For an older revision, this file starts from the current count, and
+//! undoes each later creation and deletion. If the range has fewer keys than there are later revisions, this file walks
 //! through the range instead.
 
 use std::convert::Infallible;
@@ -24,9 +26,10 @@ pub(super) struct Counting {
 }
 
 enum CountStrategy {
-    /// The count began as that of the revision `until`. `next` is the revision and the key of the next change to undo.
+    /// The count started with the number of keys at the revision `until`. `next` is the revision and the key of the
+    /// next change to undo.
     Undoing { next: (Revision, Bytes), until: Revision },
-    /// Holds the part of the range that is not counted yet.
+    /// Walks through the keys. The field is the part of the range that is not counted yet.
     Walking(KeyRange),
 }
 

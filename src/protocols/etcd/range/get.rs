@@ -1,5 +1,5 @@
-//! The fast path of Range: it reads the current version of one key. Most calls of Range ask only for that, and need no
-//! walk, no sorting and no count. Runs on an event loop of the HTTP port.
+//! The fast path of etcd's method Range, which reads the current version of one key. Most calls of Range ask only for
+//! one key, and need no walk, no sorting and no count. Runs on an event loop of the HTTP port.
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, RecordMaker, RecordParts};
@@ -16,7 +16,7 @@ use crate::status::CallError;
 use crate::step::{Context, HandlerStep, StepResult};
 
 pub(super) struct KeyRead {
-    /// The key, with the user's home before it.
+    /// The key. It begins with the user's key prefix (the *home*).
     key: Bytes,
     /// The revision at which the key was read.
     revision: Revision,
@@ -48,8 +48,8 @@ fn is_plain_get(request: &RangeRequest) -> bool {
 }
 
 impl KeyRead {
-    /// Takes the key out of a plain get. Returns `None` if the request needs a `RangeRead`. All requests of the gateway
-    /// do, because the gateway may have to wait for memory before a value is copied.
+    /// Takes the key out of a plain get. Returns `None` if the request needs a `RangeRead`. Each request of the JSON
+    /// gateway needs a `RangeRead`, because the gateway may have to wait for memory before a value is copied.
     pub fn take_from(request: &mut RangeRequest, cx: &Context<'_>) -> Option<KeyRead> {
         if !is_plain_get(request) || cx.is_gateway() {
             return None;

@@ -1,15 +1,16 @@
-//! The methods Range and RangeStream. All of Kubernetes' gets and lists are calls of Range. Runs on an event loop of
-//! the HTTP port.
+//! Implements etcd's methods Range and RangeStream. All of Kubernetes' gets and lists are calls of Range. Runs on an
+//! event loop of the HTTP port.
 //!
 //! A call takes three steps, and each may wait:
 //!
 //! 1. [`find_needed_revision`] learns which revision this node must have applied, so that the read is not stale.
-//! 2. [`SlicedRead::run`] waits for that revision, and reads the node's own state in slices.
+//! 2. [`SlicedRead::run`] waits for that revision, and reads the node's own state. The read runs in short *slices*, and
+//!    releases the state's lock between them.
 //! 3. [`ChunkedMessage::send`] writes the response as fast as the client reads it.
 //!
-//! Range does not use the scans of raftkv's other protocols. Those return a page of bounded size, and leave it to the
-//! client to ask for the next one. etcd's clients expect the whole range in one response, with its count, its filters
-//! and its sort order.
+//! Range does not use the scans of raftkv's other protocols. These scans return one page of bounded size, and the
+//! client must ask for the next page. etcd's clients expect the whole range in one response, with its count, its
+//! filters and its sort order.
 //!
 //! | file | content |
 //! |---|---|
@@ -57,7 +58,7 @@ pub(crate) fn key_range(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRang
     }
 }
 
-/// Like [`key_range`], with the user's home before each key.
+/// Like [`key_range`], but puts the user's key prefix (the *home*) before each key.
 pub(crate) fn key_range_in(home: &Home, key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
     let mut range = key_range(key, range_end);
     if !home.is_none() {
@@ -70,7 +71,8 @@ pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
     if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
 }
 
-/// Whether the read may show a stale state. The gateway ignores that option, as its released versions did.
+/// Whether the read may show a stale state. The JSON gateway ignores the option `serializable`, as in raftkv's released
+/// versions.
 pub(crate) fn is_serializable(request: &RangeRequest, cx: &Context<'_>) -> bool {
     request.serializable && !cx.is_gateway()
 }
@@ -96,9 +98,9 @@ impl RequestedRead for RangeRead {
 /// | case | the needed revision |
 /// |---|---|
 /// | consensus must authorize the read | comes with that authorization |
-/// | the read is serializable | is that of the last write which this port has acknowledged |
-/// | this node holds a leader lease | is its own revision |
-/// | otherwise | comes from a confirmation by consensus |
+/// | the read is serializable | is the highest revision that this port has noted for its calls |
+/// | this node holds a leader lease | is this node's own revision |
+/// | otherwise | comes from a linearizable read without a key, through consensus |
 fn find_needed_revision<R: RequestedRead>(
     request: &RangeRequest,
     read: R,
@@ -133,8 +135,8 @@ pub(crate) fn range(cx: &mut Context<'_>) -> StepResult {
 
 /// Reads the whole range, and sends it as one response.
 ///
-/// The node may trim its history between two slices, and so drop the revision that the read shows. If the client has
-/// asked for the current revision, that is not its fault. So the read starts again, a few times at most.
+/// The node may trim its history between two slices, and so drop the revision that the read shows. A client that has
+/// asked for the current revision must not get an error for this. So its read starts again, a few times at most.
 fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> StepResult {
     let may_restart = *read.target() == ReadTarget::Current && !read.is_single_key();
     let next_attempt = may_restart.then(|| read.restarted());

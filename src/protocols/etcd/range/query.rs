@@ -1,5 +1,5 @@
-//! Checks the options of a `RangeRequest`, and holds them in the form that the read needs. Runs on an event loop of the
-//! HTTP port.
+//! Checks the options of a request to etcd's method Range, and holds them in the form that the read needs. Runs on an
+//! event loop of the HTTP port.
 
 use std::ops::RangeInclusive;
 
@@ -18,17 +18,18 @@ const ANY_REVISION: RangeInclusive<i64> = 0..=i64::MAX;
 
 #[derive(Clone)]
 pub(super) struct RangeQuery {
-    /// The keys to read. They begin with the user's home.
+    /// The keys to read. They begin with the user's key prefix (the *home*).
     pub range: KeyRange,
-    /// The length of that home, which the response removes from each key.
+    /// The length of the home. The response omits the home from each key.
     pub home_bytes: usize,
-    /// `None` if the client wants only the count.
+    /// Whether the pairs in the response have their values. It is `None` if the client wants only the count.
     pub content: Option<PairContent>,
-    /// The most pairs in the response.
+    /// The maximum number of key-value pairs in the response.
     pub limit: usize,
     pub sort_target: SortTarget,
     pub order: Order,
-    /// The walk may stop at the limit. This is false if a later key could still sort into the response.
+    /// Whether the read may stop walking through the keys at the limit. It is false if sorting could still move a later
+    /// key into the response.
     pub stops_at_limit: bool,
     /// The filter for a key's `mod_revision`.
     pub modified: RangeInclusive<i64>,
@@ -61,7 +62,7 @@ impl RangeQuery {
             chunk_bytes: usize::MAX,
         };
         // If a request has a sort target but no sort order, etcd applies the limit first, and sorts only those keys.
-        // gRPC does the same here. The gateway sorts all keys, as its released versions did.
+        // Over gRPC, raftkv behaves like etcd. The JSON gateway sorts all keys, as in raftkv's released versions.
         query.stops_at_limit |= order == SortOrder::None && !query.has_filters() && dialect == Dialect::Grpc;
         Ok(query)
     }

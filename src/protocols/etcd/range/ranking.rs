@@ -1,7 +1,8 @@
-//! Sorts the pairs of a range by version, revision or value, and keeps only as many as the limit allows. Runs on an
-//! event loop of the HTTP port.
+//! Sorts the key-value pairs for etcd's method Range by version, revision or value. Keeps only as many pairs as the
+//! limit allows. Runs on an event loop of the HTTP port.
 //!
-//! Sorting all pairs at once could block the loop for long. A heap spreads that work over the slices of the read.
+//! Sorting all pairs at once could block the loop for long. The read runs in short *slices*, between which the loop
+//! serves other calls. A heap spreads the sorting over these slices.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -14,7 +15,7 @@ use crate::messages::etcdserverpb::range_request::SortTarget;
 pub(super) struct Ranking {
     rule: SortRule,
     limit: usize,
-    /// The pair that sorts last is on top. So a better pair can replace it when the heap is full.
+    /// The pair that sorts last is on top. When the heap is full, a pair that sorts earlier replaces the top pair.
     heap: BinaryHeap<Ranked>,
 }
 
@@ -70,7 +71,8 @@ impl Ranking {
         Ranking { rule: SortRule { target, order }, limit, heap: BinaryHeap::new() }
     }
 
-    /// Whether a pair with these parts would be within the limit, judging by the pairs so far.
+    /// Whether the ranking would keep a pair with these `parts`. It would if the heap is below the limit, or if the
+    /// pair sorts before the heap's last pair.
     pub fn admits(&self, parts: RecordParts<'_>) -> bool {
         self.heap.len() < self.limit
             || self.heap.peek().is_some_and(|last| self.rule.compare(parts, last.pair.record.parts()).is_lt())

@@ -1,5 +1,9 @@
-//! Reads a range of keys in slices, with etcd's filters, sort orders and limit. Range, the reads of a transaction, and
-//! the queues of locks all use it. Runs on an event loop of the HTTP port. Each slice holds the read lock of the state.
+//! Reads a range of keys, with etcd's filters, sort orders and limit. The method Range, the reads of a transaction, and
+//! the queues of locks all use this file. Runs on an event loop of the HTTP port.
+//!
+//! The read runs in short *slices*. Each slice holds the read lock of the state, and `visits` counts the keys and
+//! versions that the slice has looked at. If the client sorts by anything but the key, a heap (the *ranking*) sorts the
+//! pairs.
 //!
 //! | stage | work | next stage |
 //! |---|---|---|
@@ -47,8 +51,8 @@ pub(crate) struct RangeRead {
     query: RangeQuery,
     target: ReadTarget,
     stage: RangeStage,
-    /// The revision of the store at the first slice. The response's header shows it, even for a read of an older
-    /// revision.
+    /// The revision of the store at the first slice. The response's header shows this revision, even for a read of an
+    /// older revision.
     store_revision: Option<Revision>,
     pairs: Pairs,
     /// Collects the pairs during the walk if the client sorts by anything but the key.
@@ -131,7 +135,7 @@ impl RangeRead {
         &self.target
     }
 
-    /// A new read with the same request, for a transaction that runs in the state `at`. A request that names its own
+    /// A new read with the same request, which shows the state `at` within a transaction. A request that names its own
     /// revision keeps that revision. The transaction has already checked it against compactions.
     pub fn in_transaction(&self, at: ReadAt) -> RangeRead {
         let at = if let ReadTarget::Named(revision) = self.target { ReadAt::Revision(revision) } else { at };
@@ -299,7 +303,8 @@ impl RangeRead {
         }
     }
 
-    /// An upper bound for the copies that the read still holds. A ranking with a limit drops most of its copies again.
+    /// An upper bound for the memory of the copies that the read still holds. `copied_bytes` can be far too high,
+    /// because a ranking with a limit drops most of its copies again.
     fn copied_bytes_max(&self) -> usize {
         self.query.limit.saturating_mul(self.largest_copy_bytes)
     }

@@ -1,7 +1,8 @@
-//! Says which version of each key a range read shows. Runs on an event loop of the HTTP port.
+//! Decides which version of each key a read of etcd's API shows. Runs on an event loop of the HTTP port.
 //!
-//! A read starts with a [`ReadTarget`]. Its first slice learns the store's revision, and so fixes the target as a
-//! [`ReadAt`]. All later slices read the same versions from the history, although the store changes between them.
+//! A read runs in short *slices*, and the store may change between them. The read starts with a [`ReadTarget`]. The
+//! first slice learns the store's revision, and turns the target into a fixed [`ReadAt`]. All later slices read that
+//! fixed state from the history.
 
 use std::sync::Arc;
 
@@ -24,8 +25,9 @@ pub(crate) enum ReadTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadAt {
     Revision(Revision),
-    /// The state in the middle of a transaction, after the first `writes` of its writes. The keys of those writes have
-    /// their version of the transaction's own revision. All other keys have their version of the revision `before` it.
+    /// The state in the middle of a transaction. `writes` is the number of writes that the transaction has done at that
+    /// point. The read shows the keys of these writes at the transaction's own revision. The read shows all other keys
+    /// at `before`, the revision before the transaction.
     WithinTxn {
         before: Revision,
         written: Arc<WrittenKeys>,

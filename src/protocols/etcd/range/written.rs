@@ -1,8 +1,8 @@
-//! An index of the keys that a transaction has written. Runs on an event loop of the HTTP port.
+//! An index of the keys that a transaction of etcd's API has written. Runs on an event loop of the HTTP port.
 //!
-//! A read within a transaction must show the earlier writes of that transaction, but not the later ones. The read runs
-//! after the whole transaction is applied. So it asks this index for each key whether an earlier write has covered the
-//! key. All reads of the transaction share one index.
+//! A read within a transaction must show the earlier writes of that transaction, but not the later writes. The read
+//! runs after the whole transaction is applied. So for each key, the read asks this index whether an earlier write has
+//! covered that key. All reads of the transaction share one index.
 
 use std::collections::BTreeMap;
 

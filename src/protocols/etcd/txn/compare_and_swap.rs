@@ -1,4 +1,5 @@
-//! Translates a compare-and-swap of one key into a conditional put. Runs on an event loop of the HTTP port.
+//! Translates an etcd transaction that is a compare-and-swap of one key into raftkv's conditional put. Runs on an event
+//! loop of the HTTP port.
 //!
 //! Kubernetes creates and updates nearly all objects with this transaction:
 //!
@@ -6,15 +7,16 @@
 //! if mod_revision(key) == N  then put(key, value)  else range(key)
 //! ```
 //!
-//! A routine could express it too, but the store applies a conditional put with less work. The `else` branch only
-//! reads, so it needs no part in the log. The call runs it afterwards if the comparison has failed.
+//! Other transactions become a *routine*, which is a general atomic program for the store. The store applies a
+//! conditional put with less work than a routine. The `else` branch only reads, so it stays out of the log. If the
+//! comparison fails, the call runs that branch afterwards.
 
 use raftkv_api::{Action, Expected, Request};
 use raftkv_base::Revision;
 
 use super::plan::{CompareOperand, TxnCompare, TxnOperation, TxnPlan};
 
-/// Returns `None` if the plan has another form, and so needs a routine.
+/// Translates `plan`, the checked transaction. Returns `None` if the plan has another form, and so needs a routine.
 pub(super) fn translate(plan: &TxnPlan) -> Option<Request> {
     let TxnOperation::Txn { conditions, success, failure } = plan.root() else { return None };
     let ([TxnCompare { range, how, operand }], [TxnOperation::Put(put)]) = (&conditions[..], &success[..]) else {

@@ -1,8 +1,8 @@
-//! Decides the comparisons of a read-only transaction that compares more keys than one command may visit. Runs on an
-//! event loop of the HTTP port.
+//! Evaluates the comparisons of a read-only etcd transaction, if they cover too many keys for one request to the store.
+//! Runs on an event loop of the HTTP port.
 //!
-//! The comparisons run in slices on the node's own state, and need no log entry. The node applies writes between the
-//! slices, so all slices read the history at one revision.
+//! The comparisons run on the node's own state, and need no log entry. They run in short *slices*, and the node applies
+//! writes between the slices. To see one consistent state, all slices read the history at the same revision.
 
 use std::sync::Arc;
 
@@ -43,8 +43,9 @@ impl SlicedRead for ComparingRead {
         let Some(decided) = self.comparisons.advance(view, revision, visits).map_err(routine_error)? else {
             return Ok(false);
         };
-        // With its comparisons decided, the routine reads no key, so it may run on the current state. Its result must
-        // still name the compared revision, because the call reads the ranges at that revision afterwards.
+        // `decided` is the transaction's program, with the comparisons already evaluated. It reads no key, so it may
+        // run on the current state. Its result must still name the compared revision, because the call reads the ranges
+        // at that revision afterwards.
         let result = view.read_routine(&decided, 0, None);
         self.result = Some(result.map(|result| RoutineResult { began: revision, revision, ..result }));
         Ok(true)

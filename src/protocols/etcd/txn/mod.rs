@@ -1,20 +1,21 @@
-//! The methods Put, DeleteRange and Txn. Runs on an event loop of the HTTP port.
+//! Implements etcd's methods Put, DeleteRange and Txn. Runs on an event loop of the HTTP port.
 //!
-//! Each call becomes one write in the log, which holds only its comparisons and its changes. The call's reads stay out
-//! of the log, because their results can have any size. The call runs them afterwards, on the history. It finds the old
-//! values for `prev_kv` there too. This works because etcd forbids a transaction to write a key twice. So each read
-//! needs either the version before the transaction or the version after it, and the history has both.
+//! Each call that writes becomes one write in the log. That write holds only the call's comparisons and changes. The
+//! call's reads stay out of the log, because their results can have any size. The call runs its reads after the write,
+//! on the history. The old values for `prev_kv` come from the history too. This works because etcd forbids a
+//! transaction to write a key twice. So each read needs either the version before the transaction or the version after
+//! it, and the history has both.
 //!
-//! A comparison may cover a range, and only the store knows how many keys that range has. So a transaction first runs
-//! within the usual limit on keys. It can then share a log entry with other writes, and members of older versions
-//! understand it. If it exceeds the limit, it has changed nothing, and the call runs it again with comparisons in
-//! slices.
+//! A comparison may cover a range, and only the store knows how many keys that range has. So the call first tries the
+//! transaction with the usual limit on compared keys. In this form, the transaction can share a log entry with other
+//! writes, and members of older versions understand it. A transaction that exceeds the limit changes nothing. The call
+//! then runs it again, and the node evaluates the comparisons in short *slices*.
 //!
 //! | file | content |
 //! |---|---|
 //! | `plan` | checks the request, and turns it into a *plan* |
 //! | `compare_and_swap` | translates the plan of Kubernetes' update into a conditional put |
-//! | `routine` | translates every other plan into a routine |
+//! | `routine` | translates every other plan into a *routine*, an atomic program for the store |
 //! | `comparisons` | decides the large comparisons of a transaction that only reads |
 //! | `outcome` | finds the reads of the branches that have run, and builds the response |
 
@@ -105,7 +106,7 @@ fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     }
 }
 
-/// A planned call on its way to its response. Each step is a function:
+/// A call whose request is checked and has become a plan. Each step is a function:
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
@@ -124,7 +125,8 @@ struct TxnCall {
 }
 
 impl TxnCall {
-    /// Decides the comparisons on the node's own state. So a transaction of serializable reads works without a leader.
+    /// Decides the comparisons on the node's own state. A transaction of serializable reads therefore works without a
+    /// leader.
     fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> StepResult {
         let request = routine::translate(&self.plan, self.instructions);
         request.check()?;
@@ -197,10 +199,10 @@ impl TxnCall {
         await_applied(outcome.revision(), cx, |(), cx| self.respond(outcome, cx))
     }
 
-    /// Runs the reads of the branches that have run, and sends the response.
+    /// Runs the reads of the branches that the store has taken, and sends the response.
     ///
     /// The node may trim the needed revision before the reads are complete. A transaction that has written nothing then
-    /// runs again. A transaction that has written must not, so all its errors become `outcome_unknown`.
+    /// runs again. A transaction that has written must not run twice, so all its errors become `outcome_unknown`.
     fn respond(mut self, outcome: TxnOutcome, cx: &mut Context<'_>) -> StepResult {
         let revision = outcome.revision();
         if !outcome.has_reads() {

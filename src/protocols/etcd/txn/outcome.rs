@@ -1,9 +1,10 @@
-//! Builds the response to a Put, DeleteRange or Txn from the result of its write. Runs on an event loop of the HTTP
-//! port.
+//! Builds the response to etcd's Put, DeleteRange or Txn from the result of its write. Runs on an event loop of the
+//! HTTP port.
 //!
-//! 1. [`BranchReplay`] follows the plan along the branches that the store has taken. It lists the reads that the
-//!    response needs: the ranges, and the old values for `prev_kv`.
-//! 2. [`TxnOutcome`] runs these reads on the history, in slices.
+//! 1. [`BranchReplay`] follows the *plan*, the tree of the request's operations, along the branches that the store has
+//!    taken. The replay lists the reads that the response needs: the ranges, and the old values for `prev_kv`.
+//! 2. [`TxnOutcome`] runs these reads on the history. The reads run in short *slices*, and release the state's lock
+//!    between them.
 //! 3. [`TxnOutcome::into_answer`] nests the results in the shape of the request.
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::range::written::WrittenKeys;
 use crate::state::SlicedRead;
 use crate::status::CallError;
 
-/// The most reads of single keys in one slice.
+/// One slice reads at most this many single keys.
 const SLICE_KEYS_MAX: usize = 128;
 
 // The fields of a `PutResponse`, a `DeleteRangeResponse` and a `TxnResponse`.
@@ -36,13 +37,14 @@ const RESPONSES_FIELD: u32 = 3;
 
 /// An operation that has run.
 struct Performed {
-    /// The revision for the operation's own header. As in etcd, it is the old revision until the transaction's first
-    /// change, and the new revision from that change on.
+    /// The revision for the operation's own header. As in etcd, operations before the transaction's first change show
+    /// the old revision. The first change and all later operations show the new revision.
     revision: Revision,
     kind: PerformedKind,
 }
 
-/// Each `Range`, and each operation `with_previous`, has one entry in [`TxnOutcome::reads`], in the same order.
+/// The kind of an operation that has run. Each `Range` has one entry in [`TxnOutcome::reads`], and so has each
+/// operation with `with_previous` set. The entries are in the order of the operations.
 enum PerformedKind {
     Range,
     Put { with_previous: bool },
@@ -85,7 +87,7 @@ impl<'a> BranchReplay<'a> {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
 
-    /// Notes that the read which was added last must see the writes so far.
+    /// Records that the last entry of `reads` must see the transaction's writes so far.
     fn show_writes(&mut self) {
         if !self.written.is_empty() {
             self.reads_after_writes.push((self.reads.len() - 1, self.written.len()));
@@ -104,7 +106,8 @@ impl<'a> BranchReplay<'a> {
         reads
     }
 
-    /// Replays one operation. `returned` is the result of its instruction. A read of the current revision has none.
+    /// Replays one operation. `returned` is the store's result for that operation. It is `None` for a read of the
+    /// current revision, because the store does not run such a read.
     fn perform(
         &mut self,
         operation: &TxnOperation,
@@ -184,8 +187,8 @@ impl TxnOutcome {
         })
     }
 
-    /// A compare-and-swap has either done its put, or it has changed nothing. In the second case, the call runs the
-    /// reads of the failure branch at the revision of the comparison.
+    /// Builds the outcome of a compare-and-swap. If the comparison has failed, the store has changed nothing. The call
+    /// then runs the reads of the failure branch at the revision of the comparison.
     pub fn of_compare_and_swap(
         root: &TxnOperation,
         result: &TransactionResult,

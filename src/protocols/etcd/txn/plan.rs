@@ -1,6 +1,6 @@
 //! Checks a Put, DeleteRange or Txn as etcd does, and turns it into a *plan*. Runs on an event loop of the HTTP port.
 //!
-//! A plan is a tree of checked operations, still in etcd's terms. The call first translates it into a request to
+//! A plan is a tree of checked operations, still in etcd's terms. The call first translates the plan into a request to
 //! consensus. Later, the call walks through the plan again to build the response.
 
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ pub(super) enum CompareOperand {
     Lease(i64),
 }
 
-/// A checked `RequestOp`. Its keys begin with the caller's home.
+/// A checked `RequestOp`. Its keys begin with the user's key prefix (the *home*).
 pub(super) enum TxnOperation {
     Range(Box<RangeRead>),
     Put(PutRequest),
@@ -54,9 +54,9 @@ pub(super) enum TxnOperation {
 
 pub(super) struct TxnPlan {
     root: TxnOperation,
-    /// The ranges that any branch may read after the write. The write demands the right to read them. Otherwise it
-    /// could succeed, and the call would then fail on a refused read. The list is empty for an anonymous client, which
-    /// has all rights or none.
+    /// The ranges that any branch may read after the write. The write checks the user's right to read these ranges.
+    /// Otherwise the write could succeed, and the call would then fail on a refused read. The list is empty for an
+    /// anonymous client, because such a client may read either all keys or no key.
     later_reads: Vec<KeyRange>,
     /// All operations are serializable reads.
     is_serializable: bool,
@@ -107,7 +107,8 @@ impl TxnPlan {
     }
 }
 
-/// A transaction without any operation stays linearizable, because its client has not agreed to stale data.
+/// Whether all operations of `txn` are serializable reads. A transaction without any operation stays linearizable,
+/// because its client has not agreed to stale data.
 fn has_only_serializable_reads(txn: &TxnRequest, cx: &Context<'_>) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure).map(|operation| &operation.request).peekable();
     operations.peek().is_some()
@@ -179,8 +180,8 @@ fn check_txn(
 ) -> Result<TxnOperation, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
     let remaining = operations_max.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
-    // As in etcd, a nested transaction gets the remainder of its parent's limit. The gateway gives it the whole limit,
-    // as its released versions did.
+    // As in etcd, a nested transaction gets the remainder of its parent's limit. In the JSON gateway, a nested
+    // transaction gets the whole limit, as in raftkv's released versions.
     let nested_max = if dialect == Dialect::Gateway { operations_max } else { remaining };
     let branch = |operations: Vec<RequestOp>| {
         let check = |RequestOp { request }| {
@@ -292,7 +293,7 @@ impl TxnOperation {
         }
     }
 
-    /// Whether the operation is a range without a named revision. Such an operation needs no instruction in the log.
+    /// Whether the operation is a range without a named revision. Such an operation stays out of the log.
     pub fn is_current_read(&self) -> bool {
         matches!(self, TxnOperation::Range(read) if *read.target() == ReadTarget::Current)
     }

@@ -1,9 +1,9 @@
-//! Translates a plan into a routine: the atomic program that the store runs for one log entry. A routine can express
-//! every Put, DeleteRange and Txn. Runs on an event loop of the HTTP port.
+//! Translates a *plan* into a *routine*. A plan is the checked form of etcd's Put, DeleteRange or Txn. A routine is an
+//! atomic program that the store runs. A routine can express every plan. Runs on an event loop of the HTTP port.
 //!
-//! The routine holds the comparisons and the writes. It reads no range, because the call does that afterwards from the
-//! history. It only makes sure that those reads can succeed: it demands their rights, checks their revisions, and keeps
-//! the history for them.
+//! The routine holds the comparisons and the writes. The routine reads no range, because the call reads the ranges
+//! afterwards from the history. The routine only ensures that these later reads can succeed. It checks the user's
+//! rights and the requested revisions, and keeps the node from trimming the needed history.
 
 use bytes::Bytes;
 use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, Request, RoutineCondition};
@@ -13,26 +13,26 @@ use super::plan::{CompareOperand, KEY_NOT_FOUND, TxnCompare, TxnOperation, TxnPl
 use crate::messages::etcdserverpb::PutRequest;
 use crate::range::revision::ReadTarget;
 
-/// The instructions that the routine may use. A call starts with `Current`, and changes to another set after a refusal.
+/// The instructions that the routine may use. A call starts with `Current`, and switches to another set if the node
+/// refuses the routine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InstructionSet {
     Current,
-    /// Like `Current`, and the comparisons may exceed the usual limit on keys. Such a routine gets a log entry of its
+    /// Like `Current`, but the comparisons may exceed the usual limit on keys. Such a routine gets a log entry of its
     /// own.
     LargeComparisons,
-    /// For a cluster with a member below `ETCD_LEVEL`. A delete then has a limit on its keys, and nothing can hold the
-    /// history.
+    /// For a cluster with a member below the feature level `ETCD_LEVEL`. A delete can then remove only a limited number
+    /// of keys, and no instruction can keep the node from trimming the history.
     Older,
 }
 
-/// The routine's result is always a branch. For a Put or a DeleteRange, that branch begins with the result of the
-/// operation.
+/// Builds the routine for `plan`. The routine's result is always a branch, which lists the results of its instructions.
+/// For a Put or a DeleteRange, the first result in that list belongs to the operation.
 pub(super) fn translate(plan: &TxnPlan, instructions: InstructionSet) -> Request {
     let root = plan.root().instruction(instructions).expect("the root is no range");
     let hold =
         (instructions != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
-    // Consensus checks the rights of both branches, whichever of them runs. So it is enough to list these in one
-    // branch.
+    // Consensus checks the rights of both branches, whichever of them runs. So only one branch needs to list `rights`.
     let rights = plan.later_reads().iter().cloned().map(Instruction::RequireRead);
     match root {
         Instruction::If { conditions, mut then, mut otherwise } if matches!(plan.root(), TxnOperation::Txn { .. }) => {
@@ -69,8 +69,9 @@ impl TxnOperation {
         }
     }
 
-    /// Whether one branch both writes and reads. The leader must then hold the history until the call has read it. A
-    /// branch that only reads needs no hold, because the call can run it again after a trim.
+    /// Whether one branch both writes and reads. The leader must then keep the history until the call has read it. A
+    /// branch that only reads does not need this protection: if the node trims the history, the call runs the
+    /// transaction again.
     fn reads_after_write(&self) -> bool {
         let does_both = |branch: &[TxnOperation]| {
             branch.iter().any(|inner| inner.contains(TxnOperation::reads_history))
@@ -136,8 +137,9 @@ fn put_instruction(put: &PutRequest) -> Instruction {
     if !put.ignore_value && !put.ignore_lease {
         return write;
     }
-    // Both options need an existing key. If the lease is missing too, etcd reports the lease. `Retime` fails for that
-    // reason before `Refuse` reports the key.
+    // `ignore_value` and `ignore_lease` need an existing key. If both the key and the lease are missing, etcd reports
+    // the missing lease. So `Retime` comes first, and fails for a missing lease. Otherwise `Refuse` reports the missing
+    // key.
     let otherwise = vec![retime(), Instruction::Refuse(Bytes::from_static(KEY_NOT_FOUND.as_bytes()))];
     Instruction::If { conditions: vec![RoutineCondition::Exists(key())], then: vec![write], otherwise }
 }

@@ -1,8 +1,11 @@
-//! Sends one watch the events that a search has found for it. It reads them from the history only when the client can
-//! take them. Runs on an event loop of the HTTP port, under the read lock of the state.
+//! Sends the events of one watch to a client of etcd's service Watch. A search of the history has already found the
+//! revisions with events. A *delivery* reads these events only when the client can take them. Runs on an event loop of
+//! the HTTP port, in short *slices*. Each slice holds the read lock of the state, and visits a limited number of
+//! changes.
 //!
 //! A client resumes after the revision of its last event, so a response must hold whole revisions. Usually one response
-//! holds several. A *large* revision does not fit into one slice or one buffer, and goes through these stages:
+//! holds several revisions. A client that takes *fragments* also accepts one revision in several responses. A revision
+//! is *large* if its events do not fit into one slice or one fragment. A large revision goes through these stages:
 //!
 //! | stage | for a watch that | work | next stage |
 //! |---|---|---|---|
@@ -27,10 +30,11 @@ use crate::encoding::Output;
 use crate::messages::etcdserverpb::WatchResponse;
 use crate::status::CallError;
 
-/// The most bytes of events in a fragment, unless it has only one event. As in etcd, this is just below the limit for
-/// requests.
+/// The maximum size of the events in a fragment. Only a single large event can exceed it. As in etcd, this is just
+/// below the limit for requests.
 const FRAGMENT_BYTES_MAX: usize = 1535 * 1024;
-/// The same for the gateway, which sends fragments although its clients never ask for them.
+/// The maximum size of the events in a fragment of the JSON gateway. The gateway sends fragments although its clients
+/// never ask for them.
 const GATEWAY_FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The unsent events of one watch.
@@ -40,7 +44,7 @@ pub(super) struct Delivery {
     revisions: VecDeque<Revision>,
     /// The search has covered all revisions up to this one, and has found no other events for the watch.
     complete: Revision,
-    /// Set while the first of the `revisions` is being sent as a large one.
+    /// The progress within the first of the `revisions`, if that revision is large.
     large: Option<LargeRevision>,
 }
 
@@ -85,7 +89,8 @@ impl From<DamagedRevision> for DeliveryError {
     }
 }
 
-/// Ends the whole stream. A revision that is partly sent can't be taken back, and no cancellation may interrupt it.
+/// An error that ends the whole stream. The stream can't cancel only the watch, because no response may interrupt a
+/// partly sent revision.
 fn history_changed() -> CallError {
     CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")
 }
@@ -128,7 +133,7 @@ impl Delivery {
     /// Whether an event of `revision` needs a `prev_kv` that the history has dropped. The history knows the changes of
     /// its oldest revision, but not the values that they have replaced. A creation has replaced nothing.
     ///
-    /// The gateway sends such an event without `prev_kv`, unless it has already begun the revision as a large one.
+    /// The gateway sends such an event without `prev_kv`, except within a large revision.
     fn lacks_previous_value(&self, revision: Revision, source: EventSource<'_>, dialect: Dialect) -> bool {
         let needs_previous = source.watch.options.with_previous && (dialect == Dialect::Grpc || self.large.is_some());
         if !needs_previous || revision > source.view.oldest_revision() {
@@ -140,14 +145,14 @@ impl Delivery {
     }
 
     /// Sends a response whose events end with the revision `last`. If the delivery has no further events, the header
-    /// names the revision up to which the search has come.
+    /// names the last revision that the search has covered.
     fn send(&self, last: Revision, events: &[u8], writer: &mut Writer<'_>) {
         let revision = if self.revisions.is_empty() { last.max(self.complete) } else { last };
         writer.send(&writer.head(self.watch_id, revision), events);
     }
 
-    /// Sends one response with as many whole revisions as fit. If not even the first one fits, it starts that one as a
-    /// large revision.
+    /// Sends one response with as many whole revisions as fit. If the first revision does not fit, this function sends
+    /// nothing, and marks that revision as large.
     fn write_whole_revisions(&mut self, source: EventSource<'_>, writer: &mut Writer<'_>) -> Result<(), DeliveryError> {
         let watch = source.watch;
         let only_revision = self.revisions.front().copied().filter(|_| self.revisions.len() == 1);
@@ -242,7 +247,8 @@ struct LargeSlice<'a> {
 type RemainingWork = Result<Option<LargeRevision>, DeliveryError>;
 
 impl LargeSlice<'_> {
-    /// Adds to the `events` of the next fragment, and sends it if it is full or the last one.
+    /// Appends further events to `events`, the next fragment. Sends the fragment when it is full, or when the revision
+    /// has no further event.
     fn write_fragment(self, mut events: Vec<u8>, has_sent: bool, writer: &mut Writer<'_>) -> RemainingWork {
         let mut is_full = false;
         let next_key = self.source.offer_events(self.revision, self.from, &mut writer.visits, |event| {
@@ -297,8 +303,8 @@ impl LargeSlice<'_> {
             event.encode(&mut Output(writer.out));
             true
         })?;
-        // The events can differ from the measured ones. Below `ETCD_LEVEL`, a version loses its lease when a write
-        // replaces it.
+        // The events can differ from the events that `measure` has seen. Below the feature level `ETCD_LEVEL`, a
+        // version loses its lease when a write replaces that version.
         if exceeds_length || (next_key.is_none() && bytes_left > 0) {
             return Err(DeliveryError::Call(history_changed()));
         }
@@ -306,8 +312,8 @@ impl LargeSlice<'_> {
     }
 }
 
-/// Appends all events of `revision` to `events`, and returns their number. If they don't fit into the buffer or into
-/// the slice, it appends nothing, and returns `None`.
+/// Appends all events of `revision` to `events`, and returns their number. If the events don't fit into one fragment or
+/// into the slice, this function appends nothing, and returns `None`.
 fn append_revision(
     revision: Revision,
     source: EventSource<'_>,
@@ -327,7 +333,7 @@ fn append_revision(
     Ok(Some(count))
 }
 
-/// Appends `event` to `events`, unless they would become too large for one fragment. The first event always fits.
+/// Appends `event` to `events`, unless `events` would become too large for one fragment. The first event always fits.
 fn append_if_fits(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
     let bytes_max = if dialect == Dialect::Grpc { FRAGMENT_BYTES_MAX } else { GATEWAY_FRAGMENT_BYTES_MAX };
     let fits = events.is_empty() || events.len() + event.field_bytes() <= bytes_max;

@@ -36,15 +36,16 @@ pub(super) struct EventView<'a> {
     previous: Option<PairView<'a>>,
 }
 
-/// A version of a key whose value is decompressed.
+/// One version of a key, with its decompressed value.
 struct EventRecord<'a> {
     record: PlainRecord<'a>,
     lease: LeaseId,
 }
 
 impl EventSource<'_> {
-    /// Passes the events of `revision` to `take`, in the order of their keys, beginning with the key `from`. It stops
-    /// when `take` declines an event by returning false, or when it has used the visits of one slice.
+    /// Passes the events of `revision` to `take`, in the order of their keys, beginning with the key `from`. Stops when
+    /// `take` declines an event by returning false. Also stops after `SCAN_VISITS_MAX` steps in the history, so that
+    /// the caller can release the lock. Each step increments `visits`.
     ///
     /// Returns the key at which to continue, or `None` after the last event of the revision.
     pub fn offer_events(
@@ -91,7 +92,7 @@ impl EventSource<'_> {
     }
 }
 
-/// The pair in the event for a deletion has only the key and the revision.
+/// The key-value pair for the event of a deletion. This pair has only the key and the revision.
 fn deleted_pair<'a>(change: KeyChange<'a>, watch: &Subscription) -> PairView<'a> {
     let key = &change.key[watch.home_bytes..];
     let parts =
@@ -110,7 +111,7 @@ impl<'a> EventRecord<'a> {
         Ok(Some(EventRecord { record: view.plain(version, visits)?, lease: view.lease_of_version(version) }))
     }
 
-    /// The pair for `watch`, without the user's home before its key.
+    /// The key-value pair as the client sees it: the key lacks the user's key prefix (the *home*).
     #[inline]
     fn pair(&self, watch: &Subscription) -> PairView<'_> {
         let parts = self.record.parts();
@@ -125,7 +126,7 @@ impl EventView<'_> {
 
     #[inline]
     fn content_bytes(&self) -> usize {
-        // The type `Put` is 0, and protobuf leaves such a field out.
+        // The type `Put` is 0, and protobuf omits a field with the value 0.
         let kind_bytes = if self.kind == EventType::Delete { 2 } else { 0 };
         kind_bytes + self.current.field_bytes() + self.previous.as_ref().map_or(0, PairView::field_bytes)
     }

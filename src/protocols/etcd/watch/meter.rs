@@ -1,4 +1,5 @@
-//! Adds the watches and events of one stream to the node's metrics. Runs on an event loop of the HTTP port.
+//! Adds the watches and events of one stream of etcd's service Watch to the node's metrics. Runs on an event loop of
+//! the HTTP port.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -6,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_interthread::counters::WatchCounters;
 
-/// Remembers how much this stream has added to each gauge. Dropping the meter subtracts those shares again.
+/// Remembers how much this stream has added to each gauge. Dropping the meter subtracts these amounts again.
 pub(super) struct WatchMeter {
     counters: Arc<WatchCounters>,
     watches: u64,
@@ -37,8 +38,8 @@ impl Drop for WatchMeter {
     }
 }
 
-/// Changes this stream's `share` of a gauge to `new`. All loops write to the same gauge, so it skips the write if
-/// nothing has changed. If the share falls, the addition wraps around, and so subtracts.
+/// Sets `share`, this stream's part of `gauge`, to `new`. All event loops write to the same gauge, so this function
+/// skips the write if nothing has changed. If `new` is smaller, the wrapping addition subtracts the difference.
 fn replace_share(gauge: &AtomicU64, share: &mut u64, new: u64) {
     if *share != new {
         gauge.fetch_add(new.wrapping_sub(*share), Relaxed);

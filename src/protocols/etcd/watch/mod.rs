@@ -1,16 +1,20 @@
-//! The service Watch. One stream carries any number of watches. Runs on an event loop of the HTTP port.
+//! Implements etcd's service Watch. One stream carries any number of watches. Runs on an event loop of the HTTP port.
 //!
 //! The stream buffers no events. It reads them from the store's history when the client can take them, so a slow client
-//! costs no memory. [`WatchStream::advance`] takes the first of these jobs that has work:
+//! costs no memory. [`WatchStream::advance`] does the first job in this list that has work:
 //!
-//! 1. Finish a large revision that is partly sent.
+//! 1. Finish a revision whose events are only partly sent.
 //! 2. Take the client's messages, which create and cancel watches, or ask for progress.
 //! 3. Send the events that the last search has found.
 //! 4. Search the history for further events.
 //! 5. Send progress notifications, and wait for a change in the watched ranges.
 //!
-//! After a broken connection, a client resumes after the last revision that it has seen, even if that came in a
+//! After a broken connection, a client resumes after the last revision that it has seen. That revision may come from a
 //! progress notification. So the stream sends progress only in job 5, when it has sent all events up to that revision.
+//!
+//! Jobs 1, 3 and 4 run in short *slices*. Each slice holds the read lock of the state, and visits a limited number of
+//! changes. A *confirmation* is a linearizable read without a key, which tells the stream the cluster's current
+//! revision.
 //!
 //! | file | content |
 //! |---|---|
@@ -59,7 +63,7 @@ const NO_WATCH: i64 = -1;
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// The stream ends if the node's state stays unreadable for this time. A long election timeout extends it.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// The most messages of the client that one step takes.
+/// One step handles at most this many messages of the client.
 const STEP_MESSAGES_MAX: usize = 1024;
 
 /// One Watch call. Each step is a function:
@@ -74,12 +78,13 @@ const STEP_MESSAGES_MAX: usize = 1024;
 /// | `on_signal` | a confirmation, if the node has been idle for long | `advance` |
 struct WatchStream {
     caller: Caller,
-    /// The number of changes of users and roles at the last check of all watches.
+    /// How many changes of users and roles the node had applied when the stream last checked the rights of all watches.
     checked_access_changes: u64,
+    /// The stream's watches, by their ids.
     set: WatchSet<Subscription>,
     /// The search for an unused watch id begins here.
     next_id: i64,
-    /// The watches for which the last search has found events that are not sent yet.
+    /// The unsent events from the last search, with one entry for each watch that has events.
     deliveries: VecDeque<Delivery>,
     progress_requests: ProgressRequests,
     /// The time for the next periodic progress notifications.
@@ -93,7 +98,8 @@ struct WatchStream {
 #[derive(Default)]
 struct ProgressRequests {
     count: usize,
-    /// The confirmed revision at the last request. The responses wait until the stream has sent all events up to it.
+    /// The cluster's revision at the time of the last request. The responses wait until the stream has sent all events
+    /// up to this revision.
     needed: Revision,
 }
 
@@ -176,7 +182,7 @@ impl WatchStream {
 
     /// Gets a confirmed revision for the messages that have arrived so far. The client may have seen a newer revision
     /// at another node. A watch "from now" must not begin before that revision, and a progress notification must not
-    /// name an older one.
+    /// name an older revision.
     fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         let count = cx.call.inbox.len().min(STEP_MESSAGES_MAX);
         // As in etcd, a client of gRPC can create and cancel watches without a leader.
@@ -185,15 +191,16 @@ impl WatchStream {
         }
         let count = match rights::first_watch_for_consensus(count, cx) {
             Some((0, range)) => return self.authorize_by_consensus(range),
-            // Take only the messages before that watch. It then comes first in the next round.
+            // Take only the messages before that watch. The watch is then the first message in the next call of this
+            // function.
             Some((position, _)) => position,
             None => count,
         };
         request_confirmation(move |answer, cx| self.on_confirmation(count, confirmed_revision(answer), cx))
     }
 
-    /// The client's next message creates a watch of `range`. If consensus refuses that watch, the stream itself
-    /// continues.
+    /// Asks consensus to authorize the client's next message, which creates a watch of `range`. A refusal affects only
+    /// that watch, and the stream continues.
     fn authorize_by_consensus(self: Box<Self>, range: KeyRange) -> StepResult {
         ask(Instruction::RequireRead(range).into(), |answer, cx| match answer {
             Err(error) if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::RateLimited) => {
@@ -205,7 +212,9 @@ impl WatchStream {
         })
     }
 
-    /// A stream of gRPC survives a failed confirmation. The revision 0 of a new store counts as unconfirmed too.
+    /// Handles the result of the confirmation. If the confirmation has failed, a stream of the JSON gateway ends, but a
+    /// gRPC stream continues without a confirmed revision. Revision 0, which a new store has, also counts as
+    /// unconfirmed.
     fn on_confirmation(
         self: Box<Self>,
         count: usize,
@@ -277,8 +286,9 @@ impl WatchStream {
         }
     }
 
-    /// Without a confirmation, the response could name an older revision than another node has shown. So the stream
-    /// then ignores the request. A client that needs progress asks again.
+    /// Records a request for progress. Without a confirmed revision, the stream ignores the request, because the
+    /// response could name an older revision than the client has seen at another node. A client that needs progress
+    /// asks again.
     fn on_progress_request(&mut self, confirmed: Option<Revision>) {
         if let Some(needed) = confirmed {
             self.progress_requests.count += 1;
@@ -337,7 +347,8 @@ impl WatchStream {
 
     // ---- events ------------------------------------------------------------------------------------------------
 
-    /// Does one slice of the jobs 1, 3 and 4. The slice ends when its visits are used up, or when the output is full.
+    /// Searches for events and sends them, for one slice. The slice ends when it has visited its maximum number of
+    /// changes, or when the output is full.
     fn send_events(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<EventsState, CallError> {
         let first_watchable = view.first_watchable().max(view.compacted().unwrap_or_default());
         while writer.has_visits_left() && writer.out.len() < OUTPUT_BYTES_TARGET {
@@ -412,8 +423,9 @@ impl WatchStream {
     }
 
     fn await_events(self: Box<Self>, now: Moment) -> StepResult {
-        // An open request for progress waits for a revision, which a change of any key can bring. So the stream then
-        // wakes for all keys, and otherwise only for the ranges of its set.
+        // An unanswered request for progress waits for a certain revision, and a change of any key can make that
+        // revision. So while such a request exists, the stream wakes for all keys. Otherwise the stream wakes only for
+        // the ranges of its watches.
         let set = (self.progress_requests.count == 0).then(|| self.set.id());
         let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
         let from = self.set.complete_revision().next();
@@ -421,7 +433,8 @@ impl WatchStream {
         await_set_change(range, set, from, until.since(now), move |signal, cx| self.on_signal(signal, from, until, cx))
     }
 
-    /// The wait for a change from the revision `from` on has ended. `until` was its deadline.
+    /// Continues after the wait for a change. `signal` is the result of the wait, `from` was its first revision, and
+    /// `until` was its deadline.
     fn on_signal(
         mut self: Box<Self>,
         signal: Signal,
@@ -434,9 +447,9 @@ impl WatchStream {
         if has_applied_nothing && cx.node.now() >= until { self.check_node_applies(from) } else { self.advance(cx) }
     }
 
-    /// The node has made no revision during a whole wait. Either the cluster is idle, or this node has stopped applying
-    /// the log. A confirmation tells these apart, because it times out in the second case. The stream then ends, and
-    /// the client moves to another node.
+    /// Checks the node after a whole wait in which it has applied no new revision. Either the cluster is idle, or this
+    /// node has stopped applying the log. If the node has stopped applying, a confirmation times out. The stream then
+    /// ends, and the client moves to another node.
     fn check_node_applies(self: Box<Self>, from: Revision) -> StepResult {
         request_confirmation(move |answer, cx| match answer {
             Err(error)

@@ -1,4 +1,5 @@
-//! Checks that the user of a stream may read the keys of its watches. Runs on an event loop of the HTTP port.
+//! Checks that the user of a stream of etcd's service Watch may read the keys of its watches. Runs on an event loop of
+//! the HTTP port.
 //!
 //! Each watch is checked when it is created. A watch may then live for days. So after each change of users or roles,
 //! the stream checks all its watches again before it sends a further event.
@@ -38,8 +39,9 @@ impl WatchStream {
     pub(super) fn recheck_rights(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<(), CallError> {
         let authorizer = view.authorizer(self.caller);
         let check = |range: &KeyRange| authorizer.enforce(&need_to_read(range)).map_err(CallError::from);
-        // A cancellation can't be sent in the middle of a large revision. So check only the watch of that revision now,
-        // and end the whole stream if it has lost its right. The other watches are checked after the revision.
+        // The stream can't send a cancellation while the events of a revision are only partly sent. So check only the
+        // watch that is receiving these events, and end the whole stream if the user may no longer read its keys. The
+        // other watches are checked when the revision is complete.
         if let Some(delivery) = self.deliveries.front().filter(|delivery| delivery.is_within_revision()) {
             return check(&self.set.watches()[&delivery.watch_id].range);
         }

@@ -1,4 +1,5 @@
-//! One watch of a stream, with the options from its `WatchCreateRequest`. Runs on an event loop of the HTTP port.
+//! One watch in a stream of etcd's service Watch, with the options from its `WatchCreateRequest`. Runs on an event loop
+//! of the HTTP port.
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
@@ -12,11 +13,12 @@ use crate::range::key_range_in;
 use crate::step::{Context, revision_of};
 
 pub(super) struct Subscription {
-    /// The watched keys. They begin with the user's home.
+    /// The watched keys. They begin with the user's key prefix (the *home*).
     pub range: KeyRange,
-    /// The length of that home, which the events remove from each key.
+    /// The length of the home. The events omit the home from each key.
     pub home_bytes: usize,
-    /// The first revision for which no search has queued this watch's events yet.
+    /// The search of the history queues this watch's events only from this revision on. Earlier events are already
+    /// queued, or lie before the watch's start.
     pub from: Revision,
     pub options: EventOptions,
     /// The client wants a progress notification after each interval without an event.
@@ -36,7 +38,7 @@ pub(super) struct EventOptions {
 }
 
 impl Subscription {
-    /// A watch without a start revision begins after the `present` one.
+    /// A watch without a start revision begins after the revision `present`.
     pub fn new(request: &WatchCreateRequest, range: KeyRange, present: Revision, cx: &Context<'_>) -> Subscription {
         let has_filter = |filter: FilterType| request.filters.contains(&filter.into());
         Subscription {
@@ -78,7 +80,8 @@ pub(super) fn watched_range(request: &WatchCreateRequest, home: &Home) -> KeyRan
     // As in etcd, an empty key stands for the smallest key.
     let key = key.max(Bytes::from_static(&[0]));
     let mut range = key_range_in(home, &key, &range_end);
-    // The range of a single key ends with that key plus a zero byte. Let the start share the memory of the end.
+    // The range of a single key ends with that key plus a zero byte. So the start can share the allocation of the end,
+    // which saves memory.
     if let Some(end) = range.end.as_ref().filter(|end| end.starts_with(&range.start)) {
         range.start = end.slice(..range.start.len());
     }

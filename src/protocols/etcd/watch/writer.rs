@@ -1,8 +1,11 @@
-//! Writes the responses of a Watch stream into the call's output, and counts the work of one slice. Runs on an event
-//! loop of the HTTP port, under the read lock of the state.
+//! Writes the responses of a stream of etcd's service Watch into the call's output. Runs on an event loop of the HTTP
+//! port.
+//!
+//! The stream sends its events in short *slices*, each under the read lock of the state. The writer counts the work of
+//! a slice in `visits`, so that the stream releases the lock in time.
 //!
 //! A response consists of a *head* and of events. The head is a `WatchResponse` without events, which prost encodes.
-//! The events follow as further fields of the same message, and `events` encodes them.
+//! The events follow as further fields of the same message, and the module `events` encodes them.
 
 use bytes::{BufMut, BytesMut};
 use prost::Message;

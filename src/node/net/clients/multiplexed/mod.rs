@@ -1,11 +1,12 @@
-//! Runs one multiplexed connection (HTTP or gRPC) on an event loop of the HTTP port.
+//! Serves an HTTP or gRPC connection on an event loop of the HTTP port. Such a connection is *multiplexed*: it may have
+//! several *calls* (HTTP requests or gRPC streams) open, and get their answers in any order.
 //!
-//! A [`MultiplexedProtocol`] turns the bytes of the connection into requests for the dispatcher, and their answers into
-//! bytes. This file decides when the protocol takes a step, and keeps its output buffer and its timer. The files
-//! `reading` and `writing` do the socket's input and output.
+//! A [`MultiplexedProtocol`] turns the bytes of the connection into requests for the dispatcher, and turns the answers
+//! into bytes. The protocol works in *steps* of bounded size. This file decides when the protocol takes a step, and
+//! keeps the protocol's output buffer and timer. The files `reading` and `writing` do the socket's input and output.
 //!
 //! A clean stop of the node has two parts. First the port *drains*: its connections tell their clients to go elsewhere,
-//! and finish their open requests. Consensus stops only after that.
+//! and finish their open requests. Consensus stops only after the drain.
 
 pub(crate) mod protocol;
 
@@ -32,8 +33,8 @@ use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits
 
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
-/// The work of a protocol for one call. The turn's budget counts it in addition to the output, because most answers are
-/// small.
+/// The estimated work of a protocol for one call, in bytes. The loop charges this cost to its work budget in addition
+/// to the size of the output. Most answers are small, so their size alone would understate the work.
 const CALL_COST_BYTES: usize = 3 * 1024;
 /// A connection reuses its output buffer for the next answers, if the buffer is at most this large.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
@@ -61,9 +62,9 @@ pub struct MultiplexedPort {
     counts: Arc<PortCounts>,
     tls: TlsPolicy,
     clock: fn() -> Moment,
-    /// The start of this turn, on the node's clock.
+    /// The start of this *turn* (one pass through the event loop), on the node's clock.
     now: Moment,
-    /// The same time, on the clock of the loop's deadlines.
+    /// The start of this turn as an `Instant`, for the loop's deadlines.
     turn_began: Instant,
     /// See [`PortState::paused`].
     paused: Duration,
@@ -89,22 +90,25 @@ enum Drain {
 pub struct MultiplexedClient {
     protocol: Box<dyn MultiplexedProtocol>,
     pub output: BytesMut,
-    /// The size of the output's front part that is written already. Its memory is freed only when the rest is written
-    /// too.
+    /// The number of bytes written from `output` since it was last empty. These bytes still occupy the buffer's
+    /// allocation, so they count as buffered until all output is written.
     written_bytes: usize,
-    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), as an unpaused time and as a deadline of the loop.
+    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), on two clocks. The `Moment` is a *unpaused time*: the
+    /// node's clock without the pauses of the process. The `Instant` is for the loop's deadlines.
     wake: Option<(Moment, Instant)>,
-    /// The caller of the last request. The loop's work for the connection counts against that user's share.
+    /// The login of the last request. The loop charges its work for this connection to that user.
     pub caller: Caller,
-    /// Too many calls of this connection wait in the fair queues, so the loop does not read from it.
+    /// Too many calls of this connection wait for admission, so the loop does not read from its socket.
     is_input_paused: bool,
     /// The number of answers from consensus since the protocol's last step.
     new_answers: usize,
     write_pattern: WritePattern,
     /// The protocol must take a step, even if it reports no work.
     is_due: bool,
-    /// The port counts this connection among its long-lived connections.
+    /// The port counts this connection among its long-lived connections, such as those with a watch. The port limits
+    /// their number.
     is_long_lived: bool,
+    /// The client has closed its side of the connection.
     input_ended: bool,
 }
 
@@ -169,13 +173,13 @@ impl MultiplexedClient {
         self.protocol.announce_close(&mut self.output);
     }
 
-    /// Whether the protocol should take a step now. It takes none until its earlier output is written.
+    /// Whether the protocol should take a step now. The protocol takes no step until its earlier output is written.
     fn has_work(&self) -> bool {
         self.output.is_empty() && (self.is_due || self.protocol.has_work())
     }
 
-    /// Frees the output buffer once it is empty, unless it is worth keeping. `port_bytes` is the size of all buffers of
-    /// the port.
+    /// Counts `bytes` as written. Frees the output buffer once it is empty, unless the buffer is small and the port has
+    /// enough memory. `port_bytes` is the size of all buffers of the port.
     fn on_written(&mut self, bytes: usize, port_bytes: usize) {
         self.written_bytes += bytes;
         if self.output.is_empty() {
@@ -273,8 +277,7 @@ impl MultiplexedPort {
         cost_bytes + dispatcher.take_work_bytes()
     }
 
-    /// Ends the protocol of a connection that is about to close or to linger. Returns the output that is not written
-    /// yet.
+    /// Ends the protocol of a connection that is about to close. Returns the output that is not written yet.
     pub fn end(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> BytesMut {
         self.with_context(table, id, dispatcher, |client, context| client.protocol.on_close(context));
         dispatcher.close_multiplexed(id);
@@ -285,8 +288,8 @@ impl MultiplexedPort {
         std::mem::take(&mut client.output)
     }
 
-    /// Runs `work` with a new [`RequestContext`] for the connection. Afterwards, records the facts that the context has
-    /// collected, and updates the protocol's timer.
+    /// Runs `work` with a new [`RequestContext`] for the connection. Afterwards, stores what the context has recorded,
+    /// such as the login and the writes. Also updates the protocol's timer.
     fn with_context(
         &self,
         table: &mut ConnectionTable,
@@ -365,8 +368,8 @@ impl MultiplexedPort {
     }
 }
 
-/// The idle connections of clients, each with the time since which it has been idle. A full port closes the longest
-/// idle one for a new client.
+/// The idle connections of clients, each with the time since which it has been idle. To admit a new client, a full port
+/// closes the connection that has been idle longest.
 pub fn idle_connections(table: &ConnectionTable) -> impl Iterator<Item = (Moment, ConnectionId)> {
     let of_clients = table.iter().filter(|(_, connection)| connection.pool == ConnectionPool::Clients);
     of_clients.filter_map(|(id, connection)| Some((connection.idle_since()?, id)))

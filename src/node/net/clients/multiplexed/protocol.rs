@@ -12,7 +12,8 @@ use raftkv_base::Moment;
 use crate::RequestContext;
 
 /// Names one request within its connection. A *call* is one exchange with the client, such as an HTTP request or a gRPC
-/// stream. A call may make several requests to the node, but at most one of them may wait for a change.
+/// stream. A call may make several requests to the node, but at most one of these requests may be a watch that waits
+/// for changes of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallTag {
     pub call: u32,
@@ -23,8 +24,8 @@ pub struct CallTag {
 /// The protocol of one connection, without its socket. Only [`MultiplexedProtocol::advance`] may do expensive work. The
 /// other methods take at most linear time in their input.
 pub trait MultiplexedProtocol: Send {
-    /// Takes the bytes of one read. If they show that the client speaks a protocol with several streams, returns that
-    /// protocol, which replaces this one.
+    /// Takes the bytes of one read. The bytes may show that the client speaks HTTP/2. The method then returns a new
+    /// protocol object, which replaces `self`.
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>>;
     /// Notes that the client has shut down its sending side.
     fn on_end(&mut self);
@@ -33,8 +34,8 @@ pub trait MultiplexedProtocol: Send {
     /// Takes one *step*: a bounded amount of decoding, submitting and encoding. The loop calls this only after it has
     /// written all earlier output.
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>);
-    /// Appends the protocol's message that announces a close, if it has one. A client that does not read may never get
-    /// it.
+    /// Appends a message that announces the close of the connection, if the protocol has such a message. A client that
+    /// does not read may never get the message.
     fn announce_close(&mut self, _out: &mut BytesMut) {}
     /// Ends all calls, because the connection closes. The loop drops the answers to any requests that this method
     /// submits.
@@ -42,7 +43,8 @@ pub trait MultiplexedProtocol: Send {
 
     /// Whether [`MultiplexedProtocol::advance`] would do something now.
     fn has_work(&self) -> bool;
-    /// The [unpaused time](crate::PortState::unpaused_time) at which [`MultiplexedProtocol::advance`] has work without a further event.
+    /// The time at which the loop must call [`MultiplexedProtocol::advance`], even without an event. This is a
+    /// [unpaused time](crate::PortState::unpaused_time): the node's clock without the pauses of the process.
     fn wakes_at(&self) -> Option<Moment>;
     /// Whether the loop may read more from the socket.
     fn wants_input(&self) -> bool;
@@ -59,12 +61,13 @@ pub trait MultiplexedProtocol: Send {
 /// Tells the loop whether it may or must close a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionPhase {
-    /// A close would lose no request. A full port closes its longest idle connection for a new client.
+    /// A close would lose no request. To admit a new client, a full port closes the connection that has been idle
+    /// longest.
     Idle { since: Moment },
     /// A request is in progress.
     Working,
-    /// A request may stay open for any time, as a watch does. The port limits such connections, so that health probes
-    /// can still connect.
+    /// The connection has a request that may stay open indefinitely, such as a watch. The port limits the number of
+    /// such connections, so that health probes can still connect.
     LongLived,
     /// The loop must close the connection after it has written the output.
     Finished,

@@ -1,29 +1,32 @@
-//! Sizes an admission window by the delay of its requests, like the delay-based congestion controls of TCP.
+//! Sizes an admission window by the delay of its requests, like the delay-based congestion controls of TCP. The
+//! *admission window* limits the total cost, in bytes, of the requests that an event loop has in flight to consensus.
 //!
 //! The *base delay* is the time that a request takes when it waits for no other request: the round trips and one fsync.
 //! In a busy cluster, a request also waits for the running fsync, and for the work on its own batch. So the *target*
-//! delay is a multiple of the base delay. The control times one request in each round trip, and scales the window by
-//! the ratio of the target to the measured delay.
+//! delay is a multiple of the base delay. The control measures the delay of one request in each round trip. It then
+//! multiplies the window by `target / measured delay`.
 //!
-//! A busy disk reaches its full rate only with large batches. So the target is higher while no light client writes.
+//! A busy disk reaches its full rate only with large batches. So the target is normally high. The target is low only
+//! while a *light writer* is active: a client with only a few small writes open, which cares about latency.
 //!
-//! Under a lasting load, all requests meet a queue, and none shows the base delay. So once in each *period*, a
-//! *calibration* shrinks the window for two round trips. All loops of all nodes derive their periods from the cluster
-//! time, and so calibrate together. Otherwise each loop would count the queue of the others as base delay, and the
-//! windows would push each other up.
+//! Under a lasting load, every request waits in a queue, so the control can't observe the base delay. So a
+//! *calibration* regularly shrinks the window for two round trips. The time between two calibrations is a *period*. All
+//! loops of all nodes derive their periods from the cluster time, and so calibrate together. Otherwise each loop would
+//! mistake the queue of the other loops for base delay, and all windows would keep growing.
 //!
-//! The event loops run this code. It is pure.
+//! The event loops run this code. The code does no I/O, and gets the time from calls of `tick`.
 
 use std::time::Duration;
 
 use raftkv_base::Moment;
 use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
 
-/// The smallest window, which calibrations use too. It holds about 600 small writes, so ordinary loads never wait.
+/// The size of the smallest window, and of the window during a calibration. This size holds about 600 small writes, so
+/// ordinary loads never wait.
 pub const WINDOW_MIN: u64 = 256 * 1024;
 /// With a larger window, requests would reach the limits of the links and of the log, and be refused there.
 const WINDOW_MAX: u64 = UNCOMMITTED_BYTES_MAX as u64 / 8 * 3;
-/// Each resize adds this much, which lets the windows of competing loops converge.
+/// Each resize also adds this many bytes, so that the windows of competing loops converge to equal sizes.
 const WINDOW_INCREMENT: u64 = 16 * 1024;
 /// One resize scales the window by a factor within these bounds, so that a single slow fsync can't empty the window.
 const SCALE_PERCENT_MIN: u64 = 75;
@@ -70,11 +73,12 @@ enum Timer {
     Stopped(Moment),
 }
 
-/// The situation in which the timed request was admitted. It decides what the request's delay is used for.
+/// The situation in which the timed request was admitted. The situation decides how the control uses the request's
+/// delay.
 ///
 /// | kind | the delay | a later request takes over the timer |
 /// |---|---|---|
-/// | `ShortQueue` | resizes the window | yes, unless it is of this kind too |
+/// | `ShortQueue` | resizes the window | yes, unless the later request is `ShortQueue` too |
 /// | `FullWindow` | resizes the window | no |
 /// | `Calibration` | only updates the base delay | no |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +97,7 @@ pub struct DelayControl {
     was_full: bool,
     timer: Timer,
     sample_kind: SampleKind,
-    /// How many timed requests have no answer yet. There are two after a later request has taken over the timer.
+    /// How many timed requests have no answer yet. The number is 2 after a later request has taken over the timer.
     timed_requests: u8,
     last_sample_at: Moment,
     /// The shortest delay in this period, and in the period before.
@@ -137,8 +141,9 @@ impl DelayControl {
         self.was_full |= !self.is_calibrating();
     }
 
-    /// Decides whether to time the request that has just raised the window's cost to `in_flight`. If so, its answer
-    /// must reach [`DelayControl::on_answer`]. A light load is not timed, and so needs no clock.
+    /// Decides whether to measure the delay of a newly admitted request. `in_flight` is the total cost in the window,
+    /// including this request. After `true`, the caller must pass the request's answer to [`DelayControl::on_answer`].
+    /// Under a low load, the control measures nothing, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
         if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
@@ -163,20 +168,21 @@ impl DelayControl {
         true
     }
 
-    /// Takes the answer to this many timed requests; a run can contain both. The timer stops with the last of them.
-    pub fn on_answer(&mut self, timed_requests: u8, is_served: bool) {
+    /// Records an answer that completes `timed_requests` timed requests. The number can be 2, because several writes
+    /// can share one answer. The timer stops when all timed requests have their answers.
+    pub fn on_answer(&mut self, timed_requests: u8, has_succeeded: bool) {
         self.timed_requests -= timed_requests;
         if self.timed_requests > 0 {
             return;
         }
         self.timer = match self.timer {
-            Timer::Running(since) if is_served => Timer::Stopped(since),
+            Timer::Running(since) if has_succeeded => Timer::Stopped(since),
             _ => Timer::Idle,
         };
     }
 
-    /// A change to [`Objective::Latency`] shrinks the window at once. So only the first write of a light client meets
-    /// the long queue.
+    /// A change to [`Objective::Latency`] shrinks the window at once. So only the first write of a light writer waits
+    /// in the long queue.
     pub fn set_objective(&mut self, objective: Objective) {
         let before = std::mem::replace(&mut self.objective, objective);
         if (before, objective) == (Objective::Throughput, Objective::Latency) {
@@ -212,8 +218,8 @@ impl DelayControl {
         self.least_delays.into_iter().flatten().min().unwrap_or_default()
     }
 
-    /// Whether a new period has begun since the last tick. The length of a period is a power of two in seconds. So a
-    /// long period of one loop begins together with a short period of another loop.
+    /// Whether a new period has begun since the last tick. The length of a period is a power of two in seconds. So
+    /// loops with different period lengths still calibrate together at the start of the longer period.
     fn enters_period(&mut self, cluster_second: u64) -> bool {
         let before = std::mem::replace(&mut self.cluster_second, cluster_second);
         if before == cluster_second {

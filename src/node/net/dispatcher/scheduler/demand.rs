@@ -1,7 +1,7 @@
-//! Assigns each request its class and its cost, by which the scheduler shares the node among clients.
+//! Assigns each request a class and a cost. The scheduler uses both to share the node fairly among clients.
 //!
-//! All costs are in bytes. Work that moves no data, such as a look-up, counts as the number of bytes that take the same
-//! time. The event loops run this code. It is pure.
+//! All costs are in bytes. Some work, such as a look-up, moves no data. The cost of such work is the number of bytes
+//! that the node could move in the same time. The event loops run this code. The code does no I/O and reads no clock.
 
 use raftkv_api::{Handling, LeaseCommand, Request, Subject};
 use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
@@ -16,11 +16,12 @@ const KEY_COST_BYTES: usize = 256;
 const PAST_GET_COST_BYTES: usize = 4096;
 /// The work for one page of a scan.
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
-/// Caps the estimated keys for each write of a run. A run knows only an upper bound for its keys, and that bound is far
-/// too high for most ranges.
+/// The most keys that the estimate assumes for each write of a *run*, a request that joins several small writes. A run
+/// knows only an upper bound for the number of its keys. That bound is far too high for most ranges.
 const RUN_KEYS_PER_WRITE_MAX: usize = 16;
-/// This many bytes that a routine may copy count as one byte of cost, because a routine knows only an upper bound for
-/// its copies. With this ratio, the smallest window holds as many copies as the leader proposes at once.
+/// A *routine*, the atomic program for a command of Redis or etcd, may copy values within the store. This many copied
+/// bytes count as one byte of cost, because a routine knows only an upper bound for its copies. With this ratio, the
+/// smallest admission window admits as many copied bytes as the leader proposes at once.
 const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) as usize;
 
 /// The share of the node that one request needs.
@@ -34,8 +35,8 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Returns `None` for a request that bypasses the scheduler. Logins, probes, watches and backups do so, because
-    /// they have bounds of their own.
+    /// Estimates the demand of a request. Returns `None` if the request bypasses the scheduler. Logins, probes, watches
+    /// and backups bypass the scheduler, because they have their own limits.
     #[inline]
     pub fn of(request: &Request) -> Option<Demand> {
         let description = request.describe();
@@ -64,8 +65,9 @@ impl Demand {
         Some(Demand { class, memory_bytes: description.memory_bytes(), work_bytes })
     }
 
-    /// Raises the work of a read to the expected size of its answer. If a follower forwards the read, that answer loads
-    /// the link. The caller passes the size of the connection's last answer.
+    /// Raises the work of a read to the expected size of its answer. The size matters because the answer to a forwarded
+    /// read travels from the leader to the follower. The caller passes the size of the connection's last answer as
+    /// `answer_bytes`.
     #[inline]
     pub fn expecting(mut self, answer_bytes: usize) -> Demand {
         if self.class == RequestClass::Reads {

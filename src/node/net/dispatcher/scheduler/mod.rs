@@ -1,12 +1,13 @@
 //! Decides when a request may go to consensus, so that all clients get a fair share under overload.
 //!
 //! Consensus, the disks and the links serve requests in the order of their arrival, so no request can overtake there.
-//! Each event loop therefore admits only enough work to keep them busy. This amount is its *admission window*. Further
-//! requests wait here in a [`FairQueue`], and the loop stops reading from their connections. A follower forwards only
-//! admitted requests, so the leader never has to stop reading from a link.
+//! Each event loop therefore admits only enough work to keep these stages busy. This amount of work is the loop's
+//! *admission window*. Further requests wait here in a [`FairQueue`], and the loop stops reading from their
+//! connections. A follower forwards only admitted requests, so the leader never has to stop reading from a peer.
 //!
-//! Each request class ([`RequestClass`]) has its own window and queue. While the window has capacity, a request touches neither
-//! the queue nor the clock. The code is pure.
+//! Each request class ([`RequestClass`]) has its own window and queue. An admitted request occupies a part of its
+//! window, its *charge*, until its answer arrives. While the window has capacity, a request needs neither the queue nor
+//! the clock. The event loop supplies the time by calling [`Scheduler::tick`]. The code does no I/O.
 //!
 //! | file | content |
 //! |---|---|
@@ -32,12 +33,13 @@ use self::demand::Demand;
 use self::window::AdmissionWindow;
 pub use self::window::WindowPart;
 
-/// The fair queue releases the first calls of a multiplexed connection together, up to this cost. With a quarter of
-/// this value, a flood of gRPC calls has 0.92 times the rate, and a light writer beside it has 1.4 times the p99.
+/// The fair queue releases the oldest calls of an HTTP or gRPC connection together, up to this cost in bytes. With a
+/// quarter of this value, a flood of gRPC calls reaches only 0.92 times the throughput. A client with few writes then
+/// also sees 1.4 times the p99 latency during that flood.
 const CALLS_QUANTUM: u64 = 128 * 1024;
-/// A request class has *stalled* if no request has succeeded for this long, and a request then fails for lack of a
-/// leader or by a timeout. The scheduler then admits all waiting requests of the class. Otherwise each full window of
-/// requests would wait for its own timeout, one after the other.
+/// A request class has *stalled* if a request fails after this long without any success. Only timeouts, unknown
+/// outcomes and the lack of a leader count as failures. The scheduler then admits all waiting requests of the class.
+/// Otherwise the requests would time out one window at a time, and the last requests would wait very long.
 const STALL_TIME: Duration = Duration::from_millis(500);
 /// If the cluster time stands still for this long, consensus hangs. All classes then count as stalled, so that the
 /// requests leave the queues and their protocols time them out.
@@ -50,7 +52,7 @@ pub type SchedulerPosition = (RequestClass, QueuePosition);
 pub struct Scheduler<W> {
     classes: [ClassState<W>; RequestClass::ALL.len()],
     needs_tick: bool,
-    /// The latest second of the cluster time, and the time of the first tick that has seen it.
+    /// The latest second of the cluster time, and the local time at which a tick first saw this second.
     cluster_second: Option<(u64, Moment)>,
 }
 
@@ -58,7 +60,7 @@ struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
     recent_answers: RecentAnswers,
-    /// The time of the last tick that has followed a successful request.
+    /// The time of the last tick that found a successful request in `recent_answers`.
     served_at: Moment,
     is_stalled: bool,
 }
@@ -137,14 +139,15 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Whether a request waits in a queue, or is being timed. Otherwise the caller can skip [`Scheduler::tick`], and
-    /// needs no clock.
+    /// Returns true if a request waits in a queue, or if a window is measuring the delay of a request. After `false`,
+    /// the caller can skip [`Scheduler::tick`], and need not read the clock.
     #[inline]
     pub fn needs_tick(&self) -> bool {
         self.needs_tick
     }
 
-    /// Resizes the windows, and detects stalls. Call it before and after each series of calls to [`Scheduler::next`].
+    /// Resizes the windows, and detects stalls. Call this method before and after each series of calls to
+    /// [`Scheduler::next`].
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
         self.needs_tick = false;
         self.cluster_second.take_if(|(second, _)| *second != cluster_second);
@@ -166,12 +169,12 @@ impl<W> Scheduler<W> {
             && self.classes.iter().any(|class| !class.queue.is_empty() && class.queue.has_several_clients())
     }
 
-    /// Removes the next waiters for which a window has capacity. They all belong to one connection. Also returns the
-    /// part of the window that takes them.
+    /// Removes and returns the next waiters for which a window has capacity. These waiters all belong to one
+    /// connection. Also returns the part of the window to which the caller must charge them.
     pub fn next(&mut self) -> Option<(Vec<W>, WindowPart)> {
         self.classes.iter_mut().find_map(|class| {
             let free_part = class.window.find_capacity(class.queue.next_cost()?);
-            // A stalled class overdraws its window.
+            // A stalled class may exceed the limit of its window.
             let part = free_part.or(class.is_stalled.then_some(WindowPart::Regular))?;
             Some((class.queue.pop_batch(), part))
         })

@@ -1,9 +1,10 @@
-//! An admission window: it counts and limits the cost of the requests that one request class has in flight.
+//! An admission window limits the total cost of the requests that are in flight to consensus. Costs are in bytes.
 //!
-//! Large requests can fill the window. A small *express* allowance beside the window then still takes small requests.
-//! So a light client need not wait until another client's request is answered.
+//! Large requests can fill the window. So the window has a small extra allowance, the *express* part, which takes only
+//! small requests. A client with small requests then need not wait for the answer to another client's large request.
 //!
-//! The scheduler of each event loop has one window for each class. The code is pure.
+//! The scheduler of each event loop has one window for each request class, such as reads or writes. An admitted request
+//! occupies a part of its window, its *charge*, until its answer arrives. The code does no I/O and reads no clock.
 
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, RequestClass};
@@ -16,10 +17,11 @@ const EXPRESS_ALLOWANCE: u64 = 48 * 1024;
 /// At least this many requests fit a window, however large they are. The node can then receive, replicate and apply at
 /// the same time.
 const LARGE_REQUESTS_MIN: u64 = 3;
-/// The fixed window for scripts only bounds their memory. A script's delay is mostly its own running time, so it says
-/// nothing about a queue. The script worker shares its time fairly by itself.
+/// The fixed window for scripts only bounds their memory. A script's delay is mostly its own execution time, so the
+/// delay says nothing about a queue. The script worker shares its time fairly by itself.
 const SCRIPTS_WINDOW: u64 = 4 * 1024 * 1024;
-/// The fixed window for keep-alives holds about 2,500 of them. They are so small that they hardly delay other writes.
+/// The fixed window for keep-alives holds about 2,500 requests. Keep-alives are so small that they hardly delay other
+/// writes.
 const KEEP_ALIVES_WINDOW: u64 = 1024 * 1024;
 
 const _: () = assert!(EXPRESS_ALLOWANCE <= u16::MAX as u64);
@@ -80,8 +82,8 @@ impl AdmissionWindow {
         (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(WindowPart::Express)
     }
 
-    /// Charges a request to `part`. The caller may overdraw the regular part, but must have found capacity for the
-    /// express part.
+    /// Charges a request to `part`. The regular part may exceed its limit. For the express part, the caller must first
+    /// check `find_capacity`.
     #[inline]
     pub fn take(&mut self, part: WindowPart, cost: u64) -> Charge {
         if part == WindowPart::Express {
@@ -94,25 +96,25 @@ impl AdmissionWindow {
         Charge { class: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
-    /// Frees a charge. `is_served` says whether the request has succeeded. The delay of an early failure or a timeout
-    /// says nothing about the load.
+    /// Frees a charge. Only the delay of a request that `has_succeeded` can resize the window. The delay of an early
+    /// failure or a timeout says nothing about the load.
     #[inline]
-    pub fn give_back(&mut self, charge: Charge, is_served: bool) {
+    pub fn give_back(&mut self, charge: Charge, has_succeeded: bool) {
         self.in_flight -= u64::from(charge.regular);
         self.express_in_flight -= u64::from(charge.express);
         if charge.timed > 0
             && let Some(control) = &mut self.control
         {
-            control.on_answer(charge.timed, is_served);
+            control.on_answer(charge.timed, has_succeeded);
         }
     }
 
-    /// Adapts the limit to the measured delays. Returns whether a request is being timed, so that the window needs
-    /// another tick.
+    /// Adapts the limit to the measured delays. Returns true while the delay of a request is being measured. The caller
+    /// must then call `tick` again.
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) -> bool {
         let Some(control) = &mut self.control else { return false };
-        // The window for reads always favours latency. The node does not track light readers, and reads gain little
-        // from large batches.
+        // The window for reads always favours latency. The node does not track whether clients with few reads are
+        // active. Also, reads gain little from large batches.
         control.set_objective(if self.class == RequestClass::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();

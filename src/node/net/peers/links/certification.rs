@@ -1,13 +1,16 @@
-//! The TLS rules for links: when a link uses TLS, which name a member's certificate must have, and when a peer needs a
-//! certificate. The first event loop runs this code.
+//! The TLS rules for *links*, the connections between two nodes. The rules say when a link uses TLS, which name a
+//! member's certificate must have, and when a peer needs a certificate. The first event loop runs this code.
 //!
-//! | the node has | it dials with TLS | the peer's certificate needs |
-//! |---|---|---|
-//! | one set of certificates | always; each second time while TLS is optional | the peer's node name |
-//! | [`SplitTls`] | if the peer's URL has TLS | the host of a listed URL; the node name if the own certificate has one |
+//! A node with one set of certificates always dials with TLS. But while TLS is optional, a failed attempt with TLS is
+//! followed by an attempt without TLS. The peer's certificate must contain the peer's *node name*, which is derived
+//! from its id.
 //!
-//! SAFETY: the address in a hello counts only for an id that this node does not list. Otherwise a certificate for any host
-//! could claim the id of any member.
+//! A node with separate rules for peers and clients ([`SplitTls`]) dials with TLS if the peer's URL has TLS. The peer's
+//! certificate must name the host of one of the peer's URLs in the member list. But if this node's own certificate has
+//! a node name, the peer's certificate needs the peer's node name instead.
+//!
+//! SAFETY: a peer announces its own address in its handshake. This node checks the certificate against that address
+//! only if the member list lacks the peer's id. Otherwise a certificate for any host could claim the id of any member.
 
 use std::io;
 use std::net::IpAddr;
@@ -27,7 +30,8 @@ use crate::connections::transport::Transport;
 use crate::peers::Peers;
 
 impl Peers {
-    /// Checks that the other side of an accepted connection may speak as `peer`, which says that it runs at `announced`.
+    /// Checks that the other side of an accepted connection may act as `peer`. `announced` is the address that the
+    /// other side has named in its handshake.
     pub fn certify(&self, transport: &mut Transport, peer: NodeId, announced: &str) -> Result<(), String> {
         let Some(split) = self.tls.split() else { return transport.certify(peer) };
         if split.encrypts_peers() && !transport.is_encrypted() {
@@ -51,8 +55,9 @@ impl Peers {
         Some(format!("authentication is on, so this peer must connect by TLS with a certificate; {advice}"))
     }
 
-    /// Returns the reason for refusing a peer without a certificate, if this node is a single member that still replays
-    /// its log. The node may yet find that authentication is on, and it needs no peer to catch up.
+    /// Returns the reason for refusing a peer without a certificate, while this node is the only member and still
+    /// replays its log. The rest of the log may turn authentication on. The refusal does no harm, because a single
+    /// member needs no peer to catch up.
     pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
         let rule = self.tls.unverified_peers();
         let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
@@ -70,8 +75,8 @@ impl Peers {
             && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))
     }
 
-    /// Checks the certificate of a peer's inbound connection again, after the members have changed. A guest may have
-    /// become a member with another host, or a member may have moved.
+    /// Checks the certificate of a peer's inbound connection again, after the members have changed. The member list may
+    /// now name a new host for the peer: the peer has moved, or was not listed before.
     pub(super) fn certify_again(
         &mut self,
         table: &mut ConnectionTable,
@@ -95,7 +100,7 @@ impl Peers {
             link.has_tried_tls = tls.is_some();
             return tls.map_or(Ok(()), |tls| transport.encrypt(tls, PeerName::Node(peer)));
         };
-        let url = dialed_url(self.me.peer_urls(peer), &link.dialed);
+        let url = dialed_url(self.me.peer_urls(peer), &link.dialed_address);
         if !url.map_or(split.encrypts_peers(), |url| url.scheme.has_tls()) {
             return Ok(());
         }
@@ -115,9 +120,10 @@ fn peer_name(split: &SplitTls, own: NodeId, peer: NodeId, addresses: &[&str]) ->
     if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::of_addresses(addresses) }
 }
 
-/// The listed URL whose rules hold at the address `dialed`. An unlisted address gets the rules of the strictest URL.
-fn dialed_url<'a>(listed: &'a [Url], dialed: &str) -> Option<&'a Url> {
-    listed.iter().rev().max_by_key(|url| (is_same_address(&url.address, dialed), url.scheme.has_tls()))
+/// Chooses the URL in `listed` whose TLS rules apply to the dialed address. If no URL has that address, chooses the
+/// strictest URL, which is a URL with TLS if there is any.
+fn dialed_url<'a>(listed: &'a [Url], dialed_address: &str) -> Option<&'a Url> {
+    listed.iter().rev().max_by_key(|url| (is_same_address(&url.address, dialed_address), url.scheme.has_tls()))
 }
 
 #[cfg(test)]
@@ -136,7 +142,7 @@ mod tests {
     #[test]
     fn an_unlisted_address_changes_neither_the_host_nor_the_need_for_tls() {
         let listed = ["http://a:1", "https://b:1", "https://c:1"].map(|text| text.parse::<Url>().unwrap());
-        let hosts = ["a:1", "c:1", "moved:1"].map(|dialed| dialed_url(&listed, dialed).unwrap().host());
+        let hosts = ["a:1", "c:1", "moved:1"].map(|dialed_address| dialed_url(&listed, dialed_address).unwrap().host());
         assert_eq!(hosts, ["a", "c", "b"]);
     }
 }

@@ -1,7 +1,9 @@
-//! Opens the links to peers: it looks up the name, connects, and sends the hello. After a failure, it opens the link
-//! again. The first event loop runs this code.
+//! Opens the *links*: the connections on which this node sends to its peers. The first event loop runs this code.
 //!
-//! [`resolve`] looks up names on threads of its own, because this thread must never wait for a name server. This file
+//! The loop looks up the peer's name, connects, and sends a *hello*, which identifies this node. The link is up when
+//! the peer accepts the hello. After a failure, the loop pauses and opens the link again.
+//!
+//! [`resolve`] looks up names on separate threads, because the event loop must never wait for a name server. This file
 //! sends no messages of consensus: see [`super::sending`].
 
 use std::collections::VecDeque;
@@ -31,7 +33,7 @@ const LOG_TARGET: &str = "raftkv_server::net::peers::links::connecting";
 const UNEXPECTED: &str = "it sent unexpected data";
 
 impl Peers {
-    /// Sets the address of `member`, and adds a link if there is none.
+    /// Sets the address of `member`. Adds a link if the member has no link yet.
     pub fn set_link(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, member: Member) {
         let now = table.now();
         let peer = member.id;
@@ -39,23 +41,24 @@ impl Peers {
         let mut new = Link::new(member.clone(), &self.limits, now);
         if let Some(link) = self.links.get_mut(&peer) {
             if is_same_address(link.addresses.listed(), &member.address) {
-                // The same address in another form. The connection stays, and the next one uses the new form.
+                // Only the spelling of the address has changed. The connection stays, and the next connection uses the
+                // new spelling.
                 link.addresses.rewrite(member.address);
                 return;
             }
             let why = format!("its address has changed; until now it was {}", link.addresses.listed());
-            new.addresses = link.addresses.relisted(member.address, &link.dialed);
+            new.addresses = link.addresses.relisted(member.address, &link.dialed_address);
             self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
         }
         self.links.insert(peer, new);
     }
 
-    /// Makes the link return to the address that the operator has named, because two processes run as `peer`. All nodes
-    /// do so, and thereby choose the same process.
+    /// Handles the discovery that two processes use the id `peer`. The link returns to the address that the operator
+    /// has named, in the options or in the member list. Every node does so, and thus all nodes choose the same process.
     pub fn on_duplicate(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         link.addresses.reset();
-        if !is_same_address(&link.dialed, link.addresses.next()) {
+        if !is_same_address(&link.dialed_address, link.addresses.next()) {
             let why = format!("two processes run as this node; this address counts: {}", link.addresses.next());
             self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
         }
@@ -89,8 +92,8 @@ impl Peers {
         let Some(link) = self.links.get_mut(&peer) else { return };
         link.dial += 1;
         link.state = LinkState::Resolving;
-        link.dialed = link.addresses.next().clone();
-        resolve(peer, link.dial, &link.dialed, &self.mailbox);
+        link.dialed_address = link.addresses.next().clone();
+        resolve(peer, link.dial, &link.dialed_address, &self.mailbox);
     }
 
     pub fn on_resolved(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, resolved: Resolved) {
@@ -106,8 +109,8 @@ impl Peers {
         }
     }
 
-    /// Connects to the first of `addresses` for which the system accepts the attempt. `why`: the error of the previous
-    /// address.
+    /// Starts connecting to the next of `addresses`, and skips addresses that fail at once. If no address is left, the
+    /// link fails with the last error. `why` is the error of the previous address.
     fn connect_next(
         &mut self,
         table: &mut ConnectionTable,
@@ -140,7 +143,7 @@ impl Peers {
         self.lose_link(table, consensus, peer, CloseReason::Broken, &why);
     }
 
-    /// An address has failed. Tries the next one.
+    /// Handles a failed attempt to connect, and tries the peer's next address.
     fn on_connect_failed(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId, why: &str) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         if let LinkState::Connecting { connection, rest, .. } = &mut link.state {
@@ -162,10 +165,12 @@ impl Peers {
         let now = table.now();
         let Some(link) = self.links.get_mut(&peer) else { return };
         let connection = link.connection();
-        if !link.is_up() && link.dialed == *link.addresses.next() {
+        if !link.is_up() && link.dialed_address == *link.addresses.next() {
             link.addresses.on_failure();
         }
         let is_flapping = link.note_loss(now);
+        // The peer may be down, or may have formed a cluster of its own. It may then start without its data. A short
+        // pause lets this node reach the peer before the peer serves clients as a separate cluster.
         let pause = if link.has_own_cluster || matches!(link.state, LinkState::Connecting { .. }) {
             link.backoff.short_pause(&mut self.random)
         } else {
@@ -174,14 +179,14 @@ impl Peers {
         link.state = LinkState::Waiting { until: now + pause };
         link.queue = LinkQueue::new(self.limits.link_queue_bytes_max);
         link.stalled_since = None;
-        log::debug!(target: LOG_TARGET, "net: no link to node {peer} at {}: {why}", link.dialed);
+        log::debug!(target: LOG_TARGET, "net: no link to node {peer} at {}: {why}", link.dialed_address);
         if is_flapping && reason == CloseReason::Broken && self.flap_warnings.allows(now) {
             let (flaps, id) = (link.flaps, self.me.id);
             log::warn!(target: LOG_TARGET,
                 "net: node {peer} at {} accepts this node's link and ends it again, {flaps} times in a row: {why}. \
                  Either node {peer} restarts again and again, or another process runs as node {id}, and each of the \
                  two takes the link from the other",
-                link.dialed
+                link.dialed_address
             );
         }
         if let Some(connection) = connection {
@@ -204,8 +209,8 @@ impl Peers {
         if let LinkState::Connecting { .. } = link.state {
             self.maybe_send_hello(table, consensus, id, peer);
         }
-        // One read in each turn is enough, because the peer sends hardly anything here. If input is left, the
-        // connection stays on the ready list.
+        // One read in each pass of the event loop is enough, because the peer sends hardly anything on this connection.
+        // If input is left, the loop reads the connection again in its next pass.
         let Some(connection) = table.get_mut(id) else { return };
         if !connection.readable {
             return;
@@ -243,7 +248,7 @@ impl Peers {
                 }
                 let Some(link) = self.links.get_mut(&peer) else { return };
                 self.attempt.number += 1;
-                let expects_directory = self.me.expects_directory(peer, &link.dialed);
+                let expects_directory = self.me.expects_directory(peer, &link.dialed_address);
                 let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
                 let until = now + self.limits.hello_deadline;
                 link.state = LinkState::Handshaking { connection: id, until };
@@ -254,8 +259,8 @@ impl Peers {
         }
     }
 
-    /// Handles the answer to this node's hello. Later, the peer may send the reason for which it ends the link. All
-    /// other input breaks the link.
+    /// Handles input on a link. The first frame is the peer's reply to the hello. Later, the peer may send its reason
+    /// for ending the link. All other input breaks the link.
     fn on_dialed_input(
         &mut self,
         table: &mut ConnectionTable,
@@ -299,11 +304,12 @@ impl Peers {
         reply: &HelloReply,
     ) {
         if let Some(link) = self.links.get_mut(&peer) {
+            // A peer that has formed a cluster alone has its member list from log entry 1, and another cluster id.
             let is_alone = reply.from.members_index == LogIndex(1);
             link.has_own_cluster = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
         }
         let Err(why) = self.me.check_reply(reply, peer) else {
-            return self.on_welcome(table, consensus, id, peer, &reply.from);
+            return self.on_hello_accepted(table, consensus, id, peer, &reply.from);
         };
         if reply.removed_at > LogIndex::ZERO && reply.from.cluster == self.me.cluster {
             consensus.deliver(FromNet::Removed { at: reply.removed_at });
@@ -324,8 +330,8 @@ impl Peers {
         }
     }
 
-    /// The peer has ended the link because it has another link under this node's id. This process has opened only one,
-    /// so there is another process with the same id.
+    /// Handles a peer's message that it closes this link, because it has accepted a second link with this node's id.
+    /// This process has opened only one link, so another process uses the same id.
     fn on_link_ended(
         &mut self,
         table: &mut ConnectionTable,
@@ -338,8 +344,8 @@ impl Peers {
             return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
         };
         let fact = duplicates::fact(&reason);
-        // If the link was up for long, the operator may be moving the node: the new process has started, and this one
-        // is about to end. That needs no warning.
+        // If the link was up for long, the operator may be moving the node. The new process has then started, and this
+        // process is about to end. Such a move needs no warning.
         let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));
         if fact.is_some() && !was_steady {
             self.warn_of_duplicate(table, consensus, peer, &reason);
@@ -348,7 +354,8 @@ impl Peers {
         self.lose_link(table, consensus, peer, CloseReason::Superseded, &why);
     }
 
-    /// Each of the two processes reports the other one, since an operator may look at only one of them.
+    /// Warns that another process runs with this node's id. Both processes warn, because an operator may read only one
+    /// of the two logs.
     fn warn_of_duplicate(
         &mut self,
         table: &mut ConnectionTable,
@@ -363,7 +370,9 @@ impl Peers {
         }
     }
 
-    fn on_welcome(
+    /// Marks the link as up, because the peer has accepted the hello. Tells consensus, and updates the shared member
+    /// list (the roster).
+    fn on_hello_accepted(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
@@ -385,11 +394,11 @@ impl Peers {
             process,
             since: now,
         });
-        log::debug!(target: LOG_TARGET, "net: link to node {peer} at {} is up", link.dialed);
-        if !is_same_address(&link.reported, &link.dialed) {
-            link.reported = link.dialed.clone();
-            let is_announced = is_same_address(&from.address, &link.dialed);
-            consensus.deliver(FromNet::Moved { peer, address: link.dialed.clone(), is_announced });
+        log::debug!(target: LOG_TARGET, "net: link to node {peer} at {} is up", link.dialed_address);
+        if !is_same_address(&link.reported, &link.dialed_address) {
+            link.reported = link.dialed_address.clone();
+            let is_announced = is_same_address(&from.address, &link.dialed_address);
+            consensus.deliver(FromNet::Moved { peer, address: link.dialed_address.clone(), is_announced });
         }
         let (level, data_bytes_max, instance) = (from.level, from.data_bytes_max, from.instance);
         let connection = self.links.get(&peer).and_then(|link| table.get(link.up_connection()?));

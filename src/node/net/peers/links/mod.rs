@@ -1,19 +1,21 @@
-//! The state of the links on which this node sends to its peers. The first event loop runs this code.
+//! The state of the *links*: the connections on which this node sends to its peers. The first event loop runs this
+//! code.
 //!
 //! The file `connecting` opens the links, `sending` writes messages to them, and `certification` has their TLS rules.
 //! This file itself touches no socket.
 //!
 //! Two nodes have two connections, one for each direction. Each node connects to every peer, and *sends* on this
-//! connection. It *receives* on the connections that its peers have opened, in [`crate::peers`]. So each direction
-//! has one node that connects again after a failure. Two nodes that connect at the same time need not agree on one
-//! connection.
+//! connection. The node *receives* on the connections that its peers have opened (see [`crate::peers`]). So after a
+//! failure, only the sender has to connect again. And two nodes that connect at the same time need not agree on which
+//! connection to keep.
 //!
 //! ```text
 //! Waiting --pause is over--> Resolving --addresses--> Connecting --connected, hello sent--> Handshaking --welcome--> Up
 //! ```
 //!
-//! When a link is up, consensus gets `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to
-//! `Waiting`. But if only one address of the peer fails, `Connecting` first tries the next address.
+//! The *hello* identifies this node, and the *welcome* is the peer's positive reply. When a link is up, consensus gets
+//! `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to `Waiting`. But if only one address
+//! of the peer fails, `Connecting` first tries the next address.
 
 mod certification;
 mod connecting;
@@ -41,8 +43,8 @@ use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
 pub struct Link {
     addresses: PeerAddresses,
     /// The address of the latest attempt to connect.
-    dialed: Arc<str>,
-    /// The address that consensus knows.
+    dialed_address: Arc<str>,
+    /// The peer's address as consensus knows it. If the link comes up at another address, consensus gets `Moved`.
     reported: Arc<str>,
     state: LinkState,
     queue: LinkQueue,
@@ -53,12 +55,14 @@ pub struct Link {
     stalled_since: Option<Instant>,
     /// How often in a row the link has ended soon after it came up.
     flaps: u32,
-    /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
+    /// True if the last attempt used TLS and the link did not come up. If TLS is optional, the next attempt uses no
+    /// TLS.
     has_tried_tls: bool,
-    /// The last answer came from a node that has formed a cluster of its own. Such a node must hear of this cluster
-    /// soon after each start, so the pauses stay short.
+    /// True if the peer's last reply showed that the peer has formed a cluster of its own. This node must reach such a
+    /// peer soon after each start of the peer, so the pauses between attempts stay short.
     has_own_cluster: bool,
-    /// How far this node has reported its subscriptions on the present connection.
+    /// This node reports the subscriber counts of its Redis channels to the peer. The cursor marks the progress of that
+    /// report on the present connection.
     counts: CountCursor,
     pub counters: Arc<PeerCounters>,
 }
@@ -96,7 +100,7 @@ impl Link {
     pub fn new(peer: Member, limits: &NetLimits, now: Instant) -> Link {
         Link {
             addresses: PeerAddresses::new(peer.address.clone()),
-            dialed: peer.address.clone(),
+            dialed_address: peer.address.clone(),
             reported: peer.address,
             state: LinkState::Waiting { until: now },
             queue: LinkQueue::new(limits.link_queue_bytes_max),
@@ -116,21 +120,22 @@ impl Link {
         self.addresses.add(address);
     }
 
-    /// Takes the peer URLs from the log. An open connection stays, because operators change the URLs before they restart a member.
+    /// Sets the peer URLs from the log. An open connection stays, because operators change the URLs before they restart
+    /// a member.
     pub fn set_peer_urls(&mut self, urls: &[Url]) {
         let mut addresses = urls.iter().map(|url| Arc::from(url.address.as_str()));
         if let Some(first) = addresses.next().filter(|first| first != self.addresses.listed()) {
-            self.addresses = self.addresses.relisted(first, &self.dialed);
+            self.addresses = self.addresses.relisted(first, &self.dialed_address);
         }
         self.addresses.set_further(addresses.collect());
     }
 
-    /// The peer says that it runs at this address.
+    /// Notes the address that the peer has announced for itself.
     pub fn on_announced_address(&mut self, address: &Arc<str>) {
         self.addresses.announce(address);
     }
 
-    /// Another node reaches the peer at this address.
+    /// Notes the address at which another node reaches the peer.
     pub fn on_passed_on_address(&mut self, address: Arc<str>) {
         self.addresses.pass_on(address);
     }
@@ -170,8 +175,8 @@ impl Link {
         }
     }
 
-    /// Counts the loss of a link, and returns whether the link flaps. A peer that restarts once gets a new connection
-    /// soon. If the link ends again and again soon after it came up, the pauses grow.
+    /// Counts the loss of a link. Returns true if the link *flaps*: it has ended soon after it came up, several times
+    /// in a row. The pauses of a flapping link grow. A peer that restarts only once gets a new connection soon.
     fn note_loss(&mut self, now: Instant) -> bool {
         self.counters.count_failure();
         let Some(up) = self.up() else { return false };
@@ -189,7 +194,7 @@ impl Link {
         Some(&self.up()?.process)
     }
 
-    /// The cluster id that the peer has named. `None` if it named none, or if the link is down.
+    /// The cluster id that the peer has named. Returns `None` if the peer has named no id, or if the link is down.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.up()?.cluster
     }

@@ -1,9 +1,9 @@
 //! Sends messages to peers: the messages of consensus, forwarded requests, and the answers to them. The first event
 //! loop runs this code.
 //!
-//! Each message goes into the queue of its link, and the loop writes the queues to the sockets. If the link is down, the
-//! message is dropped, because consensus allows for lost messages. This file opens no connection: see
-//! [`super::connecting`].
+//! This node sends to each peer on one connection, called a *link*. Each message goes into the queue of its link, and
+//! the loop writes the queues to the sockets. If the link is down, the message is dropped, because consensus tolerates
+//! lost messages. This file opens no connection: see [`super::connecting`].
 
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, Outcome, Reply, Request};
@@ -31,7 +31,7 @@ impl Peers {
         self.queue_for(table, consensus, to, urgency, &PeerFrame::Raft(message));
     }
 
-    /// Forwards a client's request to the leader. If it can't be sent, the net thread refuses it here. Such a request
+    /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. A refused request
     /// was certainly not applied, since no other node has it.
     pub fn on_forward(
         &mut self,
@@ -52,8 +52,8 @@ impl Peers {
         }
     }
 
-    /// The error for a request that can't be forwarded to the leader `to`: the link is down or half full, or the
-    /// leader's version is too old.
+    /// Returns an error if the request can't be forwarded to the leader `to`. The link may be down, its queue may be
+    /// more than half full, or the leader's version may be too old.
     #[inline]
     fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
         match self.links.get(&to).filter(|link| link.is_up()) {
@@ -81,9 +81,10 @@ impl Peers {
         }
     }
 
-    /// Sends the answer to a forwarded request. If the result of a read would fill more than half of the queue, the
-    /// client gets `busy` instead. So reads can't overload the link, which heartbeats need. A transaction that has
-    /// read much gets `outcome_unknown` in that case. The result of any other write is always sent.
+    /// Sends the answer to a forwarded request. Large answers must not overload the link, because heartbeats need it
+    /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead.
+    /// For a transaction or command that has read much data, the client gets `outcome_unknown` in that case. The result
+    /// of any other write is always sent.
     pub fn on_forward_reply(
         &mut self,
         table: &mut ConnectionTable,
@@ -115,8 +116,8 @@ impl Peers {
         self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
     }
 
-    /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request has the same urgency as that
-    /// request, so the two keep their order.
+    /// Sends a *note*, a message outside of Raft, to the peer `to`. If `to` is `None`, all peers get the note. A note
+    /// about a forwarded request has the same urgency as that request, so the two keep their order.
     pub fn on_tell(
         &mut self,
         table: &mut ConnectionTable,
@@ -153,7 +154,8 @@ impl Peers {
         }
     }
 
-    /// Tells the peers how many subscribers this node has, and notices the peers that have stopped doing so.
+    /// Tells the peers how many subscribers the Redis channels have on this node. Also detects the peers that have
+    /// stopped reporting their own counts.
     #[inline(never)]
     pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let mut reports = Vec::new();
@@ -175,9 +177,10 @@ impl Peers {
         }
     }
 
-    /// Tells all peers where this node reaches the others. The caller does this whenever a link comes up.
+    /// Tells all peers the addresses at which this node reaches its other peers. Call this whenever a link comes up.
     pub(super) fn pass_on_addresses(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        let reached = self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed.clone()));
+        let reached =
+            self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed_address.clone()));
         let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
         let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -185,7 +188,8 @@ impl Peers {
         }
     }
 
-    /// Queues `frame`, or drops it if the link is down. Consensus knows that from `FromNet::LinkDown`.
+    /// Queues `frame`, or drops it if the link is down. `FromNet::LinkDown` has already told consensus that the link is
+    /// down.
     fn queue_for(
         &mut self,
         table: &mut ConnectionTable,
@@ -205,7 +209,8 @@ impl Peers {
         }
     }
 
-    /// Writes queued messages to the peer, as far as the budget of this turn allows. The next turn writes the rest.
+    /// Writes queued messages to the peer, up to the limit for one pass of the event loop. The next pass writes the
+    /// rest.
     pub fn write_dialed(
         &mut self,
         table: &mut ConnectionTable,

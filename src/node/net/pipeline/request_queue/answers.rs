@@ -1,7 +1,12 @@
-//! Stores the answers to a connection's requests in their slots, and encodes them in the order of the slots.
+//! Stores the answers to a connection's requests, and encodes the answers in the order of the requests.
 //!
-//! An answer waits in its slot as a value. The protocol encodes it only while the output buffer holds little, so a
-//! client that reads slowly causes few copies. The connection's event loop runs this code. It is pure.
+//! Each request has a *slot* in the connection's request queue. The answer waits in this slot, not yet encoded.
+//! Encoding copies the answer into the output buffer, so the queue encodes only while that buffer is below its target
+//! size. A client that reads slowly therefore causes few copies.
+//!
+//! A long answer, such as a listing, comes in *parts*. The queue fetches each part with a separate request.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
 use raftkv_api::{ErrorCode, Reply};
@@ -12,7 +17,7 @@ use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 use super::{RequestState, run_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
-/// Users' log filters rely on this name.
+/// Don't change this name: the log filters of users rely on it.
 const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
 
 impl RequestQueue {
@@ -104,11 +109,11 @@ impl RequestQueue {
                             break;
                         }
                     }
-                    // An answer in parts stops counting as a read in flight only now. If it was refused as `busy`, it
-                    // has never counted.
+                    // An answer in parts stops counting as a read in flight only now. A request that was refused before
+                    // its dispatch has never counted, and has `has_parts_in_flight` false.
                     self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
-                    // No request is decoded behind a login. So if a login is open and this is the only request, this is
-                    // the login's answer.
+                    // `requests_max == 0` means that a login is open. No request is decoded behind a login, so the last
+                    // remaining request is the login.
                     if self.requests_max == 0 && self.requests == 1 {
                         self.requests_max = self.depth_max;
                         self.user.on_login(&reply.result);
@@ -122,8 +127,8 @@ impl RequestQueue {
         }
     }
 
-    /// Answers every open request with `refusal`, and returns all remaining output. None of these requests may have
-    /// reached consensus. Don't use the queue afterwards.
+    /// Answers every open request with `refusal`, and returns all remaining output. Call this method only if no open
+    /// request has reached consensus. Don't use the queue afterwards.
     pub fn refuse_all(&mut self, refusal: &Reply, protocol: &mut dyn Protocol) -> BytesMut {
         for slot in &mut self.slots {
             if matches!(

@@ -1,7 +1,9 @@
-//! Keeps the requests of one ordered connection in their order, from their decoding until their answers are encoded.
+//! Keeps the requests of one connection (lines, frames or RESP) in order, from their decoding until their answers are
+//! encoded.
 //!
-//! Each request has a slot in a queue. The queue *dispatches* the requests in the order of their slots, which means
-//! that it releases them to the dispatcher. Answers arrive in any order, and leave in the order of the slots.
+//! Each request has an entry in a queue, its *slot*. The queue *dispatches* the requests in the order of their slots:
+//! it releases them to the dispatcher, which routes them towards consensus. Answers arrive in any order, and leave in
+//! the order of the slots. Consecutive small writes share one slot as a *run*.
 //!
 //! ```text
 //! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, output has space--> encoded, removed
@@ -13,12 +15,12 @@
 //!
 //! - Several writes may be in flight together, and so may several reads.
 //! - A read waits for the answers to all earlier writes, and a write waits for all earlier reads.
-//! - Reads that any node may answer don't overlap with reads by the leader, because the earlier read might show the
-//!   later state.
-//! - Revoking a lease deletes its keys in several log entries. So later writes wait for that answer, unless they revoke
-//!   leases too.
+//! - Some reads may be answered by any node, and other reads only by the leader. The two kinds are never in flight
+//!   together, because the earlier read could then show a newer state than the later read.
+//! - Revoking a lease deletes its keys in several log entries. So later writes wait for the answer to the revocation.
+//!   Only further revocations need not wait.
 //!
-//! The connection's event loop runs this code. It is pure.
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 //!
 //! | file | content |
 //! |---|---|
@@ -50,13 +52,13 @@ pub struct PendingRequest {
     pub sequence: u64,
     pub request: Request,
     pub if_not_leading: IfNotLeading,
-    /// How many requests of the client this one contains. Only a run contains more than one.
+    /// The number of client requests in `request`. The number is 1, except for a run.
     pub requests: u32,
-    /// How many requests [`Admission`] counts for it.
+    /// The number that [`Admission`] has added to its count of requests in progress for `request`.
     pub admitted: u32,
-    /// No earlier read of this connection is with consensus, so the loop may answer this read itself. Otherwise that
-    /// earlier read could be answered later, and show a newer state. The caller must keep the same rule among the
-    /// requests of one `pending` list.
+    /// Whether the event loop may answer this read itself. The flag is false while consensus has an earlier read of
+    /// this connection. Consensus could answer that read later, and from a newer state. For the same reason, the caller
+    /// must not answer a read itself after it has sent an earlier read of the same `pending` list to consensus.
     pub may_read_locally: bool,
 }
 
@@ -64,7 +66,8 @@ pub struct PendingRequest {
 enum RequestState {
     /// The request waits for earlier requests, or for buffer space for its answer.
     Waiting { request: Request, if_not_leading: IfNotLeading },
-    /// The request is in flight. The fields are its parts of the queue's totals, which its answer subtracts again.
+    /// The request is in flight. The fields record what the request has added to the queue's totals. The queue
+    /// subtracts these amounts when the answer arrives.
     Dispatched {
         is_write: bool,
         /// The memory of the request.
@@ -87,11 +90,10 @@ enum RequestState {
 struct Slot {
     state: RequestState,
     length: AnswerLength,
-    /// This is a dispatched request whose answer comes in parts. It counts as one read in flight until its last part is
-    /// encoded.
+    /// Whether the request is dispatched and its answer comes in parts. Such a request counts as one read in flight
+    /// until its last part is encoded.
     has_parts_in_flight: bool,
-    /// How many writes of the client the queue has joined into the run in this slot. It is 0 if the slot holds an
-    /// ordinary request.
+    /// The number of writes in this slot's run. The number is 0 if the slot contains an ordinary request.
     run_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
     admitted: u32,
@@ -104,8 +106,8 @@ pub struct RequestQueue {
     slots: VecDeque<Slot>,
     /// The number of the client's requests in `slots`. Each write of a run counts.
     requests: usize,
-    /// The limit for `requests`. It is `depth_max`, or 0 while a login is open. So one comparison on the path of each
-    /// request covers both rules.
+    /// The limit for `requests`. The limit is normally `depth_max`. It is 0 while a login is open, because no request
+    /// may be decoded behind a login. So each request needs only one comparison for both rules.
     requests_max: usize,
     /// The most open requests that the connection may have under the present load.
     depth_max: usize,
@@ -115,7 +117,8 @@ pub struct RequestQueue {
     /// The index of the first slot that may still need a dispatch.
     next_to_dispatch: usize,
     reads_in_flight: usize,
-    /// Whether any node may answer the reads in flight, and not only the leader. All reads in flight agree in this.
+    /// Whether any node may answer the reads in flight, and not only the leader. The value is the same for all reads in
+    /// flight.
     reads_allow_any_node: bool,
     writes_in_flight: usize,
     /// Whether the last dispatched write [revokes a lease](Request::revokes_lease).
@@ -129,12 +132,13 @@ pub struct RequestQueue {
     /// The total size of the largest possible answers to the requests in flight.
     reserved_answer_bytes: usize,
     pub pacing: Pacing,
-    /// How many further puts [`Admission`] need not count: see [`RequestQueue::shares_admission_with_last_put`].
-    free_puts_left: usize,
+    /// How many further puts are exempt from the count in [`Admission`]. See
+    /// [`RequestQueue::shares_admission_with_last_put`].
+    exempt_puts_left: usize,
     /// The memory of the requests and answers in the slots.
     held_bytes: usize,
-    /// The expected size of the next answer to a read. A large answer raises it at once, and each small answer only
-    /// halves it.
+    /// The expected size of the next answer to a read. A large answer raises the estimate at once. A small answer
+    /// lowers the estimate by half at most.
     expected_answer_bytes: usize,
     last_answer_bytes: usize,
     output: BytesMut,
@@ -159,7 +163,7 @@ impl RequestQueue {
             copying_bytes: 0,
             reserved_answer_bytes: 0,
             pacing: Pacing::Eager,
-            free_puts_left: 0,
+            exempt_puts_left: 0,
             held_bytes: 0,
             expected_answer_bytes: VALUE_BYTES_MAX,
             last_answer_bytes: 0,
@@ -199,7 +203,7 @@ impl RequestQueue {
         self.slots.is_empty()
     }
 
-    /// Whether no request follows the one with this `sequence`.
+    /// Whether the request with this `sequence` is the newest request in the queue.
     pub fn is_last(&self, sequence: u64) -> bool {
         sequence + 1 == self.first_sequence + self.slots.len() as u64
     }
@@ -209,8 +213,8 @@ impl RequestQueue {
         self.slots.is_empty() && self.output.is_empty()
     }
 
-    /// Whether the protocol has ended the connection in place of an answer. No further request is dispatched or
-    /// answered.
+    /// Whether the protocol has chosen to close the connection instead of encoding an answer. No further request is
+    /// dispatched or answered.
     pub fn is_aborted(&self) -> bool {
         self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Aborted))
     }
@@ -243,8 +247,8 @@ impl RequestQueue {
         self.held_bytes
     }
 
-    /// The memory that the node holds because the client does not read. The slots count only while output is stuck
-    /// before them.
+    /// The memory that the node holds because the client does not read. The memory in the slots counts only while the
+    /// output buffer contains unsent bytes.
     pub fn unread_bytes(&self) -> usize {
         let held = if self.has_output() { self.held_bytes } else { 0 };
         self.output.len() + held
@@ -275,14 +279,14 @@ impl RequestQueue {
         length: AnswerLength,
         admission: &mut Admission,
     ) {
-        let is_free = self.shares_admission_with_last_put(&request);
-        if is_free || admission.try_take(&request) {
+        let is_exempt = self.shares_admission_with_last_put(&request);
+        if is_exempt || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
             if let Request::Login(_) = request {
                 self.requests_max = 0;
             }
-            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_free));
+            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_exempt));
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
@@ -297,8 +301,8 @@ impl RequestQueue {
         self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
     }
 
-    /// Whether an answer can be encoded or a request dispatched now. New answers and written output can both cause
-    /// this.
+    /// Whether the queue can encode an answer or dispatch a request now. The result can become true after a new answer,
+    /// or after a write to the socket.
     pub fn has_work(&self, admission: &Admission) -> bool {
         let ready = |slot: &Slot| {
             matches!(
@@ -316,7 +320,8 @@ impl RequestQueue {
         answers || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
     }
 
-    /// The number of requests that [`Admission`] counts, but that the queue has not released yet.
+    /// The number of admitted requests that the queue has not released yet. [`Admission`] already counts these
+    /// requests.
     pub fn undispatched(&self) -> usize {
         self.slots
             .iter()
@@ -342,7 +347,8 @@ impl RequestQueue {
         pending: &mut Vec<PendingRequest>,
     ) {
         self.write_answers(protocol);
-        // The reads in flight that are still in `pending` have not gone to consensus.
+        // `reads_in_flight` includes the reads in `pending`, which have not gone to consensus yet. If the two counts
+        // are equal, consensus has no read of this connection.
         let may_read_locally =
             self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);

@@ -1,14 +1,15 @@
-//! Decides when the next waiting request of a connection may be released to the dispatcher.
+//! Decides when a connection's request queue may release its next request to the dispatcher, which routes the request
+//! towards consensus.
 //!
-//! A request must pass two tests. It must not overtake an earlier request: the parent module lists these rules. And the
-//! connection's buffers must have space for its answer.
+//! A request must meet two conditions. First, the request must not overtake an earlier request of its connection. The
+//! parent module lists these ordering rules. Second, the connection's buffers must have space for the answer.
 //!
 //! The size of an answer is not known in advance. With [`Pacing::Eager`], the queue assumes that the next answers are
-//! as large as the last ones. A wrong guess can overfill the buffers and end the connection. So [`Pacing::Strict`]
-//! reserves space for the largest possible answers instead. Under memory pressure, a connection may use only a little
-//! space.
+//! as large as the recent answers. A wrong guess can overfill the buffers and end the connection. Redis's clients retry
+//! nothing, so they use [`Pacing::Strict`], which reserves space for the largest possible answers. Under memory
+//! pressure, each connection gets only a little buffer space.
 //!
-//! The connection's event loop runs this code. It is pure.
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
@@ -19,8 +20,8 @@ use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 
-/// The most reads of past values in flight. Each answer is decompressed into memory of its own, possibly before the
-/// queue has learnt how large the answers are.
+/// The most reads of past values that a connection may have in flight. The node decompresses each past value into newly
+/// allocated memory. Many such answers could arrive before the queue has learnt their size.
 const PAST_GETS_MAX: usize = 32;
 
 impl RequestQueue {
@@ -48,7 +49,7 @@ impl RequestQueue {
         });
     }
 
-    /// Releases the waiting requests in their order, and stops at the first one that must wait.
+    /// Releases the waiting requests in their order, and stops at the first request that must wait.
     pub(super) fn dispatch(
         &mut self,
         may_read_locally: bool,
@@ -118,8 +119,9 @@ impl RequestQueue {
 
     #[inline(always)]
     fn may_dispatch_write(&self, request: &Request, largest_bytes: usize, pressure: MemoryPressure) -> bool {
-        // A write has taken effect when its answer arrives, so the queue can't refuse that answer. A write that returns data,
-        // such as a transaction with reads, therefore needs buffer space for its largest answer in advance.
+        // A write has taken effect when its answer arrives, so the queue can't refuse that answer. Some writes return
+        // data, such as a transaction with reads. Such a write must wait until the buffers have space for its largest
+        // possible answer.
         let returns_no_data = largest_bytes == self.reserved_answer_bytes;
         self.reads_in_flight == 0
             && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
@@ -141,8 +143,9 @@ impl RequestQueue {
             return self.next_to_dispatch == 0;
         }
         let allows_any_node = if_not_leading == IfNotLeading::Read;
-        // A read waits for the reads in flight if it may go to another node than they do. A scan always waits for them:
-        // it can be much work with a small answer, so the buffer space does not limit scans.
+        // Reads that any node may answer never overlap with reads that only the leader may answer. Otherwise the
+        // earlier read could show the newer state. A scan waits for all reads in flight. A scan can be much work with a
+        // small answer, so the buffer space would not limit the number of scans.
         if self.reads_in_flight > 0 && (self.reads_allow_any_node != allows_any_node || request.describe().scans()) {
             return false;
         }
@@ -173,14 +176,15 @@ impl RequestQueue {
             MemoryPressure::High | MemoryPressure::Critical => SMALL_CLIENT_BYTES,
         };
         let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
-        // A single answer may be larger than the bound. If no other answer is open, waiting would never free any space
-        // for it.
+        // A single answer may be larger than `bytes_max`. So the oldest request may always go if the output is empty:
+        // waiting would not free any space.
         let is_only_answer = self.next_to_dispatch == 0 && self.output.is_empty();
         fits || is_only_answer
     }
 }
 
-/// Under memory pressure, limits the next page of a listing so that it is small even if all its keys are long.
+/// Under memory pressure, lowers the number of keys in the next page of a listing. The page then stays small even if
+/// all its keys are long.
 fn limit_part(request: &mut Request, pressure: MemoryPressure) {
     if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, pressure) {
         *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);

@@ -1,14 +1,15 @@
-//! Lets consecutive small writes of a connection share one slot, as a *run*.
+//! Lets consecutive small writes of a connection share one *slot*, an entry in the connection's request queue. Such
+//! writes form a *run*, which goes through consensus as one request.
 //!
-//! The module `dispatcher::runs` joins the writes, and splits their answer. This file keeps the counts of the queue
-//! right. A write can join the run in the last slot until that run is dispatched. The queue never holds a run back for
-//! further writes.
+//! The module `dispatcher::runs` joins the writes, and splits their answer. This file updates the queue's counts of
+//! requests and memory. A write can join the run in the last slot, the *open run*, until the queue dispatches that run.
+//! The queue never delays a run to wait for further writes.
 //!
 //! Each write of a run counts against the connection's limit on requests, and normally against the node's limit too.
-//! Redis's clients ([`Pacing::Strict`]) retry nothing, so their bulk loads must not get `busy`. For them, the node's
-//! limit counts [`RESP_MERGED_SETS_MAX`] writes as one request.
+//! Redis's clients ([`Pacing::Strict`]) retry nothing, so their bulk loads must not get `busy`. For these clients, the
+//! node's limit counts [`RESP_MERGED_SETS_MAX`] writes as one request.
 //!
-//! The connection's event loop runs this code. It is pure.
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
@@ -23,8 +24,8 @@ use crate::limits::RESP_MERGED_SETS_MAX;
 use crate::{Admission, RequestQueue};
 
 impl RequestQueue {
-    /// Adds a write that borrows from the input to the open run, or begins a new run. The caller must have checked
-    /// [`Admission::has_capacity`]. `writes_ahead` estimates how many such writes follow.
+    /// Adds a write to the open run, or begins a new run. The write still borrows its bytes from the input buffer. The
+    /// caller must have checked [`Admission::has_capacity`]. `writes_ahead` estimates how many such writes follow.
     #[inline]
     pub fn join_simple(
         &mut self,
@@ -37,7 +38,8 @@ impl RequestQueue {
         self.count_joined(joined, if_not_leading, admission);
     }
 
-    /// Like [`RequestQueue::join_simple`], for a decoded request. Gives the request back if no run may hold it.
+    /// Like [`RequestQueue::join_simple`], for a decoded request. Returns the request as the error if it can't be part
+    /// of a run.
     #[inline]
     pub fn join(
         &mut self,
@@ -50,19 +52,19 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Whether `request` is a put of a Redis client that the node's limit need not count, because it follows a waiting
-    /// put. Large puts join no run, and neither does any put while the cluster has an older member. This rule lets such
-    /// puts count as they would in a run.
+    /// Whether `request` is exempt from the node's limit on requests. Of a Redis client's consecutive waiting puts, the
+    /// limit counts only one in [`RESP_MERGED_SETS_MAX`], as in a run. This method applies that rule to the puts that
+    /// can't join a run. These are large puts, and all puts while a member of the cluster is too old for runs.
     pub(super) fn shares_admission_with_last_put(&mut self, request: &Request) -> bool {
         let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
         if self.pacing == Pacing::Eager || !is_put(request) {
             return false;
         }
         let last = self.slots.back().map(|slot| &slot.state);
-        let is_free =
-            self.free_puts_left > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
-        self.free_puts_left = if is_free { self.free_puts_left - 1 } else { RESP_MERGED_SETS_MAX - 1 };
-        is_free
+        let is_exempt =
+            self.exempt_puts_left > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
+        self.exempt_puts_left = if is_exempt { self.exempt_puts_left - 1 } else { RESP_MERGED_SETS_MAX - 1 };
+        is_exempt
     }
 
     /// Frees the memory that the run in the last slot has reserved for writes that did not come.
@@ -74,7 +76,8 @@ impl RequestQueue {
         }
     }
 
-    /// The run in the last slot, if it is not dispatched yet, and has the same rule for a node that does not lead.
+    /// Returns the run in the last slot, if a further write may join it. The run must not be dispatched yet, and its
+    /// `if_not_leading` must equal `mode`.
     #[inline(always)]
     fn open_run(&mut self, mode: IfNotLeading) -> Option<&mut WriteRun> {
         let Slot { state, run_writes: 1.., .. } = self.slots.back_mut()? else { return None };
