@@ -52,6 +52,10 @@ use std::process::ExitCode;
 use plan::Load;
 use shrink::Cuts;
 
+/// The allocator of the program `raftkv`. It is faster than the system's at the many small allocations of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "\
 usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S]] [--busy | --users]
        sim --mutants [--guard NAME] [--starts K] [--seeds N] [--from S] [--without-assertions]";

@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// Runs `source` on a stack as large as the script worker's. Unoptimised code overflows the smaller stack of a test.
+fn assert_too_deep(source: &'static str, sentence: &'static str) {
+    let worker = std::thread::Builder::new().stack_size(16 * 1024 * 1024);
+    worker.spawn(move || assert_errors(&[(source, sentence)])).unwrap().join().unwrap();
+}
+
 #[test]
 fn json_is_encoded_as_in_redis() {
     let value = r"{1, 'a/\0\127\n', {}, {a=1.5}, 0.1, 1e15, cjson.null, true, {[3]=1}, {[1.5]=1}}";
@@ -12,8 +18,8 @@ fn json_is_encoded_as_in_redis() {
         ("cjson.encode(0/0)", "Cannot serialise number: must not be NaN or Inf"),
         ("cjson.encode(type)", "Cannot serialise function: type not supported"),
         ("cjson.encode({[true]=1})", "Cannot serialise boolean: table key must be a number or string"),
-        ("local t = {} t.a = t cjson.encode(t)", "Cannot serialise, excessive nesting (1001)"),
     ]);
+    assert_too_deep("local t = {} t.a = t cjson.encode(t)", "Cannot serialise, excessive nesting (1001)");
 }
 
 #[test]
@@ -29,10 +35,7 @@ fn json_is_decoded_as_in_redis() {
         (r#"cjson.decode('"\\ud800"')"#, "Expected value but found invalid unicode escape code at character 2"),
         (r#"cjson.decode('"a')"#, "Expected value but found unexpected end of string at character 3"),
     ]);
-    // The script worker has a stack of this size too. Unoptimised code overflows the smaller stack of a test.
-    let worker = std::thread::Builder::new().stack_size(16 * 1024 * 1024);
-    let too_deep = ("cjson.decode(('['):rep(1001))", "Found too many nested data structures (1001) at character 1001");
-    worker.spawn(move || assert_errors(&[too_deep])).unwrap().join().unwrap();
+    assert_too_deep("cjson.decode(('['):rep(1001))", "Found too many nested data structures (1001) at character 1001");
 }
 
 #[test]
