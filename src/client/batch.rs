@@ -40,8 +40,8 @@ impl Client {
     /// Unlike [`Client::call`], this method never retries. It stops early if `take` returns `Break`, if the node
     /// refuses a read, or if the connection fails.
     ///
-    /// After a refused read, this method drops all later answers. The caller repeats the refused read, and may then see
-    /// a newer state. If the caller used the later answers afterwards, it would see an older state again.
+    /// After a refused read, this method drops all later answers. The caller will repeat the refused read, and may
+    /// get a newer state than the dropped answers show. With those answers, its reads could go back in time.
     pub fn read_each(&mut self, reads: &[Request], mut take: impl FnMut(Outcome) -> ControlFlow<()>) -> usize {
         let Some(first) = reads.first() else { return 0 };
         let settings = self.settings.clone();

@@ -50,7 +50,7 @@ struct SourceSearch<'a> {
     /// node's status. The limit is short at first, so that a frozen node hardly delays the search. It doubles with each
     /// round, so that a slow login succeeds in the end.
     greeting_timeout: Duration,
-    /// When the search first saw a gap: some nodes lacked the wanted entries, and all other nodes had failed.
+    /// The time at which the search first saw a *gap*. In a gap, each node that answers lacks the wanted entries.
     gap_seen_at: Option<Instant>,
 }
 
@@ -70,8 +70,8 @@ impl LogFollower {
 
     /// Returns the next page of the log of `cluster`. If `cluster` is `None`, any page will do.
     ///
-    /// If no node has the wanted entries, this method still returns a page. Either the page has `is_gone` set, or it
-    /// belongs to another cluster. The caller must check for both cases.
+    /// If no node has the wanted entries, this method returns an unusable page instead of an error. An unusable page
+    /// has `is_gone` set, or belongs to another cluster. The caller must check for both cases.
     pub fn poll(&mut self, cluster: Option<ClusterId>, poll: LogPoll) -> Result<LogPage, Error> {
         let request = Request::Log(Box::new(poll));
         if let Some(page) = self.poll_current_source(cluster, &request) {

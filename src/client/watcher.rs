@@ -40,13 +40,14 @@ pub struct Watcher {
     highest_revision: Revision,
     /// The cluster that has answered the polls so far.
     cluster: Option<String>,
-    /// The error that has ended the watch because another cluster has answered. All later calls return this error.
+    /// An answer from another cluster ends the watch with this error. All later polls return the same error.
     /// Otherwise a later poll could succeed in the other cluster, and the caller would not notice the missed changes.
     final_error: Option<Error>,
 }
 
 impl Client {
-    /// Begins a watch. A watch without a start revision delivers all writes that begin after this call has returned.
+    /// Starts a watch. If `watch` has no start revision, the watcher delivers every write that begins after this
+    /// method returns.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let client = self.sibling(self.settings().clone());
         let mut watcher = Watcher {
@@ -89,12 +90,13 @@ impl Watcher {
         }
     }
 
-    /// The revision at which a new watch must start to get the changes that this watcher has not delivered yet.
+    /// The first revision that this watcher has not delivered yet. To resume without a gap, start a new watch at this
+    /// revision.
     pub fn next_revision(&self) -> Revision {
         self.received.front().map_or(self.first_incomplete(), |change| change.revision)
     }
 
-    /// The first revision whose changes may not all have arrived yet.
+    /// The first revision that may still lack changes. The watcher has received all changes of the earlier revisions.
     fn first_incomplete(&self) -> Revision {
         self.cursor.next_revision().expect("the first poll has named a revision")
     }
@@ -109,7 +111,7 @@ impl Watcher {
         Some(self.received.drain(..count).collect())
     }
 
-    /// Fetches one page of changes. The node may wait for the time `wait` if it has no change yet.
+    /// Fetches one page of changes. If the node has no change yet, it delays its answer by at most `wait`.
     fn poll(&mut self, wait: Duration) -> Result<Backlog, Error> {
         if let Some(error) = &self.final_error {
             return Err(error.clone());

@@ -1,9 +1,9 @@
 //! Decides who may use the node's own port if peers and clients have separate TLS rules, as with etcd's flags. The
 //! first event loop calls this code for each accepted connection.
 //!
-//! The own port listens at the peer URL, but it serves clients too. The client URLs have separate listeners. The own
-//! port must admit no client that those listeners would refuse. So it looks for a client listener at the connection's
-//! local IP address, and applies the rules of that listener:
+//! The own port listens at the peer URL, but it serves clients too. The client URLs have separate listeners. A client
+//! must not bypass the rules of those listeners through the own port. So the own port looks for a client listener at
+//! the connection's local IP address, and applies the rules of that listener:
 //!
 //! | listener for clients at that address | the own port serves |
 //! |---|---|
@@ -59,7 +59,7 @@ impl SplitTls {
         self.peers.as_ref().is_some_and(|tls| tls.mode != TlsMode::Optional)
     }
 
-    /// Whether each process that speaks as a peer has shown a certificate.
+    /// Whether every peer must show a certificate.
     pub fn certifies_peers(&self) -> bool {
         let counterpart = self.peers.as_ref().and_then(|tls| tls.certificates.counterpart());
         self.encrypts_peers() && counterpart != Some(Counterpart::AnonymousPeers)
@@ -70,8 +70,8 @@ impl SplitTls {
         self.clients.as_ref().is_some_and(|tls| tls.certificates.counterpart() == Some(Counterpart::Users))
     }
 
-    /// Whether the cluster's certificates name node ids. Several such certificates may have the same host, so only the
-    /// id identifies a peer.
+    /// Whether the cluster's certificates name node ids. In that case, several nodes' certificates may name the same
+    /// host. Only the node id then identifies a peer.
     pub fn has_node_names(&self, own: NodeId) -> bool {
         self.peers.as_ref().is_some_and(|tls| tls.certificates.trust().names(&node_name(own)))
     }
@@ -90,8 +90,8 @@ impl SplitTls {
     }
 
     /// Chooses the TLS rules for an accepted connection. `take_slot` marks the connection as unauthenticated. The node
-    /// runs no request of an unauthenticated connection. The mark ends with a TLS handshake under the clients' rules,
-    /// or with a valid hello, which is the first message of a peer.
+    /// runs no request of an unauthenticated connection. A client authenticates the connection by completing a TLS
+    /// handshake under the clients' rules. A peer authenticates it by sending a valid first message, the *hello*.
     pub(crate) fn admit(
         &self,
         socket: Socket,

@@ -1,7 +1,7 @@
-//! Registers the key ranges of single watches in the watch index, which reports the changes in these ranges. Runs
-//! inside the watch engine.
-//!
 //! A *single watch* follows one key range by a series of *polls*: requests that wait for changes.
+//!
+//! This file registers the range of each single watch in the watch index. The index then reports the changes in that
+//! range. The code runs inside the watch engine.
 //!
 //! The index knows only *sets* of ranges, so each watched range becomes a set with one range. All polls for the same
 //! range share that set. A set without polls is *idle*. An idle set stays registered for a moment, because its watcher
@@ -17,7 +17,8 @@ use raftkv_interthread::watch_index::{RegisteredSet, WatchIndex};
 
 /// The longest time for which an idle set stays registered.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// Above this number, the oldest idle set is dropped. The next poll for its range registers the range again.
+/// The limit on the number of idle sets. Above the limit, the engine drops the oldest idle set. The next poll for that
+/// set's range registers the range again.
 pub const IDLE_SETS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]

@@ -95,8 +95,8 @@ pub enum ConnectionRole {
     Introduced { input: BytesMut },
     /// A peer connected to this node. Its messages go to consensus.
     Peer(PeerInput),
-    /// This node connected to `peer`. The connection carries this node's messages. The peer sends only its answer to
-    /// the handshake, and perhaps a reason when it ends the link.
+    /// This node connected to `peer`. The connection carries this node's messages. The peer only answers the
+    /// handshake. If the peer ends the link, it may also send the reason.
     Dialed { peer: NodeId, input: BytesMut },
     /// The connection is about to close. The loop writes the remaining output and drops all input, until the other side
     /// ends its output too.
@@ -214,9 +214,9 @@ impl OpenConnection {
             }
     }
 
-    /// Whether the node should wait for this connection before it stops. The other side could otherwise lose an answer
-    /// in two ways. The output may not be written yet. Or the socket may have unread input, so that a close would reset
-    /// the connection.
+    /// Whether the node should wait for this connection before it stops. An early close would drop the unwritten
+    /// output. If the socket has unread input, a close also resets the connection. The reset can destroy answers that
+    /// the other side has not read yet.
     pub fn delays_stop(&self) -> bool {
         self.has_output() || matches!(self.role, ConnectionRole::Lingering { reason: CloseReason::Stopping, .. })
     }
@@ -240,8 +240,8 @@ impl OpenConnection {
     /// needs no second read to see `WouldBlock`, and most requests cost only one system call here.
     pub fn read(&mut self, chunk: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
-            // During the TLS handshake, a write fails with `WouldBlock` and clears `writable`. This read may end the
-            // handshake, and no event would report that. So set `writable` again.
+            // During the TLS handshake, a write fails with `WouldBlock` and clears `writable`. This read may complete
+            // the handshake, but no socket event would then report that writes work. So set `writable` again.
             self.writable |= self.transport.is_handshaking();
             match self.transport.read(chunk) {
                 Ok(length) => {

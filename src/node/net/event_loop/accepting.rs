@@ -55,8 +55,8 @@ impl Net {
         pool == ConnectionPool::Monitoring || self.may_take_another()
     }
 
-    /// Notes that a connection waits at a listener. If the port is full, the wait counts as a refusal, because the
-    /// client can't distinguish the two.
+    /// Notes that a connection waits at a listener. If the port is full, the metrics count a refusal. To the
+    /// client, a connection that is not accepted looks like a refused connection.
     pub(super) fn on_listener_event(&mut self, listener: usize) {
         self.listeners.on_ready(listener);
         if !self.has_capacity(self.listeners.get(listener).pool) {
@@ -146,7 +146,8 @@ impl Net {
             self.add_client(connection);
         }
         if !self.may_take_another() {
-            // The port is full now. A new event of the poll then shows whether a further client waits.
+            // A full port must not call `accept`, so it can't see waiting clients. Register the listeners again, so that
+            // the kernel sends a new event if a client waits.
             self.listeners.rearm(self.table.registry());
             self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
         }
@@ -190,8 +191,8 @@ impl Net {
         }
     }
 
-    /// The time at which the first loop repeats its search for an idle connection, because the last search may have
-    /// failed. The loop repeats the search while the HTTP port is above its limit and a new connection waits.
+    /// The time of the first loop's next search for an idle connection. A search may find no idle connection. So the
+    /// loop repeats the search while the HTTP port is above its limit and a new connection waits.
     #[inline]
     pub(super) fn next_idle_search(&self) -> Option<Instant> {
         let group = self.group.as_ref()?;

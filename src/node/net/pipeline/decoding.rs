@@ -98,9 +98,9 @@ impl RequestPipeline {
         self.take_simple_with(admission, |action, whole_key| home.enter_simple(action, whole_key));
     }
 
-    /// Queues the simple requests at the front of the input. `enter` adds the user's key prefix (the user's *home*) to
-    /// a request's key. Its second argument is a buffer for the longer key. `enter` is a closure, so that the compiler
-    /// makes a separate loop for users without a home.
+    /// Queues the simple requests at the front of the input. A user may have a *home*: a prefix for all of the user's
+    /// keys. `enter` adds this prefix to a request's key, and builds the new key in the buffer that it receives.
+    /// Because `enter` is a closure, the compiler generates a separate loop for users without a home.
     #[inline(always)]
     fn take_simple_with(
         &mut self,
@@ -128,9 +128,9 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len());
     }
 
-    /// Adds the writes that `Protocol::compound` finds at the front of the input to a run. Returns whether it has found
-    /// such a write. This path can't add a prefix to the keys. So the writes of a user with a home go through
-    /// `Protocol::next` instead.
+    /// Decodes the compound writes at the front of the input, and adds them to a run. Returns whether it has decoded
+    /// any write. This function can't add a user's key prefix (the *home*) to the keys. If the user has a home,
+    /// `Protocol::next` decodes these writes instead.
     #[inline(never)]
     fn take_compound_writes(&mut self, admission: &mut Admission) -> bool {
         if !self.joins_writes || !self.requests.user.home().is_none() {
